@@ -7,6 +7,7 @@
 //!
 //! A proposal's answer arrives after the view that contains it is published on this node.
 
+mod cleanup;
 mod command;
 mod error;
 mod handle;
@@ -18,6 +19,7 @@ mod sign_ins;
 mod state;
 mod users;
 
+pub use cleanup::{Cleanup, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
 pub use handle::{Catalog, CatalogSource, CatalogStopped};

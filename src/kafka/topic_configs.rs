@@ -112,6 +112,7 @@ pub(crate) fn settings(topic: &Topic) -> TopicSpec {
         log_append_time: topic.log_append_time,
         max_ahead_ms: topic.max_ahead_ms,
         min_in_sync: topic.min_in_sync,
+        cleanup: topic.cleanup,
         ..TopicSpec::default()
     }
 }

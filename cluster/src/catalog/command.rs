@@ -4,6 +4,7 @@
 //! the command instead of ignoring the field. A new field must be left out of the encoding where it has its default
 //! value.
 
+use super::cleanup::Cleanup;
 use super::error::CatalogError;
 use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
 use super::replica::MemberCommand;
@@ -40,6 +41,9 @@ pub struct TopicSpec {
     /// See [`Topic::min_in_sync`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_in_sync: Option<u8>,
+    /// See [`Topic::cleanup`].
+    #[serde(default, skip_serializing_if = "Cleanup::is_default")]
+    pub cleanup: Cleanup,
     /// Whether clients of a dropped topic of this name continue with this one. False in commands of earlier versions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,

@@ -1,5 +1,6 @@
 //! The rows of the catalog.
 
+use super::cleanup::Cleanup;
 use crate::ids::{DatabaseId, NamespaceId, NodeId, RangeId, TopicId, UserId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -80,6 +81,9 @@ pub struct Topic {
     /// `min.insync.replicas` as set by the client. For display only: every acknowledged record is on a majority anyway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_in_sync: Option<u8>,
+    /// Whether the topic is compacted, and how.
+    #[serde(default, skip_serializing_if = "Cleanup::is_default")]
+    pub cleanup: Cleanup,
     /// Time of its declaration, milliseconds since the epoch.
     pub created_ms: i64,
     /// The dropped topic of this name that clients continue from; `None` if none is remembered.

@@ -46,6 +46,7 @@ impl CatalogState {
             log_append_time: spec.log_append_time,
             max_ahead_ms: spec.max_ahead_ms,
             min_in_sync: spec.min_in_sync,
+            cleanup: spec.cleanup,
             created_ms: now_ms,
             previous: None,
         };
