@@ -110,6 +110,7 @@ fn logs(dir: &Path, total: usize, size: usize, partitions: usize) {
         segment_bytes: 512 * MIB as u64,
         index_interval: 4096,
         tail_bytes: 64 * MIB,
+        extents: None,
     };
     let name = |what: &str| format!("{what}, batches of {size}, {partitions} partitions");
     let logs = Logs::open(fs.clone(), config.clone(), Vec::new()).expect("open");
@@ -212,7 +213,7 @@ impl Batch {
             leader_epoch: 0,
             append_ms,
             max_timestamp: 0,
-            packed: None,
+            extent: None,
         }
     }
 }

@@ -24,6 +24,7 @@ mod append;
 mod batch_run;
 mod checkpoint;
 mod command;
+mod compaction;
 mod declare;
 mod encoding;
 mod fetch;
@@ -88,9 +89,6 @@ pub struct AppendBatch {
     pub header: BatchHeader,
     /// The whole batch, a slice of the request's frame.
     pub bytes: Bytes,
-    /// The bytes after the header, packed ([`record::pack`](crate::record::pack)); they are stored so. `None`: store
-    /// them as received.
-    pub packed: Option<Bytes>,
     /// The topic uses the broker's append time (`LogAppendTime`).
     pub log_append_time: bool,
     /// The producer may have written to an earlier topic of this name. If the partition does not know it, any first
@@ -248,20 +246,6 @@ pub struct BrokerConfig {
     pub range_wait: Duration,
     /// Interval between retention runs. Default 30 s.
     pub retention_interval: Duration,
-    /// When to store batches packed. Default: [`Packing::Auto`].
-    pub packing: Packing,
-}
-
-/// When to pack batches that the producer did not compress. Packing is the store's own compression, with LZ4.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Packing {
-    /// If the range is replicated, or if the disk is the bottleneck.
-    #[default]
-    Auto,
-    /// Always.
-    Always,
-    /// Never.
-    Never,
 }
 
 impl Default for BrokerConfig {
@@ -269,7 +253,6 @@ impl Default for BrokerConfig {
         Self {
             range_wait: Duration::from_secs(3),
             retention_interval: Duration::from_secs(30),
-            packing: Packing::default(),
         }
     }
 }
@@ -321,7 +304,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts the broker and its retention task, within a tokio runtime. Ranges are added later.
+    /// Starts the broker and its retention and compaction tasks, within a tokio runtime. Ranges are added later.
     pub fn start(parts: BrokerParts) -> Arc<Self> {
         let broker = Arc::new(Self {
             routes: parts.routes,
@@ -342,6 +325,7 @@ impl Broker {
             config: parts.config,
         });
         tokio::spawn(retention::run(Arc::downgrade(&broker), broker.stop.clone()));
+        tokio::spawn(compaction::run(Arc::downgrade(&broker), broker.stop.clone()));
         broker.serve_members();
         broker
     }

@@ -282,27 +282,10 @@ pub struct Storage {
           value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub retention_check_seconds: u64,
 
-    /// When to compress batches (LZ4) that the producer sent uncompressed, for replication and for the disk. Readers
-    /// get the original batches.
-    #[arg(
-        long,
-        value_enum,
-        value_name = "WHEN",
-        env = "TESSARIDB_PACK",
-        default_value = "auto"
-    )]
-    pub pack: Pack,
-}
-
-/// When to pack batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Pack {
-    /// If the batches are replicated, or if the disk is slow.
-    Auto,
-    /// Always.
-    Always,
-    /// Never.
-    Never,
+    /// Batches of at least this many bytes stay in the files of the write-ahead log, so that they are written once. 0:
+    /// copy all batches, for a write-ahead log on a small disk of its own.
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES", default_value_t = 32_768)]
+    pub extent_bytes: usize,
 }
 
 /// TessariQL from the command line.

@@ -5,15 +5,19 @@
 //!
 //!   append --> tail (memory, stamped batches by reference) --> writer thread --> segment files (page cache)
 //!                 |                                                                    |
-//!   read <--------+--------------------------------------------------------------------+   whole batches, not parsed;
-//!                                                                                      packed ones unpacked on the way out
+//!   read <--------+--------------------------------------------------------------------+   whole batches, not parsed
 //!                                                                                      checkpoint: sync, then durable
 //! ```
 //!
 //! An append is visible to reads as soon as it returns. It needs no sync, since the write-ahead log already contains
 //! it. A partition that never stored a record has no file, only a map entry.
+//!
+//! The records of a large batch stay in the write-ahead log's file, as an [`Extent`]. Its segment gets only the header
+//! and a reference. Small batches are copied, which sorts them by partition.
 
+mod compaction;
 mod epochs;
+mod extent;
 mod files;
 mod format;
 mod index;
@@ -22,6 +26,7 @@ mod partition;
 mod piece;
 mod reader;
 mod recovery;
+mod rewrite;
 mod scan;
 mod segment;
 mod shared;
@@ -33,13 +38,18 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub use compaction::Compaction;
 pub use logs::Logs;
 pub use partition::{ClientTraffic, PartitionLog};
-pub use piece::{PackedBatch, Piece, Slice};
+pub use piece::{Piece, Slice};
 pub use shared::LogHealth;
 
+use crate::record::{BatchHeader, HEADER_LEN, empty_batch};
 use bytes::Bytes;
+use cluster::wal::{Extent, Extents};
+use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A Kafka offset: a record's number in its partition, from 0.
 pub type Offset = i64;
@@ -55,12 +65,14 @@ pub struct LogConfig {
     pub index_interval: u32,
     /// Limit on bytes in all tails, appended but not yet written to files. Appends beyond it wait. Default 64 MiB.
     pub tail_bytes: usize,
+    /// The extents of the write-ahead log. Without them, all batches are copied.
+    pub extents: Option<Arc<Extents>>,
 }
 
 /// A batch to append: stamped, and passed by reference.
 #[derive(Clone, Debug)]
 pub struct StampedBatch {
-    /// First bytes of the batch, with base offset and leader epoch filled in. For a packed batch, exactly the header.
+    /// First bytes of the batch, with base offset and leader epoch filled in. With an extent, exactly the header.
     pub head: Bytes,
     /// The remaining bytes, unchanged.
     pub rest: Bytes,
@@ -74,14 +86,51 @@ pub struct StampedBatch {
     pub append_ms: i64,
     /// Largest timestamp in the batch, milliseconds since the epoch.
     pub max_timestamp: i64,
-    /// Size of the batch before packing ([`crate::record::pack`]), if it is packed.
-    pub packed: Option<usize>,
+    /// Where the write-ahead log has `rest` on disk, if that is known.
+    pub extent: Option<Extent>,
 }
 
 impl StampedBatch {
-    /// Stored bytes.
+    /// A whole batch that was read from a log.
+    fn stored(header: &BatchHeader, batch: &Bytes, append_ms: i64) -> Self {
+        Self {
+            head: batch.slice(..HEADER_LEN),
+            rest: batch.slice(HEADER_LEN..),
+            base_offset: header.base_offset,
+            last_offset: header.base_offset + i64::from(header.last_offset_delta),
+            leader_epoch: header.leader_epoch,
+            append_ms,
+            max_timestamp: header.max_timestamp,
+            extent: None,
+        }
+    }
+
+    /// Batches without records that stand for offsets that compaction has removed. With them, each stored batch begins
+    /// where the previous one ends. That protects base offsets, which no checksum covers. Reads skip them.
+    fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
+        gap.clone().step_by(i32::MAX as usize).map(move |base_offset| {
+            let last_offset = gap.end.min(base_offset + i64::from(i32::MAX)) - 1;
+            Self {
+                head: empty_batch(base_offset, (last_offset - base_offset) as i32),
+                rest: Bytes::new(),
+                base_offset,
+                last_offset,
+                leader_epoch: -1,
+                append_ms,
+                max_timestamp: i64::MIN,
+                extent: None,
+            }
+        })
+    }
+
+    /// Bytes that readers get.
     fn len(&self) -> usize {
         self.head.len() + self.rest.len()
+    }
+
+    /// Bytes in the segment file.
+    fn file_len(&self) -> usize {
+        self.extent.map_or_else(|| self.len(), |_| extent::REFERENCE_LEN)
     }
 }
 
@@ -98,6 +147,8 @@ pub struct LogCheckpoint {
     pub segment_len: u64,
     /// Leader epochs with their start offsets, oldest first.
     pub epochs: Vec<(i32, Offset)>,
+    /// The segments with extents: base offset, and how many more bytes readers get than the segment file has.
+    pub extent_bytes: Vec<(Offset, u64)>,
 }
 
 /// Why a read failed.

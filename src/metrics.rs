@@ -105,8 +105,10 @@ metrics! {
     BrokerMetrics {
         /// Bytes of record batches appended, in the size that the producer sent.
         appended_bytes: Counter,
-        /// Bytes of appended batches that packing saved on disk.
-        packing_saved_bytes: Counter,
+        /// Bytes that compaction removed from this member's partitions.
+        compaction_removed_bytes: Counter,
+        /// Compactions of a partition on this member that failed.
+        compaction_failures: Counter,
         /// Records appended.
         appended_records: Counter,
         /// Batches appended.

@@ -127,7 +127,11 @@ impl Node {
         let catalog = Catalog::new(source, system.clone());
 
         ranges::remove_rest(&host, &meta).await?;
-        let logs = Logs::open(files.clone(), settings::log(config, &dir), log_checkpoints(&meta)?)?;
+        let logs = Logs::open(
+            files.clone(),
+            settings::log(config, &dir, &host),
+            log_checkpoints(&meta)?,
+        )?;
         let routes = Routes::new(id);
         routes.follow(&system);
         let forward = Forward::new(ForwardParts {
@@ -155,7 +159,6 @@ impl Node {
             clock: clock.clone(),
             config: BrokerConfig {
                 retention_interval: Duration::from_secs(config.storage.retention_check_seconds),
-                packing: settings::packing(config),
                 ..BrokerConfig::default()
             },
         });

@@ -2,16 +2,18 @@
 //! decompression, and conversion between TessariQL documents and records.
 //!
 //! ```text
-//!   produce: validate -> (pack, restamp_time) -> log: stamp -> segment  fetch: batches undecoded (packed ones unpacked)
+//!   produce: validate -> (restamp_time) -> log: stamp -> segment        fetch: batches undecoded
 //!   CREATE:  BatchBuilder ---------------> log: stamp -> segment        READ, time lookups: RecordReader
 //! ```
 //!
 //! The produce and fetch paths never decode records into owned values.
 
 mod build;
+mod compress;
 mod decode;
 mod decompress;
 mod fault;
+mod filter;
 mod header;
 mod lz4;
 mod packed;
@@ -27,9 +29,8 @@ mod tests;
 pub use build::{BatchBuilder, BuildError, NewRecord};
 pub use decode::{BatchDecodeError, HeaderView, Headers, RecordReader, RecordView, find_by_timestamp};
 pub use fault::RecordFault;
+pub use filter::{empty_batch, filter_batch};
 pub use header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType, split_batches};
-pub use packed::{
-    DamagedBatch, PACKED_BLOCK, PACKED_HEAD, pack, packed_header, sent_crc, sent_header, sent_len, unpack, unpack_block,
-};
+pub use packed::unpack;
 pub use stamp::{Restamped, restamp_time};
 pub use validate::{BatchLimits, RecordBatchError, Validated, batch_crc, validate};

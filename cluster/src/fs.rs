@@ -123,6 +123,20 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Allocates disk blocks for `offset .. offset + len`, extending the file. `StorageFull` if there is no space.
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()>;
 
+    /// Bytes that the file takes on the disk: holes don't count.
+    fn allocated(&self) -> io::Result<u64>;
+
+    /// Frees the whole pages `offset .. offset + len`, which then read as zeros. `Unsupported` if the file system can't.
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        let _ = (offset, len);
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Drops the file from the page cache. Returns `false` if pages stay because they are in use, such as by a socket.
+    fn evict(&self) -> bool {
+        true
+    }
+
     /// Hints to start writing back dirty pages of `offset .. offset + len`. Guarantees nothing.
     fn write_back(&self, offset: u64, len: u64) {
         let _ = (offset, len);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// A command for the log: a small head in the machine's own encoding, and bulk parts by reference.
 ///
-/// The log copies the bytes once, into its write buffer. Reading returns slices of one buffer. Cloning copies
+/// The log copies the bytes at most once. Reading returns slices of one buffer. Cloning copies
 /// references only.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload {
@@ -24,6 +24,19 @@ pub struct Payload {
     pub head: Bytes,
     /// Bulk bytes (record batches), in the order the head names them.
     pub parts: Arc<[Bytes]>,
+    /// Where this node's log has the parts on disk. Set only for [`Machine::apply`], and only if a part is large. It
+    /// differs between replicas.
+    #[serde(skip)]
+    pub stored: Option<StoredParts>,
+}
+
+/// The location of a command's parts in the write-ahead log. They follow each other without gaps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredParts {
+    /// The segment's seq.
+    pub segment: u64,
+    /// Position of the first part in the segment.
+    pub position: u32,
 }
 
 impl Payload {
@@ -37,6 +50,7 @@ impl Payload {
         Self {
             head: head.into(),
             parts: parts.into(),
+            stored: None,
         }
     }
 

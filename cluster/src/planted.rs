@@ -26,11 +26,15 @@ pub enum Bug {
     NeverReady,
     /// A member that lost its disk returns under its old id, although it has forgotten its votes.
     OldIdReturns,
+    /// The sweeper frees an extent that is still needed.
+    SweptExtent,
+    /// Compaction keeps the oldest record of a key instead of the newest.
+    KeepsOldest,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::AckBeforeSync,
         Self::ForgottenVote,
         Self::LeadsUnelected,
@@ -42,6 +46,8 @@ impl Bug {
         Self::SkippedDeclaration,
         Self::NeverReady,
         Self::OldIdReturns,
+        Self::SweptExtent,
+        Self::KeepsOldest,
     ];
 }
 

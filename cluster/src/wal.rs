@@ -14,8 +14,9 @@
 //! of the queue. Each job has the group's state after it. Recovery therefore finds the state at some point of that
 //! order, which is not before any job that was reported as durable.
 //!
-//! Of Raft, this module knows only votes, entries and log ids. Payload bytes are copied once, into the buffer for the
-//! disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups.
+//! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for
+//! the disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups. Large parts of
+//! payloads may stay in their segment for good: see [`Extents`].
 //!
 //! * A lone small append may run on the caller's thread. This saves two wake-ups. See [`GroupLog::append_inline`].
 //! * If the disk becomes full, [`Wal::admits`] refuses new work while there is still [`WalConfig::headroom`] for work
@@ -24,7 +25,7 @@
 //!   get it.
 
 mod disk_group;
-mod disk_speed;
+mod extents;
 mod format;
 mod group;
 mod memory_log;
@@ -36,6 +37,7 @@ mod segment;
 mod tests;
 mod writer;
 
+pub use extents::{Extent, Extents};
 pub use group::GroupLog;
 pub use segment::Space;
 
@@ -45,7 +47,6 @@ use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
 use crate::threads::{self, Thread, WakeSignal};
 use bytes::Bytes;
-use disk_speed::DiskSpeed;
 use memory_log::SharedLog;
 use parking_lot::{Mutex, RwLock};
 use queue::WriteQueue;
@@ -57,7 +58,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use writer::Writer;
 
 /// The longest entry, in bytes.
@@ -162,6 +163,8 @@ pub struct WalConfig {
     pub cache_bytes: usize,
     /// Free disk space below which new work is refused. Default 256 MiB.
     pub headroom: u64,
+    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 32 KiB.
+    pub extent_bytes: usize,
 }
 
 impl Default for WalConfig {
@@ -172,6 +175,7 @@ impl Default for WalConfig {
             live_segments: 32,
             cache_bytes: 16 << 20,
             headroom: 256 << 20,
+            extent_bytes: 32 << 10,
         }
     }
 }
@@ -233,7 +237,8 @@ struct WalShared {
     writer: Mutex<Option<Writer>>,
     /// Number of jobs in the last write, and its duration.
     last_write: Mutex<(usize, Duration)>,
-    disk_speed: DiskSpeed,
+    /// Notified after each sync.
+    synced: Notify,
     times: WalTimes,
     fatal: watch::Sender<Option<WalError>>,
 }
@@ -258,7 +263,7 @@ impl Wal {
             writer: Mutex::new(None),
             // The disk counts as slow until it was measured.
             last_write: Mutex::new((0, Duration::MAX)),
-            disk_speed: DiskSpeed::default(),
+            synced: Notify::new(),
             times: WalTimes::default(),
             fatal: watch::channel(None).0,
         });
@@ -293,9 +298,9 @@ impl Wal {
         self.shared.segments.space()
     }
 
-    /// Whether the disk needs longer to write a byte than the CPU needs to compress it. Cheap.
-    pub fn is_slow(&self) -> bool {
-        self.shared.disk_speed.is_slow()
+    /// The large batches that stay in the log's files.
+    pub fn extents(&self) -> Arc<Extents> {
+        self.shared.segments.extents.clone()
     }
 
     /// How long writes and syncs take.

@@ -3,7 +3,7 @@
 use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use super::{AppendBatch, AppendError, Appended, Broker};
 use crate::metrics::{InProgress, Timer};
-use crate::record::{TimestampType, packed_header, restamp_time};
+use crate::record::{Restamped, TimestampType, restamp_time};
 use bytes::Bytes;
 use cluster::ids::RangeId;
 use cluster::machine::Payload;
@@ -57,19 +57,13 @@ impl Group {
             true => restamp_time(&batch.bytes, TimestampType::LogAppendTime, append_ms).ok(),
             false => None,
         };
-        let header = restamped.as_ref().map(|restamped| restamped.head);
-        let packed = batch.packed.and_then(|packed| {
-            let header = header.or_else(|| batch.bytes.first_chunk().copied())?;
-            Some((packed_header(header, packed.len()), packed))
-        });
-        let in_two = packed.or_else(|| restamped.map(|restamped| (restamped.head, restamped.rest)));
         self.append.items.push(AppendItem {
             partition: batch.partition,
-            split: in_two.is_some(),
+            split: restamped.is_some(),
             resumes: batch.resumes,
         });
-        match in_two {
-            Some((header, rest)) => self.parts.extend([Bytes::copy_from_slice(&header), rest]),
+        match restamped {
+            Some(Restamped { head, rest }) => self.parts.extend([Bytes::copy_from_slice(&head), rest]),
             None => self.parts.push(batch.bytes),
         }
     }

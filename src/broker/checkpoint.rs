@@ -5,6 +5,7 @@
 //!   range_markers    range u32                                the range's marker
 //!   partition_logs   range u32 | topic u64 | index u32        version u8 | log_start i64 | log_end i64 | segment i64 (-1: none)
 //!                                                             | segment_len u64 | count u32 | count x (epoch i32 | offset i64)
+//!                                                             | if it has extents: count u32 | count x (segment i64 | bytes u64)
 //!   producers        range u32 | topic u64 | index u32        version u8 | producer table
 //!   positions        range u32 | namespace u32 | reader       version u8 | the reader's positions and, for a group, its metadata
 //!   dropped_topics   range u32 | topic u64                    nothing
@@ -14,7 +15,7 @@
 //! Each write is atomic, and its rows belong to the applied index in the range's marker. A row that a write leaves out
 //! has not changed since the write before. All integers are big-endian.
 
-use super::encoding::{BinaryValue, Malformed, decode, get_bytes, put_bytes, structs};
+use super::encoding::{BinaryValue, Malformed, decode, get_bytes, put_bytes};
 use super::positions::{Positions, Reader};
 use super::producers::ProducerTable;
 use crate::log::LogCheckpoint;
@@ -37,8 +38,34 @@ const SNAPSHOT_VERSION: u8 = 2;
 /// The tables with a range's state, without its marker.
 const STATE: [&str; 4] = [LOGS, PRODUCERS, POSITIONS, DROPPED];
 
-structs! {
-    LogCheckpoint { log_start: i64, log_end: i64, segment: Option<i64>, segment_len: u64, epochs: Vec<(i32, i64)> }
+impl BinaryValue for LogCheckpoint {
+    const MIN_LEN: usize = 36;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        self.log_start.put(out);
+        self.log_end.put(out);
+        self.segment.put(out);
+        self.segment_len.put(out);
+        self.epochs.put(out);
+        // Versions without extents refuse a row with this field.
+        if !self.extent_bytes.is_empty() {
+            self.extent_bytes.put(out);
+        }
+    }
+
+    fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
+        Ok(Self {
+            log_start: BinaryValue::get(input)?,
+            log_end: BinaryValue::get(input)?,
+            segment: BinaryValue::get(input)?,
+            segment_len: BinaryValue::get(input)?,
+            epochs: BinaryValue::get(input)?,
+            extent_bytes: match input.is_empty() {
+                true => Vec::new(),
+                false => BinaryValue::get(input)?,
+            },
+        })
+    }
 }
 
 /// A range's state, from the rows of a checkpoint.

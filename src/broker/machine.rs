@@ -18,13 +18,16 @@ use super::snapshot::{self, BatchSource, CHUNK_BYTES};
 use super::wakeups::Wakeups;
 use crate::log::{LogCheckpoint, Logs, Offset, PartitionLog, StampedBatch};
 use crate::metrics::BrokerMetrics;
-use crate::record::{BatchHeader, HEADER_LEN, sent_len};
+use crate::record::{BatchHeader, HEADER_LEN, unpack};
 use bytes::{Bytes, BytesMut};
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
+use cluster::machine::{
+    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, StoredParts,
+};
 use cluster::meta::{MetaError, MetaStore};
 use cluster::planted::{self, Bug};
 use cluster::raft::Leadership;
+use cluster::wal::Extent;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -101,25 +104,45 @@ struct IncomingBatch {
     header: BatchHeader,
     head: [u8; HEADER_LEN],
     rest: Bytes,
-    /// Its size before packing, if it is packed.
-    packed: Option<usize>,
+    /// Where the write-ahead log has `rest`.
+    extent: Option<Extent>,
     /// Of an idempotent producer.
     claim: Option<BatchSequence>,
 }
 
 impl IncomingBatch {
-    /// Takes the item's batch from one or two parts. `None` if they are not a whole batch.
-    fn take(item: &AppendItem, parts: &mut std::slice::Iter<'_, Bytes>) -> Option<Self> {
+    /// Takes the item's batch from one or two parts. `None` if they are not a whole batch. `stored` is the location of
+    /// the remaining parts.
+    fn take(
+        item: &AppendItem,
+        parts: &mut std::slice::Iter<'_, Bytes>,
+        stored: &mut Option<StoredParts>,
+    ) -> Option<Self> {
         let first = parts.next()?;
         let second = if item.split { parts.next() } else { None };
+        if let Some(stored) = stored {
+            stored.position += (first.len() + second.map_or(0, Bytes::len)) as u32;
+        }
         let head = *first.first_chunk::<HEADER_LEN>()?;
         let rest = match item.split {
             true => second?.clone(),
             false => first.slice(HEADER_LEN..),
         };
+        if BatchHeader::parse(&head).ok()?.is_packed() {
+            let batch = unpack(&[&head[..], &rest].concat())?;
+            return Self::new(item, *batch.first_chunk()?, batch.slice(HEADER_LEN..), None);
+        }
+        let extent = stored.map(|next| Extent {
+            segment: next.segment,
+            position: next.position - rest.len() as u32,
+            len: rest.len() as u32,
+        });
+        Self::new(item, head, rest, extent)
+    }
+
+    fn new(item: &AppendItem, head: [u8; HEADER_LEN], rest: Bytes, extent: Option<Extent>) -> Option<Self> {
         let header = BatchHeader::parse(&head).ok()?;
         let whole = header.batch_len() == (HEADER_LEN + rest.len()) as i64;
-        let sent = sent_len(&header, &rest).ok()?;
         let claim = BatchSequence {
             producer_id: header.producer_id,
             epoch: header.producer_epoch,
@@ -131,7 +154,7 @@ impl IncomingBatch {
             header,
             head,
             rest,
-            packed: header.is_packed().then_some(sent),
+            extent,
             claim: Some(claim).filter(|claim| claim.producer_id >= 0),
         })
     }
@@ -178,7 +201,7 @@ impl PartitionMachine {
         self.view.clone()
     }
 
-    fn append(&mut self, at: EntryPosition, append: &Append, parts: &[Bytes]) -> RangeAnswer {
+    fn append(&mut self, at: EntryPosition, append: &Append, command: &Payload) -> RangeAnswer {
         let mut leader_epoch = i32::try_from(at.term).unwrap_or(i32::MAX);
         if planted::has(Bug::UnevenStamp) {
             leader_epoch += rand::random_range(0..2);
@@ -189,10 +212,10 @@ impl PartitionMachine {
         let leads = self.view.leads(at.term);
         // One buffer for all rewritten headers of the command.
         let mut heads = BytesMut::with_capacity(HEADER_LEN * append.items.len());
-        let mut parts = parts.iter();
+        let (mut parts, mut stored) = (command.parts.iter(), command.stored);
         let mut verdicts = Vec::with_capacity(append.items.len());
         for item in &append.items {
-            verdicts.push(match IncomingBatch::take(item, &mut parts) {
+            verdicts.push(match IncomingBatch::take(item, &mut parts, &mut stored) {
                 Some(batch) => self.append_one(item.partition, batch, append, leader_epoch, leads, &mut heads),
                 None => BatchVerdict::Unreadable,
             });
@@ -257,11 +280,9 @@ impl PartitionMachine {
             self.producers = self.producers + partition.producers.len() - before;
         }
         if leads {
-            let stored = (HEADER_LEN + batch.rest.len()) as u64;
-            let sent = batch.packed.map_or(stored, |sent| sent as u64);
+            let sent = (HEADER_LEN + batch.rest.len()) as u64;
             let records = batch.header.record_count.max(0) as u64;
             metrics.appended_bytes.inc_by(sent);
-            metrics.packing_saved_bytes.inc_by(sent.saturating_sub(stored));
             metrics.appended_records.inc_by(records);
             metrics.appended_batches.inc();
             partition.log.traffic.appended_records.fetch_add(records, Relaxed);
@@ -279,7 +300,7 @@ impl PartitionMachine {
             leader_epoch,
             append_ms: now_ms,
             max_timestamp: batch.header.max_timestamp,
-            packed: batch.packed,
+            extent: batch.extent,
         });
         *self.unsaved.partitions.entry(id).or_default() |= batch.claim.is_some();
         if self.to_wake.last() != Some(&id) {
@@ -341,7 +362,7 @@ impl PartitionMachine {
 impl Machine for PartitionMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let answer = match RangeCommand::decode(&command.head) {
-            Ok(RangeCommand::Append(append)) => self.append(at, &append, &command.parts),
+            Ok(RangeCommand::Append(append)) => self.append(at, &append, &command),
             Ok(RangeCommand::TrimLogStart(trims)) => self.trim(&trims),
             Ok(RangeCommand::ChangePositions {
                 namespace,
@@ -381,7 +402,12 @@ impl Machine for PartitionMachine {
     fn snapshot(&mut self) -> io::Result<Bytes> {
         let mut rows = CheckpointRows::new(self.parts.range, Vec::new());
         for (id, partition) in &self.partitions {
-            rows.log(*id, &partition.log.checkpoint());
+            let checkpoint = LogCheckpoint {
+                // Other members have their own segments.
+                extent_bytes: Vec::new(),
+                ..partition.log.checkpoint()
+            };
+            rows.log(*id, &checkpoint);
             rows.producers(*id, &partition.producers);
         }
         self.view
@@ -420,6 +446,7 @@ impl Machine for PartitionMachine {
                 gone.remove(id);
             }
             rows.write(&meta, &stop)?;
+            wanted.iter().for_each(|(_, log, _)| log.checkpointed(log.log_end()));
             gone.iter().for_each(|id| logs.drop_partition(*id));
             Ok(())
         }))
@@ -437,6 +464,7 @@ impl Machine for PartitionMachine {
         let taken = std::mem::take(&mut self.unsaved);
         let mut rows = CheckpointRows::new(self.parts.range, marker);
         let mut sync = Vec::with_capacity(taken.partitions.len());
+        let mut ends = Vec::with_capacity(taken.partitions.len());
         for (id, producers_changed) in &taken.partitions {
             // A partition that was dropped since it changed is in `dropped_partitions`.
             if let Some(partition) = self.partitions.get(id) {
@@ -445,6 +473,7 @@ impl Machine for PartitionMachine {
                     rows.producers(*id, &partition.producers);
                 }
                 sync.push(*id);
+                ends.push((partition.log.clone(), partition.log.log_end()));
             }
         }
         taken.dropped_partitions.iter().for_each(|id| rows.drop_partition(*id));
@@ -461,6 +490,7 @@ impl Machine for PartitionMachine {
         Box::new(move || {
             sync()?;
             rows.write(&meta, &stop)?;
+            ends.iter().for_each(|(log, end)| log.checkpointed(*end));
             taken.dropped_partitions.iter().for_each(|id| logs.drop_partition(*id));
             Ok(())
         })

@@ -2,7 +2,7 @@
 
 use super::command::RangeCommand;
 use super::machine::{MachineParts, PartitionMachine, RangeView};
-use super::{Broker, Packing, checkpoint};
+use super::{Broker, checkpoint};
 use crate::log::{LogHealth, Logs};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -49,6 +49,10 @@ impl Ranges {
     /// The range's leadership; `None` if this node does not hold the range.
     pub(super) fn leadership(&self, id: RangeId) -> Option<Leadership> {
         self.held.load().get(&id).map(|held| held.leadership())
+    }
+
+    pub(super) fn all(&self) -> Arc<HashMap<RangeId, Arc<LocalRange>>> {
+        self.held.load_full()
     }
 
     pub(super) fn led(&self) -> Vec<(RangeId, Arc<LocalRange>)> {
@@ -196,20 +200,6 @@ impl Broker {
         let deadline = Instant::now() + self.config.range_wait;
         let applied = self.forward.propose(id, command, deadline).await?;
         Ok(applied.answer)
-    }
-
-    /// Whether to pack large batches for a range when they arrive.
-    pub fn should_pack(&self, id: RangeId) -> bool {
-        let saves = || match self.ranges.get(id).filter(|held| held.leadership().here) {
-            Some(held) => held.range.should_compress(),
-            // They are sent over the network to the leader.
-            None => true,
-        };
-        match self.config.packing {
-            Packing::Never => false,
-            Packing::Always => true,
-            Packing::Auto => saves(),
-        }
     }
 }
 

@@ -17,14 +17,14 @@ use super::batch_run::{BatchQuery, BatchRun};
 use super::fetch::{FetchFrom, Fetched};
 use super::offset_query::{OffsetQueryResult, PartitionQuery};
 use super::{AccessError, Broker, PositionError};
-use crate::log::Piece;
+use crate::log::{Offset, Piece};
 use cluster::catalog::Topic;
 use cluster::forward::{AnswerStream, ForwardError};
 use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{
-    BatchRead, BatchReads, FetchedRecords, OffsetQueries, OffsetQuery, PositionQuery, PositionRow,
+    BatchRead, BatchReads, CompactionQuery, FetchedRecords, OffsetQueries, OffsetQuery, PositionQuery, PositionRow,
 };
 use cluster::planted::{self, Bug};
 use cluster::raft::ProposeError;
@@ -230,6 +230,16 @@ impl Broker {
             answers[place] = remote;
         }
         answers
+    }
+
+    /// The offsets up to which `node` has compacted its copies of these partitions. `None` if it does not answer.
+    pub(super) async fn compacted_ends_remote(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
+        let (topics, indexes) = partitions.iter().map(|id| (id.topic.0, id.index)).unzip();
+        let request = Request::Compaction(CompactionQuery { topics, indexes });
+        match self.forward.request(node, request, ANSWER_TIMEOUT).await {
+            Ok(Part::Compacted(ends)) if ends.offsets.len() == partitions.len() => Some(ends.offsets),
+            _ => None,
+        }
     }
 
     pub(super) async fn list_positions_remote(

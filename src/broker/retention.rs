@@ -3,10 +3,10 @@
 
 use super::Broker;
 use super::ranges::partitions_of;
-use crate::log::{Logs, Offset};
+use crate::log::{Logs, Offset, PartitionLog};
 use cluster::catalog::CatalogState;
 use cluster::ids::{PartitionId, RangeId};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 const TRIMS: usize = 1000;
 
 /// Minimal number of segments in a topic's retention time and bytes.
-const ROLLS: u64 = 8;
+pub(super) const ROLLS: u64 = 8;
 
 pub(super) async fn run(broker: Weak<Broker>, stop: CancellationToken) {
     let Some(interval) = broker.upgrade().map(|b| b.config.retention_interval) else {
@@ -33,6 +33,12 @@ impl Broker {
     /// One retention run at time `now_ms`.
     pub(super) async fn apply_retention(&self, now_ms: i64) {
         let catalog = self.catalog.view();
+        // Only whole segments are deleted. Every member closes its active one before it outlives its records by far.
+        for range in self.ranges.all().keys() {
+            for (_, log, ms, bytes) in with_retention(&catalog, &self.logs, *range) {
+                log.roll_if(now_ms, ms.map(|ms| ms / ROLLS), bytes.map(|bytes| bytes / ROLLS));
+            }
+        }
         for (range, held) in self.ranges.led() {
             let mut topics = held.view.topics.lock().clone();
             topics.extend(held.view.positions.lock().topics());
@@ -53,16 +59,21 @@ impl Broker {
     }
 }
 
+/// The range's partitions that have a log and a limit, with the limits in milliseconds and bytes.
+fn with_retention(
+    catalog: &CatalogState,
+    logs: &Logs,
+    range: RangeId,
+) -> impl Iterator<Item = (PartitionId, Arc<PartitionLog>, Option<u64>, Option<u64>)> {
+    partitions_of(catalog, range)
+        .filter(|(topic, _)| topic.cleanup.policy.deletes() && topic.retain_ms.or(topic.retain_bytes).is_some())
+        .filter_map(|(topic, id)| Some((id, logs.get(id)?, topic.retain_ms, topic.retain_bytes)))
+}
+
 /// The range's partitions with expired records, and their new log starts.
 fn expired(catalog: &CatalogState, logs: &Logs, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
     let mut trims = Vec::new();
-    for (topic, id) in partitions_of(catalog, range) {
-        let (ms, bytes) = (topic.retain_ms, topic.retain_bytes);
-        let Some(log) = logs.get(id).filter(|_| ms.is_some() || bytes.is_some()) else {
-            continue;
-        };
-        // Only whole segments are deleted. Close the active one before it outlives its records by far.
-        log.roll_if(now_ms, ms.map(|ms| ms / ROLLS), bytes.map(|bytes| bytes / ROLLS));
+    for (id, log, ms, bytes) in with_retention(catalog, logs, range) {
         let to = log.retention_point(now_ms, ms, bytes);
         if to > log.log_start() {
             trims.push((id, to));

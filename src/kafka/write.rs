@@ -1,8 +1,7 @@
-//! Writes responses: small ones from one buffer, stored bytes by vectored write or `sendfile`, packed batches 64 KiB at
-//! a time.
+//! Writes responses: small ones from one buffer, stored bytes by vectored write or `sendfile`.
 
 use crate::connections::ConnectionActivity;
-use crate::log::{PackedBatch, Piece};
+use crate::log::Piece;
 use bytes::Buf;
 use cluster::fs::File;
 use std::future::Future;
@@ -111,7 +110,7 @@ pub(crate) async fn pieces<S: ResponseSink>(
             Piece::Memory(_) => {
                 let run = rest.iter().take(SLICES).map_while(|p| match p {
                     Piece::Memory(bytes) => Some(IoSlice::new(bytes)),
-                    Piece::File { .. } | Piece::Packed(_) => None,
+                    Piece::File { .. } => None,
                 });
                 let mut slices: smallvec::SmallVec<[IoSlice<'_>; SLICES]> = run.collect();
                 rest = &rest[slices.len()..];
@@ -120,10 +119,6 @@ pub(crate) async fn pieces<S: ResponseSink>(
             Piece::File { file, position, len } => {
                 rest = &rest[1..];
                 send(sink, file, *position, *len, activity).await?;
-            }
-            Piece::Packed(batch) => {
-                rest = &rest[1..];
-                write_packed(sink, batch.clone(), activity).await?;
             }
         }
     }
@@ -148,26 +143,6 @@ async fn vectored<S: ResponseSink>(
         }
     }
     Ok(())
-}
-
-/// Writes a packed batch in its original form. Decompressing a part takes about as long as copying some more bytes.
-async fn write_packed<S: ResponseSink>(
-    sink: &mut S,
-    mut batch: PackedBatch,
-    activity: &ConnectionActivity,
-) -> io::Result<()> {
-    loop {
-        activity.write_progress();
-        if !batch.is_cached() {
-            let cold = batch.clone();
-            let warm = move || cold.warm();
-            tokio::task::spawn_blocking(warm).await.map_err(io::Error::other)?;
-        }
-        let Some(mut part) = batch.next_part() else {
-            return Ok(());
-        };
-        all(sink, &mut part, activity).await?;
-    }
 }
 
 async fn send<S: ResponseSink>(
@@ -205,30 +180,11 @@ async fn send<S: ResponseSink>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{self, BatchBuilder, HEADER_LEN, NewRecord};
     use bytes::Bytes;
     use cluster::fs::{Disk, FileSystem, MemoryFs};
     use std::path::Path;
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
-
-    fn batch(value: &[u8]) -> Bytes {
-        let mut builder = BatchBuilder::new();
-        let value = Some(value);
-        let record = NewRecord {
-            value,
-            ..NewRecord::default()
-        };
-        builder.push(record).unwrap();
-        builder.build().unwrap()
-    }
-
-    fn packed(batch: &Bytes) -> Piece {
-        let (header, records) = batch.split_first_chunk::<HEADER_LEN>().unwrap();
-        let packed = record::pack(records).unwrap();
-        let header = record::packed_header(*header, packed.len());
-        Piece::Packed(PackedBatch::in_memory(header.to_vec().into(), packed, batch.len()))
-    }
 
     /// Pieces of all types and sizes, and the bytes they stand for.
     fn mixed(file: &Arc<dyn File>, content: &[u8]) -> (Vec<Piece>, Vec<u8>) {
@@ -248,9 +204,6 @@ mod tests {
                 position: position as u64,
                 len,
             });
-            let batch = batch(&vec![n as u8; 100_000 * n + 90]);
-            expected.extend_from_slice(&batch);
-            all.push(packed(&batch));
         }
         for n in 0..200u8 {
             all.push(Piece::Memory(Bytes::from(vec![n; 3])));

@@ -1,6 +1,6 @@
 //! Cache of open files. Files are opened on demand. When the cache is full, all of them are closed.
 
-use super::format::{FILE_HEADER, FileId};
+use super::format::{CompactionMarks, FILE_HEADER, FileId};
 use cluster::fs::{DirEntry, File, FileSystem, VolumeSync};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -74,7 +74,7 @@ impl FileCache {
             made => made?,
         };
         self.named.store(true, Ordering::Release);
-        file.write_all_at(&id.header(), 0)?;
+        file.write_all_at(&id.header(CompactionMarks::default()), 0)?;
         self.keep(id, &file);
         Ok(file)
     }
@@ -88,10 +88,20 @@ impl FileCache {
         }
     }
 
+    /// Renames a file. That is durable after [`Self::sync_dir`].
+    pub fn rename(&self, from: FileId, to: FileId) -> io::Result<()> {
+        self.open.lock().remove(&from);
+        self.fs.rename(&self.path(from), &self.path(to))
+    }
+
+    pub fn sync_dir(&self) -> io::Result<()> {
+        self.fs.sync_dir(&self.dir)
+    }
+
     /// Syncs the directory if files were created.
     pub fn sync_names(&self) -> io::Result<()> {
         if self.named.swap(false, Ordering::AcqRel) {
-            self.fs.sync_dir(&self.dir)?;
+            self.sync_dir()?;
         }
         Ok(())
     }

@@ -19,12 +19,14 @@ pub(super) enum FileKind {
     Segment,
     /// Positions and append times of batches.
     Index,
+    /// A segment that compaction is still writing.
+    Draft,
 }
 
 impl FileKind {
     fn magic(self) -> &'static [u8; 8] {
         match self {
-            Self::Segment => b"TESSSEGM",
+            Self::Segment | Self::Draft => b"TESSSEGM",
             Self::Index => b"TESSINDX",
         }
     }
@@ -33,6 +35,51 @@ impl FileKind {
         match self {
             Self::Segment => "log",
             Self::Index => "index",
+            Self::Draft => "draft",
+        }
+    }
+}
+
+/// A segment of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct SegmentId {
+    /// The segment's first offset.
+    pub base: Offset,
+    /// Set if compaction wrote the segment.
+    pub rewrite: Option<Rewrite>,
+}
+
+impl SegmentId {
+    /// A segment that appends have written.
+    pub fn appended(base: Offset) -> Self {
+        Self { base, rewrite: None }
+    }
+}
+
+/// Identifies a segment that compaction wrote. It replaces all segments of a lower generation within its offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Rewrite {
+    /// The offset after the segment.
+    pub end: Offset,
+    /// From 1. Appended segments count as 0.
+    pub generation: u64,
+}
+
+/// What compaction knows of a segment that it wrote. Stored in the segment's header.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct CompactionMarks {
+    /// Below this offset, the log has at most one record of each key.
+    pub compacted_end: Offset,
+    /// Delete horizon and offset of the segment's tombstone that expires first.
+    pub tombstone: Option<(i64, Offset)>,
+}
+
+impl CompactionMarks {
+    pub fn decode(head: &[u8; FILE_HEADER as usize]) -> Self {
+        let mut marks = &head[32..];
+        Self {
+            compacted_end: marks.get_i64(),
+            tombstone: Some((marks.get_i64(), marks.get_i64())).filter(|_| marks.get_u8() != 0),
         }
     }
 }
@@ -41,21 +88,24 @@ impl FileKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FileId {
     pub partition: PartitionId,
-    /// Offset of the segment's first record.
-    pub base: Offset,
+    pub segment: SegmentId,
     pub kind: FileKind,
 }
 
 impl FileId {
-    /// `<topic>-<partition>-<base offset>.<kind>`.
+    /// `<topic>-<partition>-<base offset>.<kind>`. After compaction, `-<end offset>-<generation>` follows the base offset.
     pub fn name(&self) -> String {
-        format!("{}-{:020}.{}", self.partition, self.base, self.kind.extension())
+        let SegmentId { base, rewrite } = self.segment;
+        let rewrite = rewrite.map_or_else(String::new, |Rewrite { end, generation }| {
+            format!("-{end}-{generation}")
+        });
+        format!("{}-{base:020}{rewrite}.{}", self.partition, self.kind.extension())
     }
 
     /// Parses a file name. `None` if it is not a log file's name.
     pub fn parse(name: &str) -> Option<Self> {
         let (stem, extension) = name.split_once('.')?;
-        let kind = [FileKind::Segment, FileKind::Index]
+        let kind = [FileKind::Segment, FileKind::Index, FileKind::Draft]
             .into_iter()
             .find(|kind| kind.extension() == extension)?;
         let mut parts = stem.split('-');
@@ -64,20 +114,35 @@ impl FileId {
                 topic: TopicId(parts.next()?.parse().ok()?),
                 index: parts.next()?.parse().ok()?,
             },
-            base: parts.next()?.parse().ok()?,
+            segment: SegmentId {
+                base: parts.next()?.parse().ok()?,
+                rewrite: match parts.next() {
+                    Some(end) => Some(Rewrite {
+                        end: end.parse().ok()?,
+                        generation: parts.next()?.parse().ok()?,
+                    }),
+                    None => None,
+                },
+            },
             kind,
         };
         (parts.next().is_none() && id.name() == name).then_some(id)
     }
 
     /// The file's header.
-    pub fn header(&self) -> [u8; FILE_HEADER as usize] {
+    pub fn header(&self, marks: CompactionMarks) -> [u8; FILE_HEADER as usize] {
         let mut head = [0; FILE_HEADER as usize];
         head[..8].copy_from_slice(self.kind.magic());
         head[8..12].copy_from_slice(&VERSION.to_be_bytes());
         head[12..16].copy_from_slice(&self.partition.index.to_be_bytes());
         head[16..24].copy_from_slice(&self.partition.topic.0.to_be_bytes());
-        head[24..32].copy_from_slice(&self.base.to_be_bytes());
+        head[24..32].copy_from_slice(&self.segment.base.to_be_bytes());
+        head[32..40].copy_from_slice(&marks.compacted_end.to_be_bytes());
+        if let Some((horizon_ms, offset)) = marks.tombstone {
+            head[40..48].copy_from_slice(&horizon_ms.to_be_bytes());
+            head[48..56].copy_from_slice(&offset.to_be_bytes());
+            head[56] = 1;
+        }
         let crc = crc32_iscsi(&head[..60]);
         head[60..].copy_from_slice(&crc.to_be_bytes());
         head
@@ -86,7 +151,7 @@ impl FileId {
     /// Checks that `head` is this file's header. The error says what is wrong.
     pub fn check_header(&self, head: &[u8; FILE_HEADER as usize]) -> Result<(), String> {
         match (&head[8..]).get_u32() {
-            _ if head == &self.header() => Ok(()),
+            _ if head == &self.header(CompactionMarks::decode(head)) => Ok(()),
             VERSION => Err("the file header is damaged, or belongs to another partition or offset".to_owned()),
             version => Err(format!("unsupported format version {version}, expected {VERSION}")),
         }
@@ -145,7 +210,7 @@ mod tests {
                 topic: TopicId(7),
                 index: 3,
             },
-            base: 42,
+            segment: SegmentId::appended(42),
             kind: FileKind::Segment,
         };
         assert_eq!(id.name(), "7-3-00000000000000000042.log");
@@ -171,9 +236,9 @@ mod tests {
             assert_eq!(IndexEntry::decode(&bytes), None);
         }
         let id = FileId::parse("7-3-00000000000000000042.index").unwrap();
-        assert_eq!(id.check_header(&id.header()), Ok(()));
+        assert_eq!(id.check_header(&id.header(CompactionMarks::default())), Ok(()));
         for bit in 0..FILE_HEADER as usize * 8 {
-            let mut head = id.header();
+            let mut head = id.header(CompactionMarks::default());
             head[bit / 8] ^= 1 << (bit % 8);
             assert!(id.check_header(&head).is_err());
         }

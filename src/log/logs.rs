@@ -4,11 +4,12 @@ use super::files::{FileCache, open_limit};
 use super::partition::{ClientTraffic, PartitionLog, PartitionLogState};
 use super::recovery::Listing;
 use super::shared::{LogContext, LogHealth};
-use super::writer::{flush, remove_files, write_rounds};
-use super::{LogCheckpoint, LogConfig};
-use cluster::fs::FileSystem;
+use super::writer::{remove_files, retry_while_full, write_rounds};
+use super::{LogCheckpoint, LogConfig, Offset};
+use cluster::fs::{FileSystem, is_full};
 use cluster::ids::{PartitionId, TopicId};
 use cluster::threads::{self, Thread};
+use cluster::wal::Extents;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
 use std::io;
@@ -27,15 +28,18 @@ const SYNC_THREADS: usize = 8;
 /// All partition logs of a node.
 pub struct Logs {
     shared: Arc<LogContext>,
-    partitions: RwLock<HashMap<PartitionId, Arc<PartitionLog>>>,
+    partitions: Arc<Partitions>,
     /// What clients wrote to and read from partitions that have moved to other members since.
     moved: Mutex<HashMap<PartitionId, ClientTraffic>>,
     threads: Mutex<Option<Threads>>,
 }
 
+type Partitions = RwLock<HashMap<PartitionId, Arc<PartitionLog>>>;
+
 struct Threads {
     writer: Thread,
     remover: Thread,
+    sweeper: Thread,
 }
 
 impl Logs {
@@ -59,13 +63,16 @@ impl Logs {
             partitions.insert(id, PartitionLog::new(id, shared.clone(), state));
         }
         listing.remove_orphans(&shared.files)?;
+        let partitions = Arc::new(RwLock::new(partitions));
+        let swept = partitions.clone();
         let threads = Threads {
             writer: spawn("log-writer", &shared, write_rounds)?,
             remover: spawn("log-remover", &shared, remove_files)?,
+            sweeper: spawn("log-sweeper", &shared, move |shared| sweep_extents(shared, &swept))?,
         };
         Ok(Arc::new(Self {
             shared,
-            partitions: RwLock::new(partitions),
+            partitions,
             moved: Mutex::default(),
             threads: Mutex::new(Some(threads)),
         }))
@@ -151,7 +158,10 @@ impl Logs {
         };
         Box::new(move || {
             for log in &logs {
-                flush(log, true)?;
+                retry_while_full(&shared, || log.flush(true))?;
+            }
+            if let Some(extents) = shared.config.extents.as_ref() {
+                retry_while_full(&shared, || sync_extents(&shared, extents))?;
             }
             // Taken only now: a job that waits for disk space must not hold up the others.
             let _one = shared.syncing.lock();
@@ -173,6 +183,10 @@ impl Logs {
         join(threads.writer);
         self.shared.close_remover();
         join(threads.remover);
+        if let Some(extents) = &self.shared.config.extents {
+            extents.stop_sweeper();
+        }
+        join(threads.sweeper);
     }
 }
 
@@ -218,7 +232,33 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     shared.files.sync_names()
 }
 
-fn spawn(name: &str, shared: &Arc<LogContext>, run: fn(&LogContext)) -> io::Result<Thread> {
+fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
+    let _one = shared.syncing.lock();
+    shared.check()?;
+    // Fails under the lock, so that no other job repeats a failed sync.
+    extents.sync().inspect_err(|error| {
+        if !is_full(error) {
+            shared.fail(error);
+        }
+    })
+}
+
+/// The sweeper thread.
+fn sweep_extents(shared: &LogContext, partitions: &Partitions) {
+    let first_needed = |id| {
+        partitions
+            .read()
+            .get(&id)
+            .map_or(Offset::MAX, |log| log.first_needed_extent())
+    };
+    if let Some(extents) = &shared.config.extents
+        && let Err(error) = extents.run_sweeper(&first_needed)
+    {
+        shared.fail(&error);
+    }
+}
+
+fn spawn(name: &str, shared: &Arc<LogContext>, run: impl FnOnce(&LogContext) + Send + 'static) -> io::Result<Thread> {
     let shared = shared.clone();
     threads::spawn(name, move || run(&shared))
 }

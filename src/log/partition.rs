@@ -1,7 +1,8 @@
 //! One partition's log: appends, trims and rolls, and the state that is kept in memory.
 
 use super::epochs::Epochs;
-use super::format::{FileId, FileKind};
+use super::extent::REFERENCE_LEN;
+use super::format::{FileId, FileKind, SegmentId};
 use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
@@ -55,6 +56,10 @@ pub struct PartitionLog {
 pub(super) struct PartitionLogState {
     pub log_start: Offset,
     pub log_end: Offset,
+    /// The log end of the last durable checkpoint. Recovery keeps everything below it.
+    pub checkpoint_end: Offset,
+    /// How often compaction has replaced segments.
+    pub rewrites: u64,
     pub epochs: Epochs,
     /// Contiguous; all but the last are closed.
     pub segments: VecDeque<Segment>,
@@ -72,7 +77,7 @@ pub(super) struct PartitionLogState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor {
     pub offset: Offset,
-    pub segment: Offset,
+    pub segment: SegmentId,
     pub position: u64,
 }
 
@@ -82,9 +87,9 @@ impl PartitionLogState {
         self.segments.partition_point(|s| s.base <= offset).checked_sub(1)
     }
 
-    /// The segment with base offset `base`.
-    pub fn segment(&mut self, base: Offset) -> Option<&mut Segment> {
-        let at = self.segments.binary_search_by_key(&base, |s| s.base).ok()?;
+    /// A segment, unless it was removed or replaced.
+    pub fn segment(&mut self, id: SegmentId) -> Option<&mut Segment> {
+        let at = self.segments.binary_search_by_key(&id, Segment::id).ok()?;
         Some(&mut self.segments[at])
     }
 
@@ -94,7 +99,7 @@ impl PartitionLogState {
     }
 
     /// The remembered position of the batch that begins with `offset`.
-    pub fn cursor(&self, offset: Offset, segment: Offset) -> Option<u64> {
+    pub fn cursor(&self, offset: Offset, segment: SegmentId) -> Option<u64> {
         self.cursors
             .iter()
             .find(|c| c.offset == offset && c.segment == segment)
@@ -129,7 +134,7 @@ impl PartitionLog {
     /// # Panics
     ///
     /// If the batch does not begin at the log end: the caller assigned wrong offsets.
-    pub fn append(self: &Arc<Self>, batch: StampedBatch) {
+    pub fn append(self: &Arc<Self>, mut batch: StampedBatch) {
         self.shared.wait_for_room();
         let len = batch.len() as u64;
         let config = &self.shared.config;
@@ -146,8 +151,12 @@ impl PartitionLog {
             state.log_end,
             self.id,
         );
+        batch.extent = batch.extent.filter(|extent| {
+            let extents = config.extents.as_ref().filter(|_| len > REFERENCE_LEN as u64);
+            extents.is_some_and(|extents| extents.claim(*extent, self.id, batch.last_offset))
+        });
         state.epochs.note(batch.leader_epoch, batch.base_offset);
-        let has_room = |s: &Segment| !s.closed && s.len.saturating_add(len) <= config.segment_bytes;
+        let has_room = |s: &Segment| !s.closed && s.len + s.extent_bytes + len <= config.segment_bytes;
         if !state.segments.back().is_some_and(has_room) {
             if let Some(last) = state.segments.back_mut() {
                 last.close(batch.base_offset);
@@ -220,13 +229,14 @@ impl PartitionLog {
         while !state.segments.is_empty() && state.segment_end(0) <= to {
             if let Some(segment) = state.segments.pop_front() {
                 state.size -= segment.data_len();
-                segments.push(segment.base);
+                segments.push(segment.id());
             }
         }
         let first = state.segments.front().map_or(Offset::MAX, |s| s.base);
         let cost = state.tail.drop_while(|batch| batch.segment < first);
         drop(guard);
         self.shared.release_tail(cost);
+        self.shared.trimmed(self.id);
         if last || !segments.is_empty() {
             let log = self.clone();
             self.shared.remove(Removal { log, segments, last });
@@ -256,11 +266,11 @@ impl PartitionLog {
     pub fn retention_point(&self, now_ms: i64, retain_ms: Option<u64>, retain_bytes: Option<u64>) -> Offset {
         let segments = self.segments();
         let (mut point, mut size) = (self.log_start(), segments.iter().map(|(.., len)| len).sum::<u64>());
-        for (n, &(base, end, len)) in segments.iter().enumerate() {
+        for (n, &(id, end, len)) in segments.iter().enumerate() {
             let large = n + 1 < segments.len() && retain_bytes.is_some_and(|bytes| size - len >= bytes);
             let old = || {
                 let age = retain_ms?;
-                let mut newest = self.last_append_ms(base)?;
+                let mut newest = self.last_append_ms(id)?;
                 let mut behind = segments[n + 1..].iter();
                 while newest > now_ms {
                     newest = self.last_append_ms(behind.next()?.0)?;
@@ -276,21 +286,21 @@ impl PartitionLog {
         point
     }
 
-    /// Base offset, end offset and bytes of each segment.
-    pub(super) fn segments(&self) -> Vec<(Offset, Offset, u64)> {
+    /// Id, end offset and bytes of each segment.
+    pub(super) fn segments(&self) -> Vec<(SegmentId, Offset, u64)> {
         let state = self.state.lock();
         let segments = state.segments.iter().enumerate();
         segments
-            .map(|(n, segment)| (segment.base, state.segment_end(n), segment.data_len()))
+            .map(|(n, segment)| (segment.id(), state.segment_end(n), segment.data_len()))
             .collect()
     }
 
     /// Append time of a segment's last batch; `None` if unknown.
-    fn last_append_ms(&self, base: Offset) -> Option<i64> {
-        match self.times(base) {
+    pub(super) fn last_append_ms(&self, id: SegmentId) -> Option<i64> {
+        match self.times(id) {
             Ok(times) => Some(times?.last_append_ms),
             Err(e) => {
-                tracing::warn!(partition = %self.id, segment = base, error = %e, "can't read a segment's append time: retention keeps the segment");
+                tracing::warn!(partition = %self.id, segment = id.base, error = %e, "can't read a segment's append time: retention keeps the segment");
                 None
             }
         }
@@ -319,24 +329,42 @@ impl PartitionLog {
     pub fn checkpoint(&self) -> LogCheckpoint {
         let state = self.state.lock();
         let last = state.segments.back();
+        let with_extents = state.segments.iter().filter(|s| s.extent_bytes > 0);
         LogCheckpoint {
             log_start: state.log_start,
             log_end: state.log_end,
             segment: last.map(|s| s.base),
             segment_len: last.map_or(0, |s| s.len),
             epochs: state.epochs.list.clone(),
+            extent_bytes: with_extents.map(|s| (s.base, s.extent_bytes)).collect(),
         }
     }
 
-    pub(super) fn file(&self, base: Offset, kind: FileKind) -> FileId {
+    /// Reports that a checkpoint with this log end is durable. Compaction may replace the segments below it.
+    pub fn checkpointed(&self, log_end: Offset) {
+        self.state.lock().checkpoint_end = log_end;
+    }
+
+    /// Runs a lookup in files, and repeats it if compaction has replaced segments meanwhile.
+    pub(super) fn between_rewrites<T>(&self, lookup: impl Fn() -> T) -> T {
+        loop {
+            let before = self.state.lock().rewrites;
+            let found = lookup();
+            if self.state.lock().rewrites == before {
+                return found;
+            }
+        }
+    }
+
+    pub(super) fn file(&self, segment: SegmentId, kind: FileKind) -> FileId {
         FileId {
             partition: self.id,
-            base,
+            segment,
             kind,
         }
     }
 }
 
-fn is_older(then_ms: i64, now_ms: i64, age_ms: u64) -> bool {
+pub(super) fn is_older(then_ms: i64, now_ms: i64, age_ms: u64) -> bool {
     i64::try_from(age_ms).is_ok_and(|age| now_ms.saturating_sub(age) > then_ms)
 }

@@ -3,12 +3,12 @@
 //! Data that this process wrote is served unverified while it stays in the page cache. All other data is verified once,
 //! on its first read, and the verified ranges are remembered. Clients check every batch anyway.
 
-use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry};
+use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::{Cursor, PartitionLog, PartitionLogState};
-use super::scan::{BatchScanner, Damage, WINDOW};
+use super::scan::{BatchLocation, BatchScanner, Damage, WINDOW};
 use super::segment::ByteRanges;
-use super::{Offset, PackedBatch, Piece, ReadError, Slice};
+use super::{Offset, Piece, ReadError, Slice};
 use cluster::fs::File;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ const PRELOAD: usize = 128 << 10;
 pub(super) struct SegmentView {
     /// The requested offset.
     pub at: Offset,
-    pub base: Offset,
+    pub id: SegmentId,
     /// Position of the batch that begins with `at`, if known.
     start: Option<u64>,
     /// The end of the written batches: position, and the offset after them.
@@ -55,10 +55,10 @@ impl PartitionLogState {
         };
         Some(SegmentView {
             at,
-            base: segment.base,
+            id: segment.id(),
             start: match at == segment.base {
                 true => Some(FILE_HEADER),
-                false => self.cursor(at, segment.base),
+                false => self.cursor(at, segment.id()),
             },
             end: (segment.written, end),
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
@@ -70,6 +70,10 @@ impl PartitionLogState {
 }
 
 impl SegmentView {
+    fn is_verified(&self, batch: &BatchLocation) -> bool {
+        batch.position >= self.own_from || self.verified.covers(batch.position, batch.end())
+    }
+
     /// The part of the index file that is needed to find the requested offset: (from, to). `None` if its position is
     /// known.
     fn index_range(&self) -> Option<(u64, u64)> {
@@ -105,14 +109,14 @@ impl PartitionLog {
         };
         let Some(view) = view else { return };
         let load = |kind, (from, to): (u64, u64)| {
-            if let Ok(file) = self.shared.files.open(self.file(view.base, kind)) {
+            if let Ok(file) = self.shared.files.open(self.file(view.id, kind)) {
                 for at in (from..to).step_by(PRELOAD) {
                     file.preload(at, (to - at).min(PRELOAD as u64));
                 }
             }
         };
         // The read may have skipped bytes that `is_warm` needs: those of batches that were verified earlier, and those
-        // behind packed batches, which take less space than `max_bytes`.
+        // behind references, which take less space than `max_bytes`.
         if let Some(range) = view.index_range() {
             load(FileKind::Index, range);
         }
@@ -120,6 +124,28 @@ impl PartitionLog {
     }
 
     fn read_if(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        first_whole: bool,
+        may_wait: bool,
+    ) -> Result<Option<Slice>, ReadError> {
+        let read = self.between_rewrites(|| self.read_segments(from, max_bytes, first_whole, may_wait));
+        {
+            // A trim may have come before the read held the files. Their extents may be holes by now.
+            let state = self.state.lock();
+            let is_empty = matches!(&read, Ok(Some(slice)) if slice.bytes == 0);
+            if from < state.log_start && !is_empty {
+                return Err(out_of_range(&state, from));
+            }
+        }
+        if let Err(error @ ReadError::Storage { .. }) = &read {
+            tracing::error!(partition = %self.id, %error, "stored records can't be read");
+        }
+        read
+    }
+
+    fn read_segments(
         &self,
         from: Offset,
         max_bytes: usize,
@@ -159,14 +185,7 @@ impl PartitionLog {
                 Ok(Stop::Cold) => return Ok((slice.bytes > 0).then_some(slice)),
                 // Return the good data. The next read, from the damaged batch on, reports the error.
                 Err(_) if slice.bytes > 0 => return Ok(Some(slice)),
-                Err(error) => {
-                    let state = self.state.lock();
-                    if from < state.log_start {
-                        return Err(out_of_range(&state, from));
-                    }
-                    tracing::error!(partition = %self.id, %error, "stored records can't be read");
-                    return Err(error);
-                }
+                Err(error) => return Err(error),
             }
         }
     }
@@ -180,45 +199,31 @@ impl PartitionLog {
         first_whole: bool,
         may_wait: bool,
     ) -> Result<Stop, ReadError> {
-        let file = self.open_segment(view.base)?;
+        let file = self.open_segment(view.id)?;
         let mut scanner = BatchScanner::new(&*file, self.seek(view), view.end);
         let (mut added, mut end, mut verified_from) = (0, 0, None);
         let stop = loop {
             // The next header may lie far behind the bytes that are known to be in memory.
-            if added > 0 && slice.bytes >= max_bytes {
+            if slice.bytes > 0 && slice.bytes >= max_bytes {
                 break Stop::Full;
             }
-            let Some(batch) = scanner.next().map_err(|damage| self.damaged(view.base, damage))? else {
+            let Some(batch) = scanner.next().map_err(|damage| self.damaged(view.id, damage))? else {
                 break Stop::End;
             };
             if batch.last < view.at {
                 continue;
             }
-            let size = batch.packed.unwrap_or(batch.len as usize);
-            if added == MAX_BATCHES || !slice.admits(size, max_bytes, first_whole) {
-                break Stop::Full;
-            }
-            if batch.position < view.own_from && !view.verified.covers(batch.position, batch.end()) {
-                if !may_wait {
+            if !batch.is_filler {
+                if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, max_bytes, first_whole) {
+                    break Stop::Full;
+                }
+                if !self.add_batch(view, &file, &mut scanner, &batch, slice, may_wait)? {
                     break Stop::Cold;
                 }
-                scanner
-                    .verify(&batch)
-                    .map_err(|damage| self.damaged(view.base, damage))?;
+            }
+            if !view.is_verified(&batch) {
                 verified_from.get_or_insert(batch.position);
             }
-            let stored = Piece::File {
-                file: file.clone(),
-                position: batch.position,
-                len: batch.len as usize,
-            };
-            slice.push(match batch.packed {
-                Some(len) => {
-                    let packed = PackedBatch::in_file(stored, len);
-                    Piece::Packed(packed.map_err(|error| self.io_error(view.base, &error))?)
-                }
-                None => stored,
-            });
             slice.next = batch.last + 1;
             (added, end) = (added + 1, batch.end());
         };
@@ -226,11 +231,11 @@ impl PartitionLog {
             let state = &mut *self.state.lock();
             let cursor = Cursor {
                 offset: slice.next,
-                segment: view.base,
+                segment: view.id,
                 position: end,
             };
             state.set_cursor(view.at, cursor);
-            if let (Some(from), Some(segment)) = (verified_from, state.segment(view.base)) {
+            if let (Some(from), Some(segment)) = (verified_from, state.segment(view.id)) {
                 // Later bytes were not verified. They must be, once they are read back from the disk.
                 segment.verified.add(from, end.min(view.own_from));
             }
@@ -238,17 +243,72 @@ impl PartitionLog {
         Ok(stop)
     }
 
+    /// Adds a batch of the segment `file` to `slice`. Returns `false` if that needs the disk, unless the caller
+    /// `may_wait`.
+    fn add_batch(
+        &self,
+        view: &SegmentView,
+        file: &Arc<dyn File>,
+        scanner: &mut BatchScanner<'_>,
+        batch: &BatchLocation,
+        slice: &mut Slice,
+        may_wait: bool,
+    ) -> Result<bool, ReadError> {
+        let is_verified = view.is_verified(batch);
+        if !is_verified && !may_wait {
+            return Ok(false);
+        }
+        if let Some(reference) = &batch.reference {
+            let Some(file) = self.open_extent(reference.extent, may_wait)? else {
+                return Ok(false);
+            };
+            if !is_verified || !reference.is_cached(&*file) {
+                if is_verified {
+                    self.left_page_cache(view.id);
+                }
+                if !may_wait {
+                    return Ok(false);
+                }
+                self.verify_extent(reference, &*file)?;
+            }
+            reference.pieces(file).into_iter().for_each(|piece| slice.push(piece));
+            return Ok(true);
+        }
+        let damaged = |damage| self.damaged(view.id, damage);
+        if !is_verified {
+            scanner.verify(batch).map_err(damaged)?;
+        }
+        // Between fillers, each small batch would need a system call of its own.
+        slice.push(
+            match batch.is_packed || view.id.rewrite.is_some() && batch.size < WINDOW {
+                true => Piece::Memory(scanner.load(batch).map_err(damaged)?),
+                false => Piece::File {
+                    file: file.clone(),
+                    position: batch.position,
+                    len: batch.size,
+                },
+            },
+        );
+        Ok(true)
+    }
+
+    /// Notes that bytes of a segment are read back from the disk. They must be verified.
+    fn left_page_cache(&self, id: SegmentId) {
+        if let Some(segment) = self.state.lock().segment(id) {
+            segment.own_from = segment.own_from.max(segment.written);
+        }
+    }
+
     /// Whether `bytes` of a segment from the requested offset on are likely in memory.
     fn is_warm(&self, view: &SegmentView, bytes: usize) -> bool {
         let is_cached = |kind, (from, to): (u64, u64)| {
-            let file = self.shared.files.opened(self.file(view.base, kind));
+            let file = self.shared.files.opened(self.file(view.id, kind));
             file.is_some_and(|file| file.is_cached(from, to.saturating_sub(from)))
         };
         let index_is_cached = view.index_range().is_none_or(|range| is_cached(FileKind::Index, range));
         let is_warm = index_is_cached && is_cached(FileKind::Segment, self.segment_range(view, bytes));
-        if !is_warm && let Some(segment) = self.state.lock().segment(view.base) {
-            // What is read back from the disk must be verified.
-            segment.own_from = segment.own_from.max(segment.written);
+        if !is_warm {
+            self.left_page_cache(view.id);
         }
         is_warm
     }
@@ -268,7 +328,7 @@ impl PartitionLog {
         }
         match self.search(view, |entry| entry.offset <= view.at).0 {
             Some(entry) => (entry.position, entry.offset),
-            None => (FILE_HEADER, view.base),
+            None => (FILE_HEADER, view.id.base),
         }
     }
 
@@ -283,11 +343,11 @@ impl PartitionLog {
         if n > 0 {
             return (Some(view.pending[n - 1]), above);
         }
-        let id = self.file(view.base, FileKind::Index);
+        let id = self.file(view.id, FileKind::Index);
         match index::search(&self.shared.files, id, view.indexed, before) {
             Ok((found, next)) => (found, next.or(above)),
             Err(error) => {
-                if let Some(segment) = self.state.lock().segment(view.base)
+                if let Some(segment) = self.state.lock().segment(view.id)
                     && !std::mem::replace(&mut segment.index_damaged, true)
                 {
                     tracing::warn!(file = id.name(), %error, "can't read the index, scanning the segment instead");
@@ -297,25 +357,25 @@ impl PartitionLog {
         }
     }
 
-    pub(super) fn open_segment(&self, base: Offset) -> Result<Arc<dyn File>, ReadError> {
-        let file = self.shared.files.open(self.file(base, FileKind::Segment));
-        file.map_err(|error| self.io_error(base, &error))
+    pub(super) fn open_segment(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
+        let file = self.shared.files.open(self.file(id, FileKind::Segment));
+        file.map_err(|error| self.io_error(id, &error))
     }
 
-    fn io_error(&self, base: Offset, error: &std::io::Error) -> ReadError {
+    fn io_error(&self, id: SegmentId, error: &std::io::Error) -> ReadError {
         let (position, why) = (0, error.to_string());
-        self.damaged(base, Damage { position, why })
+        self.damaged(id, Damage { position, why })
     }
 
     /// The error for a record whose segment file is missing.
     pub(super) fn missing(&self, offset: Offset) -> ReadError {
         let why = format!("the segment file with offset {offset} is missing");
-        self.damaged(offset, Damage { position: 0, why })
+        self.damaged(SegmentId::appended(offset), Damage { position: 0, why })
     }
 
-    pub(super) fn damaged(&self, base: Offset, damage: Damage) -> ReadError {
+    pub(super) fn damaged(&self, id: SegmentId, damage: Damage) -> ReadError {
         ReadError::Storage {
-            file: self.file(base, FileKind::Segment).name(),
+            file: self.file(id, FileKind::Segment).name(),
             position: damage.position,
             why: damage.why,
         }

@@ -4,15 +4,18 @@
 //! first segments of a log may be missing, or all of them. Until the replay has deleted their records, reads of these
 //! fail. If it never does, the files were lost. A missing active segment after an existing one, or one shorter than its
 //! checkpoint, is damage in any case: recovery fails.
+//!
+//! Compaction replaces only segments that a checkpoint covers. If a crash leaves both, the new segment counts.
 
 use super::epochs::Epochs;
 use super::files::FileCache;
-use super::format::{ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry};
+use super::format::{CompactionMarks, ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry, SegmentId};
 use super::partition::PartitionLogState;
 use super::scan::{BatchScanner, Damage};
 use super::segment::{Segment, SegmentTimes};
 use super::{LogCheckpoint, Offset, index};
 use cluster::ids::PartitionId;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 
@@ -25,23 +28,36 @@ struct SegmentFiles {
 
 /// The files in the directory.
 pub(super) struct Listing {
-    partitions: HashMap<PartitionId, BTreeMap<Offset, SegmentFiles>>,
+    partitions: HashMap<PartitionId, BTreeMap<SegmentId, SegmentFiles>>,
 }
 
 impl Listing {
     /// Lists the directory.
     pub fn read(files: &FileCache) -> io::Result<Self> {
-        let mut partitions: HashMap<PartitionId, BTreeMap<Offset, SegmentFiles>> = HashMap::new();
+        let mut partitions: HashMap<PartitionId, BTreeMap<SegmentId, SegmentFiles>> = HashMap::new();
         for entry in files.list()? {
             let Some(id) = FileId::parse(&entry.name).filter(|_| !entry.is_dir) else {
                 tracing::warn!(name = entry.name, "unknown file in the log directory, ignored");
                 continue;
             };
-            let found = partitions.entry(id.partition).or_default().entry(id.base).or_default();
+            let found = partitions
+                .entry(id.partition)
+                .or_default()
+                .entry(id.segment)
+                .or_default();
             match id.kind {
                 FileKind::Segment => found.segment = Some(entry.len),
                 FileKind::Index => found.index = Some(entry.len),
+                FileKind::Draft => files.remove(id)?,
             }
+        }
+        if partitions
+            .values()
+            .flat_map(BTreeMap::keys)
+            .any(|id| id.rewrite.is_some())
+        {
+            // A killed compaction may have left a name in memory only. It must be durable before what it replaces goes.
+            files.sync_dir()?;
         }
         Ok(Self { partitions })
     }
@@ -61,25 +77,33 @@ impl Listing {
         let mut state = PartitionLogState {
             log_start,
             log_end,
+            checkpoint_end: log_end,
             epochs: Epochs {
                 list: checkpoint.epochs,
             },
             ..PartitionLogState::default()
         };
         let found = self.partitions.remove(&partition).unwrap_or_default();
-        let mut found = found.into_iter().peekable();
-        while let Some((base, lens)) = found.next() {
-            let next = found.peek().map_or(Offset::MAX, |(next, _)| *next);
-            let is_active = Some(base) == checkpoint.segment;
-            let is_needed = is_active || Some(base) < checkpoint.segment && next > log_start;
+        let extent_bytes: HashMap<Offset, u64> = checkpoint.extent_bytes.into_iter().collect();
+        let mut found = remove_replaced(files, partition, found, log_end)?
+            .into_iter()
+            .peekable();
+        while let Some((name, lens)) = found.next() {
+            let SegmentId { base, rewrite } = name;
+            let next = found.peek().map_or(Offset::MAX, |(next, _)| next.base);
+            let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
+            let is_needed = match rewrite {
+                Some(rewrite) => rewrite.end > log_start,
+                None => is_active || Some(base) < checkpoint.segment && next > log_start,
+            };
             // An index without its segment is left over from a removal.
             let Some(len) = lens.segment.filter(|_| is_needed) else {
-                remove(files, partition, base, lens)?;
+                remove(files, partition, name, lens)?;
                 continue;
             };
-            let id = segment_id(partition, base);
+            let id = segment_file(partition, name);
             let indexed = lens.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64;
-            let segment = if is_active {
+            let mut segment = if is_active {
                 if len < checkpoint.segment_len {
                     let why = format!("{len} bytes, but its checkpoint has {}", checkpoint.segment_len);
                     return Err(damaged(files, id, &why));
@@ -93,15 +117,25 @@ impl Listing {
             } else {
                 Segment::found(base, len, indexed)
             };
+            segment.rewrite = rewrite;
+            match rewrite {
+                // Without its marks, the segment is compacted again.
+                Some(_) => segment.marks = read_marks(files, id).unwrap_or_default(),
+                None => segment.extent_bytes = extent_bytes.get(&base).copied().unwrap_or(0),
+            }
             state.size += segment.data_len();
             state.segments.push_back(segment);
         }
-        let newest = state.segments.back().map(|segment| segment.base);
-        if let Some(base) = checkpoint
-            .segment
-            .filter(|_| newest.is_some() && newest != checkpoint.segment)
+        if let (Some(newest), Some(base)) = (state.segments.back(), checkpoint.segment)
+            && newest
+                .rewrite
+                .map_or(newest.base != base, |rewrite| rewrite.end != log_end)
         {
-            return Err(damaged(files, segment_id(partition, base), "missing"));
+            return Err(damaged(
+                files,
+                segment_file(partition, SegmentId::appended(base)),
+                "missing",
+            ));
         }
         if log_start < log_end && state.segment_of(log_start).is_none() {
             let first = state.segments.front().map_or(log_end, |segment| segment.base);
@@ -113,26 +147,65 @@ impl Listing {
     /// Removes the files of partitions without a checkpoint.
     pub fn remove_orphans(self, files: &FileCache) -> io::Result<()> {
         for (partition, found) in self.partitions {
-            for (base, lens) in found {
-                remove(files, partition, base, lens)?;
+            for (segment, lens) in found {
+                remove(files, partition, segment, lens)?;
             }
         }
         Ok(())
     }
 }
 
-fn remove(files: &FileCache, partition: PartitionId, base: Offset, lens: SegmentFiles) -> io::Result<()> {
+/// Removes the segments that compaction has replaced, and what it left unfinished. Returns the others, in order.
+fn remove_replaced(
+    files: &FileCache,
+    partition: PartitionId,
+    found: BTreeMap<SegmentId, SegmentFiles>,
+    log_end: Offset,
+) -> io::Result<Vec<(SegmentId, SegmentFiles)>> {
+    let mut found = Vec::from_iter(found);
+    // A segment then comes before all that it replaces.
+    found.sort_by_key(|(id, _)| (id.base, Reverse(id.rewrite)));
+    let (mut kept, mut replaced_to) = (Vec::new(), Offset::MIN);
+    for (id, lens) in found {
+        let is_unfinished = id
+            .rewrite
+            .is_some_and(|rewrite| lens.segment.is_none() || rewrite.end > log_end);
+        if is_unfinished || id.base < replaced_to {
+            remove(files, partition, id, lens)?;
+        } else {
+            replaced_to = id.rewrite.map_or(replaced_to, |rewrite| rewrite.end);
+            kept.push((id, lens));
+        }
+    }
+    Ok(kept)
+}
+
+fn read_marks(files: &FileCache, id: FileId) -> io::Result<CompactionMarks> {
+    let mut head = [0; FILE_HEADER as usize];
+    files.open(id)?.read_exact_at(&mut head, 0)?;
+    Ok(CompactionMarks::decode(&head))
+}
+
+fn remove(files: &FileCache, partition: PartitionId, segment: SegmentId, lens: SegmentFiles) -> io::Result<()> {
     for (kind, len) in [(FileKind::Segment, lens.segment), (FileKind::Index, lens.index)] {
         if len.is_some() {
-            files.remove(FileId { partition, base, kind })?;
+            files.remove(FileId {
+                partition,
+                segment,
+                kind,
+            })?;
         }
     }
     Ok(())
 }
 
-fn segment_id(partition: PartitionId, base: Offset) -> FileId {
+fn segment_file(partition: PartitionId, segment: SegmentId) -> FileId {
     let kind = FileKind::Segment;
-    FileId { partition, base, kind }
+    FileId {
+        partition,
+        segment,
+        kind,
+    }
 }
 
 fn damaged(files: &FileCache, id: FileId, why: &str) -> io::Error {
@@ -152,7 +225,7 @@ fn open_active(
     indexed: u64,
     index_interval: u32,
 ) -> io::Result<Segment> {
-    let mut segment = Segment::found(id.base, end.0, indexed);
+    let mut segment = Segment::found(id.segment.base, end.0, indexed);
     segment.closed = false;
     let index_id = FileId {
         kind: FileKind::Index,
@@ -165,7 +238,7 @@ fn open_active(
         );
         // Treat the batches as new, so that retention keeps them.
         let first = IndexEntry {
-            offset: id.base,
+            offset: id.segment.base,
             position: FILE_HEADER,
             append_ms: i64::MAX,
             max_before: i64::MIN,

@@ -1,7 +1,9 @@
 //! Scans a segment file by batch headers, and verifies checksums.
 
 use super::Offset;
-use crate::record::{self, BatchHeader, HEADER_LEN, PACKED_HEAD};
+use super::extent::{REFERENCE_LEN, Reference};
+use crate::record::{self, BatchHeader, HEADER_LEN};
+use bytes::{Buf, Bytes};
 use cluster::fs::File;
 
 /// Read size while batches are small.
@@ -18,9 +20,14 @@ pub(super) struct BatchLocation {
     pub base: Offset,
     pub last: Offset,
     pub max_timestamp: i64,
-    /// The batch's size before packing, if it is packed.
-    pub packed: Option<usize>,
-    crc: u32,
+    /// The batch has no records: see [`StampedBatch::fillers`](super::StampedBatch::fillers).
+    pub is_filler: bool,
+    /// An earlier version compressed the batch: see [`record::unpack`].
+    pub is_packed: bool,
+    /// Set if the records are in the write-ahead log.
+    pub reference: Option<Reference>,
+    /// Bytes that readers get.
+    pub size: usize,
 }
 
 impl BatchLocation {
@@ -35,6 +42,14 @@ impl BatchLocation {
 pub(super) struct Damage {
     pub position: u64,
     pub why: String,
+}
+
+/// Verifies the checksum of a whole batch. The error says what is wrong.
+pub(super) fn check_crc(batch: &[u8]) -> Result<(), String> {
+    match (record::batch_crc(batch), (&batch[17..]).get_u32()) {
+        (crc, expected) if crc == expected => Ok(()),
+        (crc, expected) => Err(format!("checksum {crc:08x}, but the batch header has {expected:08x}")),
+    }
 }
 
 /// Reads consecutive batch headers. Fails if a batch does not begin with the offset after the previous one.
@@ -72,8 +87,10 @@ impl<'a> BatchScanner<'a> {
             };
         }
         let left = end.0 - position;
-        let bytes = self.read(position, left.min(PACKED_HEAD as u64) as usize)?;
-        let header = BatchHeader::parse(bytes).map_err(|e| damage(e.to_string()))?;
+        let bytes = self.read(position, left.min(REFERENCE_LEN as u64) as usize)?;
+        let reference = Reference::decode(bytes);
+        let head = reference.as_ref().map_or(bytes, |reference| &reference.head);
+        let header = BatchHeader::parse(head).map_err(|e| damage(e.to_string()))?;
         if header.base_offset != expected {
             return Err(damage(format!(
                 "base offset {}, expected {expected}",
@@ -85,15 +102,18 @@ impl<'a> BatchScanner<'a> {
             let why = format!("invalid last offset delta {}", header.last_offset_delta);
             return Err(damage(why));
         };
-        let len = u64::try_from(header.batch_len()).unwrap_or(0);
+        let mut size = usize::try_from(header.batch_len()).unwrap_or(0);
+        let len = reference.map_or(size, |_| REFERENCE_LEN) as u64;
         if !(HEADER_LEN as u64..=left).contains(&len) {
             let why = format!("batch length {}, but only {left} bytes are left", header.batch_len());
             return Err(damage(why));
         }
-        let sent = record::sent_len(&header, &bytes[HEADER_LEN..]).map_err(|e| damage(e.to_string()))?;
+        if header.is_packed() {
+            size = HEADER_LEN + (&bytes[HEADER_LEN..]).try_get_u32_le().unwrap_or(0) as usize;
+        }
         self.at = (position + len, next);
         if self.ahead < CHECK_WINDOW {
-            self.ahead = if len < WINDOW as u64 { WINDOW } else { PACKED_HEAD };
+            self.ahead = if len < WINDOW as u64 { WINDOW } else { REFERENCE_LEN };
         }
         Ok(Some(BatchLocation {
             position,
@@ -101,8 +121,10 @@ impl<'a> BatchScanner<'a> {
             base: expected,
             last: next - 1,
             max_timestamp: header.max_timestamp,
-            packed: header.is_packed().then_some(sent),
-            crc: header.crc,
+            is_filler: header.record_count == 0 && len == HEADER_LEN as u64,
+            is_packed: header.is_packed(),
+            reference,
+            size,
         }))
     }
 
@@ -110,14 +132,25 @@ impl<'a> BatchScanner<'a> {
     pub fn verify(&mut self, batch: &BatchLocation) -> Result<(), Damage> {
         // The next batches will probably be verified, too.
         self.ahead = CHECK_WINDOW;
-        let len = batch.len as usize;
-        let why = match record::sent_crc(&self.read(batch.position, len)?[..len]) {
-            Ok(crc) if crc == batch.crc => return Ok(()),
-            Ok(crc) => format!("checksum {crc:08x}, but the batch header has {:08x}", batch.crc),
-            Err(damage) => damage.to_string(),
+        let (position, len) = (batch.position, batch.len as usize);
+        let checked = match batch.is_packed {
+            true => check_crc(&self.load(batch)?),
+            false => check_crc(&self.read(position, len)?[..len]),
         };
-        let position = batch.position;
-        Err(Damage { position, why })
+        checked.map_err(|why| Damage { position, why })
+    }
+
+    /// Copies a batch that [`Self::next`] returned into memory, as readers get it. Not for references.
+    pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, Damage> {
+        let (position, len) = (batch.position, batch.len as usize);
+        let stored = &self.read(position, len)?[..len];
+        if !batch.is_packed {
+            return Ok(Bytes::copy_from_slice(stored));
+        }
+        record::unpack(stored).ok_or_else(|| Damage {
+            position,
+            why: "a packed batch is damaged".to_owned(),
+        })
     }
 
     /// At least `need` bytes at `position`.

@@ -4,7 +4,7 @@
 //!   FILE_HEADER <= written <= len       bytes in the file, bytes assigned (the difference is in the tail)
 //! ```
 
-use super::format::{FILE_HEADER, IndexEntry};
+use super::format::{CompactionMarks, FILE_HEADER, IndexEntry, Rewrite, SegmentId};
 use super::{Offset, StampedBatch};
 
 /// Maximal number of verified ranges per segment. Beyond it, the smallest is dropped and verified again when needed.
@@ -14,6 +14,11 @@ const MAX_RANGES: usize = 32;
 pub(super) struct Segment {
     /// Offset of the first record.
     pub base: Offset,
+    /// Set if compaction wrote the segment.
+    pub rewrite: Option<Rewrite>,
+    pub marks: CompactionMarks,
+    /// How many more bytes readers get than the file has, because they are in extents.
+    pub extent_bytes: u64,
     /// Length with the file header, including batches that are still in the tail.
     pub len: u64,
     /// Bytes in the file; 0 while there is no file.
@@ -77,9 +82,16 @@ impl Segment {
         }
     }
 
-    /// Bytes of batches.
+    pub fn id(&self) -> SegmentId {
+        SegmentId {
+            base: self.base,
+            rewrite: self.rewrite,
+        }
+    }
+
+    /// Bytes of batches, including their extents.
     pub fn data_len(&self) -> u64 {
-        self.len - FILE_HEADER
+        self.len - FILE_HEADER + self.extent_bytes
     }
 
     /// Assigns a position to a batch and returns it.
@@ -105,7 +117,8 @@ impl Segment {
                 times.max_timestamp.max(batch.max_timestamp)
             }),
         });
-        self.len += batch.len() as u64;
+        self.len += batch.file_len() as u64;
+        self.extent_bytes += (batch.len() - batch.file_len()) as u64;
         position
     }
 

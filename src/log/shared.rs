@@ -1,12 +1,13 @@
 //! State that all partition logs of a node share: files, the limit on unwritten bytes, and the queues of the background
 //! threads.
 
+use super::LogConfig;
 use super::files::FileCache;
+use super::format::SegmentId;
 use super::partition::PartitionLog;
-use super::{LogConfig, Offset};
 use cluster::ids::PartitionId;
 use cluster::threads::WakeSignal;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -48,6 +49,8 @@ pub(super) struct LogContext {
     pub health: watch::Sender<LogHealth>,
     /// One sync job at a time.
     pub syncing: Mutex<()>,
+    /// Read while compaction touches files, so that closing can wait for it.
+    compacting: RwLock<()>,
     unwritten: AtomicUsize,
     /// Unwritten bytes that start the next round.
     round_bytes: AtomicUsize,
@@ -71,7 +74,7 @@ struct Queue {
 /// Segments whose files must be deleted.
 pub(super) struct Removal {
     pub log: Arc<PartitionLog>,
-    pub segments: Vec<Offset>,
+    pub segments: Vec<SegmentId>,
     /// The partition was dropped.
     pub last: bool,
 }
@@ -100,6 +103,7 @@ impl LogContext {
             files,
             health: watch::Sender::default(),
             syncing: Mutex::default(),
+            compacting: RwLock::default(),
             unwritten: AtomicUsize::new(0),
             closing: AtomicBool::new(false),
             space: Mutex::default(),
@@ -232,6 +236,23 @@ impl LogContext {
         }
     }
 
+    /// Reports that a partition needs fewer extents than before.
+    pub fn trimmed(&self, id: PartitionId) {
+        if let Some(extents) = &self.config.extents {
+            extents.trimmed(id);
+        }
+    }
+
+    /// Runs a step of compaction that creates, renames or deletes files. `Interrupted` once the logs are closed: the
+    /// folder may have another owner by then.
+    pub fn while_open<T>(&self, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let _open = self.compacting.read();
+        match self.closing.load(Ordering::Acquire) {
+            true => Err(io::ErrorKind::Interrupted.into()),
+            false => self.check().and_then(|()| step()),
+        }
+    }
+
     /// Queues files for deletion by the remover thread.
     pub fn remove(&self, removal: Removal) {
         let mut removals = self.removals.lock();
@@ -283,6 +304,7 @@ impl LogContext {
             self.closing.store(true, Ordering::Release);
         }
         self.queue_changed.notify_all();
+        drop(self.compacting.write());
         let _space = self.space.lock();
         self.space_made.notify_all();
     }

@@ -1,7 +1,8 @@
 //! The tail of a partition: appended batches that are not in a file yet.
 
+use super::format::SegmentId;
 use super::partition::Cursor;
-use super::{Offset, PackedBatch, Piece, Slice, StampedBatch};
+use super::{Offset, Piece, Slice, StampedBatch};
 use std::collections::VecDeque;
 
 /// Memory of a batch in the tail, beyond its bytes.
@@ -61,22 +62,16 @@ impl Tail {
         let mut end = None;
         for tail in self.from(slice.next) {
             let batch = &tail.batch;
-            if !slice.admits(batch.packed.unwrap_or(batch.len()), max_bytes, first_whole) {
+            if !slice.admits(batch.len(), max_bytes, first_whole) {
                 break;
             }
-            let (head, rest) = (batch.head.clone(), batch.rest.clone());
-            match batch.packed {
-                Some(len) => slice.push(Piece::Packed(PackedBatch::in_memory(head, rest, len))),
-                None => [head, rest]
-                    .map(Piece::Memory)
-                    .into_iter()
-                    .for_each(|part| slice.push(part)),
-            }
+            slice.push(Piece::Memory(batch.head.clone()));
+            slice.push(Piece::Memory(batch.rest.clone()));
             slice.next = batch.last_offset + 1;
             end = Some(Cursor {
                 offset: slice.next,
-                segment: tail.segment,
-                position: tail.position + batch.len() as u64,
+                segment: SegmentId::appended(tail.segment),
+                position: tail.position + batch.file_len() as u64,
             });
         }
         end

@@ -1,10 +1,12 @@
 //! Tests of partition logs, on real files and on files that fail and crash.
 
+mod compaction;
 mod damage;
+mod extents;
 mod faults;
 mod model;
-mod packed;
 mod small;
+mod store;
 
 use super::*;
 use crate::record::{self, HEADER_LEN};
@@ -25,6 +27,7 @@ fn config(dir: impl Into<PathBuf>) -> LogConfig {
         segment_bytes: 4096,
         index_interval: 300,
         tail_bytes: 1 << 20,
+        extents: None,
     }
 }
 
@@ -56,33 +59,12 @@ fn batch(base: Offset, count: i32, size: usize, epoch: i32, append_ms: i64, max_
         leader_epoch: epoch,
         append_ms,
         max_timestamp,
-        packed: None,
-    }
-}
-
-/// The same batch, packed if that saves much.
-fn packed(batch: StampedBatch) -> StampedBatch {
-    let sent = Bytes::from(content(&batch));
-    let (header, records) = sent.split_first_chunk::<HEADER_LEN>().unwrap();
-    match record::pack(records) {
-        Some(packed) => StampedBatch {
-            head: record::packed_header(*header, packed.len()).to_vec().into(),
-            rest: packed,
-            packed: Some(sent.len()),
-            ..batch
-        },
-        None => batch,
+        extent: None,
     }
 }
 
 fn content(batch: &StampedBatch) -> Vec<u8> {
-    match batch.packed {
-        Some(_) => {
-            let header = batch.head.first_chunk().unwrap();
-            record::unpack(header, &batch.rest).unwrap().into()
-        }
-        None => [&batch.head[..], &batch.rest[..]].concat(),
-    }
+    [&batch.head[..], &batch.rest[..]].concat()
 }
 
 fn fetched(slice: &Slice) -> Vec<u8> {

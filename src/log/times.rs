@@ -1,27 +1,54 @@
 //! Lookups by time: the batch with a timestamp, and the append time of a batch.
 
-use super::format::{FILE_HEADER, FileKind, IndexEntry};
+use super::format::{FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::PartitionLog;
 use super::scan::BatchScanner;
 use super::segment::SegmentTimes;
 use super::{Offset, ReadError};
 
+/// Finds the append times of batches in offset order, with one search for each index entry.
+pub(super) struct AppendTimes<'a> {
+    log: &'a PartitionLog,
+    /// The last time found, and the offset up to which it holds.
+    known: (i64, Offset),
+}
+
+impl<'a> AppendTimes<'a> {
+    pub fn new(log: &'a PartitionLog) -> Self {
+        let known = (i64::MAX, Offset::MIN);
+        Self { log, known }
+    }
+
+    /// The append time of the batch with `offset`. If that was deleted, of the first batch of the log.
+    pub fn at(&mut self, offset: Offset) -> i64 {
+        if offset >= self.known.1 {
+            let found = self.log.append_time(offset.max(self.log.log_start()));
+            self.known = found.unwrap_or(self.known);
+        }
+        self.known.0
+    }
+}
+
 impl PartitionLog {
     /// Base offset of the first batch whose largest timestamp is at least `timestamp`. The caller finds the record in
     /// it.
     pub fn batch_by_timestamp(&self, timestamp: i64) -> Result<Option<Offset>, ReadError> {
+        self.between_rewrites(|| self.find_timestamp(timestamp))
+    }
+
+    fn find_timestamp(&self, timestamp: i64) -> Result<Option<Offset>, ReadError> {
         self.check_start()?;
-        for (base, end, _) in self.segments() {
-            let found = match self.times(base) {
+        for (id, end, _) in self.segments() {
+            let found = match self.times(id) {
                 Ok(Some(times)) if times.max_timestamp >= timestamp => {
-                    let from = self.state.lock().view(base);
+                    let from = self.state.lock().view(id.base);
                     let from = from.and_then(|view| self.search(&view, |entry| entry.max_before < timestamp).0);
-                    self.find(from.map_or(base, |entry| entry.offset), end, |max| max >= timestamp)
+                    self.find(from.map_or(id.base, |entry| entry.offset), end, |max| max >= timestamp)
                 }
                 times => times.map(|_| None),
             };
-            if let Some(found) = self.unless_removed(base, found)? {
+            if let Some(found) = self.unless_removed(id, found)? {
                 return Ok(Some(found));
             }
         }
@@ -30,17 +57,21 @@ impl PartitionLog {
 
     /// Base offset of the first batch with the largest timestamp (ListOffsets -3, KIP-734).
     pub fn batch_with_max_timestamp(&self) -> Result<Option<Offset>, ReadError> {
+        self.between_rewrites(|| self.find_max_timestamp())
+    }
+
+    fn find_max_timestamp(&self) -> Result<Option<Offset>, ReadError> {
         self.check_start()?;
         let log_start = self.log_start();
         let mut max = None;
-        for (base, end, _) in self.segments() {
-            let Some(times) = self.unless_removed(base, self.times(base))? else {
+        for (id, end, _) in self.segments() {
+            let Some(times) = self.unless_removed(id, self.times(id))? else {
                 continue;
             };
             if max.is_some_and(|max| times.max_timestamp <= max) {
                 continue;
             }
-            if base >= log_start {
+            if id.base >= log_start {
                 max = Some(times.max_timestamp);
                 continue;
             }
@@ -49,10 +80,10 @@ impl PartitionLog {
                 max = max.max(Some(timestamp));
                 false
             });
-            self.unless_removed(base, scanned)?;
+            self.unless_removed(id, scanned)?;
         }
         match max {
-            Some(max) => self.batch_by_timestamp(max),
+            Some(max) => self.find_timestamp(max),
             None => Ok(None),
         }
     }
@@ -60,16 +91,20 @@ impl PartitionLog {
     /// The first offset whose batch was appended at `append_ms` or later; `None` if all are older. Batches whose append
     /// time was lost count as later.
     pub fn offset_since(&self, append_ms: i64) -> Result<Option<Offset>, ReadError> {
+        self.between_rewrites(|| self.find_append_time(append_ms))
+    }
+
+    fn find_append_time(&self, append_ms: i64) -> Result<Option<Offset>, ReadError> {
         self.check_start()?;
-        for (base, ..) in self.segments() {
-            let times = self.unless_removed(base, self.times(base))?;
+        for (id, ..) in self.segments() {
+            let times = self.unless_removed(id, self.times(id))?;
             if times.is_none_or(|times| times.last_append_ms < append_ms) {
                 continue;
             }
-            let view = self.state.lock().view(base);
+            let view = self.state.lock().view(id.base);
             // Each new append time has an entry.
             let first = view.and_then(|view| self.search(&view, |entry| entry.append_ms < append_ms).1);
-            return Ok(Some(first.map_or(base, |entry| entry.offset).max(self.log_start())));
+            return Ok(Some(first.map_or(id.base, |entry| entry.offset).max(self.log_start())));
         }
         Ok(None)
     }
@@ -81,7 +116,11 @@ impl PartitionLog {
     }
 
     /// The same, with an offset up to which all batches have this append time.
-    pub(super) fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
+    fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
+        self.between_rewrites(|| self.indexed_time(offset))
+    }
+
+    fn indexed_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         let view = {
             let state = self.state.lock();
             if !(state.log_start..state.log_end).contains(&offset) {
@@ -98,9 +137,9 @@ impl PartitionLog {
     }
 
     /// Ignores errors of a segment that a trim has removed.
-    fn unless_removed<T>(&self, base: Offset, found: Result<Option<T>, ReadError>) -> Result<Option<T>, ReadError> {
+    fn unless_removed<T>(&self, id: SegmentId, found: Result<Option<T>, ReadError>) -> Result<Option<T>, ReadError> {
         match found {
-            Err(_) if self.state.lock().segment(base).is_none() => Ok(None),
+            Err(_) if self.state.lock().segment(id).is_none() => Ok(None),
             found => found,
         }
     }
@@ -137,9 +176,9 @@ impl PartitionLog {
                 }
                 state.view(at).ok_or_else(|| self.missing(at))?
             };
-            let file = self.open_segment(view.base)?;
+            let file = self.open_segment(view.id)?;
             let mut scanner = BatchScanner::new(&*file, self.seek(&view), view.end);
-            while let Some(batch) = scanner.next().map_err(|damage| self.damaged(view.base, damage))? {
+            while let Some(batch) = scanner.next().map_err(|damage| self.damaged(view.id, damage))? {
                 if batch.last >= at && wanted(batch.max_timestamp) {
                     return Ok(Some(batch.base));
                 }
@@ -149,11 +188,11 @@ impl PartitionLog {
     }
 
     /// Append times and timestamps of a segment; `None` if it was removed. Reads a closed segment's index once.
-    pub(super) fn times(&self, base: Offset) -> Result<Option<SegmentTimes>, ReadError> {
+    pub(super) fn times(&self, id: SegmentId) -> Result<Option<SegmentTimes>, ReadError> {
         let (view, end) = {
             let state = self.state.lock();
-            let number = state.segment_of(base).filter(|n| state.segments[*n].base == base);
-            let (Some(number), Some(view)) = (number, state.view(base)) else {
+            let number = state.segment_of(id.base).filter(|n| state.segments[*n].id() == id);
+            let (Some(number), Some(view)) = (number, state.view(id.base)) else {
                 return Ok(None);
             };
             if let Some(times) = state.segments[number].times {
@@ -161,11 +200,11 @@ impl PartitionLog {
             }
             (view, state.segment_end(number))
         };
-        let id = self.file(base, FileKind::Index);
+        let index = self.file(id, FileKind::Index);
         let last = view.indexed.checked_sub(1);
-        let last = last.and_then(|n| index::entry(&self.shared.files, id, n).ok());
+        let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
         let last = last.unwrap_or_else(|| IndexEntry {
-            offset: base,
+            offset: id.base,
             position: FILE_HEADER,
             // Without an index, batches have no append time. The next segment's first one is an upper bound.
             append_ms: self.append_ms(end).unwrap_or(i64::MAX),
@@ -173,9 +212,9 @@ impl PartitionLog {
         });
         let mut max_timestamp = last.max_before;
         if last.position < view.end.0 {
-            let file = self.open_segment(base)?;
+            let file = self.open_segment(id)?;
             let mut scanner = BatchScanner::new(&*file, (last.position, last.offset), view.end);
-            while let Some(batch) = scanner.next().map_err(|damage| self.damaged(base, damage))? {
+            while let Some(batch) = scanner.next().map_err(|damage| self.damaged(id, damage))? {
                 max_timestamp = max_timestamp.max(batch.max_timestamp);
             }
         }
@@ -183,7 +222,7 @@ impl PartitionLog {
             last_append_ms: last.append_ms,
             max_timestamp,
         };
-        if let Some(segment) = self.state.lock().segment(base) {
+        if let Some(segment) = self.state.lock().segment(id) {
             segment.times.get_or_insert(times);
         }
         Ok(Some(times))

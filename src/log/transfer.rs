@@ -4,13 +4,15 @@
 //!   chunk     0 version u8 | 1 log start i64 | 9 count u32 | count x (append time i64, length u32) | batches
 //! ```
 //!
-//! Big-endian. Batches are sent as stored, also packed ones: all replicas store identical bytes. The receiver verifies
-//! their checksums.
+//! Big-endian. Batches are sent as readers get them, with fillers for the offsets that compaction has removed. The
+//! receiver verifies their checksums.
 
 use super::epochs::Epochs;
 use super::partition::PartitionLog;
+use super::scan::check_crc;
+use super::times::AppendTimes;
 use super::{Offset, ReadError, Slice, StampedBatch};
-use crate::record::{self, BatchHeader, HEADER_LEN, split_batches};
+use crate::record::{self, BatchHeader, split_batches};
 use bytes::{Buf, BufMut, Bytes};
 use std::io;
 use std::sync::Arc;
@@ -46,34 +48,24 @@ impl PartitionLog {
                 read => break read.map_err(io::Error::other)?,
             }
         };
-        let mut stored = Vec::with_capacity(slice.bytes);
-        slice
-            .pieces
-            .iter()
-            .try_for_each(|piece| piece.load_stored_into(&mut stored))?;
-        let stored = Bytes::from(stored);
-        let (mut heads, mut end) = (Vec::new(), 0);
-        let mut time = (i64::MAX, Offset::MIN);
-        for batch in split_batches(stored.clone()) {
+        let (mut batches, mut times, mut at) = (Vec::new(), AppendTimes::new(self), from.max(log_start));
+        for batch in split_batches(slice.load()?) {
             let (header, batch) = batch.map_err(malformed)?;
-            if header.base_offset >= to {
-                break;
+            // The tail may have fillers. They may begin and end at offsets where no batch of the receiver does.
+            if header.base_offset < to && header.record_count > 0 {
+                let append_ms = times.at(header.base_offset);
+                batches.extend(StampedBatch::fillers(at..header.base_offset, append_ms));
+                batches.push(StampedBatch::stored(&header, &batch, append_ms));
+                at = header.base_offset + header.offset_count();
             }
-            if header.base_offset >= time.1 {
-                // The log may begin within its first batch.
-                let offset = header.base_offset.max(log_start);
-                time = self.append_time(offset).unwrap_or(time);
-            }
-            heads.put_i64(time.0);
-            heads.put_u32(batch.len() as u32);
-            end += batch.len();
         }
-        Ok(encode(log_start, &heads, &stored[..end]))
+        batches.extend(StampedBatch::fillers(at..slice.next.min(to), times.at(at)));
+        Ok(encode(log_start, &batches))
     }
 
     /// An empty chunk for a partition that this member no longer has, because its topic was dropped.
     pub fn empty_chunk(to: Offset) -> Bytes {
-        encode(to, &[], &[])
+        encode(to, &[])
     }
 
     /// Appends a chunk from another member's [`Self::read_chunk`] at the log end. If the other log begins later, clears
@@ -115,22 +107,15 @@ impl PartitionLog {
                 );
                 return Err(malformed(why));
             }
-            if record::sent_crc(&batch).map_err(malformed)? != header.crc {
-                return Err(malformed(format!("wrong checksum of the batch at offset {log_end}")));
-            }
-            let sent = record::sent_len(&header, &batch[HEADER_LEN..]).map_err(malformed)?;
+            // Members of earlier versions send packed batches as they are.
+            let batch = match header.is_packed() {
+                true => record::unpack(&batch).ok_or_else(|| malformed("a packed batch is damaged"))?,
+                false => batch,
+            };
+            check_crc(&batch).map_err(|why| malformed(format!("the batch at offset {log_end} has {why}")))?;
             let append_ms = heads.try_get_i64().map_err(cut)?;
             heads.advance(PER_BATCH - 8);
-            self.append(StampedBatch {
-                head: batch.slice(..HEADER_LEN),
-                rest: batch.slice(HEADER_LEN..),
-                base_offset: log_end,
-                last_offset: next - 1,
-                leader_epoch: header.leader_epoch,
-                append_ms,
-                max_timestamp: header.max_timestamp,
-                packed: header.is_packed().then_some(sent),
-            });
+            self.append(StampedBatch::stored(&header, &batch, append_ms));
         }
         Ok(self.log_end())
     }
@@ -144,13 +129,19 @@ impl PartitionLog {
     }
 }
 
-fn encode(log_start: Offset, heads: &[u8], batches: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(13 + heads.len() + batches.len());
+fn encode(log_start: Offset, batches: &[StampedBatch]) -> Bytes {
+    let mut out = Vec::with_capacity(13 + batches.iter().map(|batch| PER_BATCH + batch.len()).sum::<usize>());
     out.put_u8(VERSION);
     out.put_i64(log_start);
-    out.put_u32((heads.len() / PER_BATCH) as u32);
-    out.put_slice(heads);
-    out.put_slice(batches);
+    out.put_u32(batches.len() as u32);
+    for batch in batches {
+        out.put_i64(batch.append_ms);
+        out.put_u32(batch.len() as u32);
+    }
+    for batch in batches {
+        out.put_slice(&batch.head);
+        out.put_slice(&batch.rest);
+    }
     out.into()
 }
 

@@ -1,7 +1,8 @@
 //! Writes tails to segment files: the writer thread, and code shared with sync jobs.
 
 use super::Offset;
-use super::format::{ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry};
+use super::extent::Reference;
+use super::format::{ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry, SegmentId};
 use super::partition::{PartitionLog, PartitionLogState};
 use super::shared::{LogContext, Removal};
 use bytes::Bytes;
@@ -26,12 +27,12 @@ const WRITE_BACK: u64 = 4 << 20;
 enum WriteJob {
     Batches(BatchRun),
     /// Index entries of a segment, and the number of the first one.
-    Entries(Offset, u64, Vec<IndexEntry>),
+    Entries(SegmentId, u64, Vec<IndexEntry>),
 }
 
 /// Batches for one write.
 struct BatchRun {
-    segment: Offset,
+    segment: SegmentId,
     position: u64,
     parts: Vec<Bytes>,
     bytes: u64,
@@ -84,11 +85,11 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn write_entries(&self, base: Offset, first: u64, entries: &[IndexEntry]) -> io::Result<()> {
-        let file = self.open_or_create(self.file(base, FileKind::Index), first == 0)?;
+    fn write_entries(&self, id: SegmentId, first: u64, entries: &[IndexEntry]) -> io::Result<()> {
+        let file = self.open_or_create(self.file(id, FileKind::Index), first == 0)?;
         let bytes: Vec<u8> = entries.iter().flat_map(IndexEntry::encode).collect();
         file.write_all_at(&bytes, FILE_HEADER + first * ENTRY_LEN as u64)?;
-        if let Some(segment) = self.state.lock().segment(base) {
+        if let Some(segment) = self.state.lock().segment(id) {
             segment.indexed = first + entries.len() as u64;
             segment.index_dirty = true;
             segment.pending.drain(..entries.len());
@@ -107,7 +108,7 @@ impl PartitionLog {
 
     /// Starts write-back of the bytes that the next [`sync`](Self::sync) of this file would wait for.
     pub(super) fn begin_sync(&self, id: FileId) {
-        let (from, len) = match (id.kind, self.state.lock().segment(id.base)) {
+        let (from, len) = match (id.kind, self.state.lock().segment(id.segment)) {
             (FileKind::Segment, Some(segment)) => {
                 let from = std::mem::replace(&mut segment.write_back_to, segment.written);
                 (from, segment.written - from)
@@ -126,10 +127,10 @@ impl PartitionLog {
         let mut ids = Vec::new();
         for segment in &mut self.state.lock().segments {
             if std::mem::take(&mut segment.dirty) {
-                ids.push(self.file(segment.base, FileKind::Segment));
+                ids.push(self.file(segment.id(), FileKind::Segment));
             }
             if std::mem::take(&mut segment.index_dirty) {
-                ids.push(self.file(segment.base, FileKind::Index));
+                ids.push(self.file(segment.id(), FileKind::Index));
             }
         }
         ids
@@ -141,7 +142,7 @@ impl PartitionLog {
     pub(super) fn sync(&self, id: FileId) -> io::Result<()> {
         let done = self.shared.files.open(id).and_then(|file| file.sync_data());
         match done {
-            Err(e) if e.kind() == io::ErrorKind::NotFound && self.state.lock().segment(id.base).is_none() => Ok(()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound && self.state.lock().segment(id.segment).is_none() => Ok(()),
             done => done,
         }
     }
@@ -158,7 +159,7 @@ impl PartitionLogState {
             let due = index || segment.closed || segment.pending.len() >= INDEX_RUN;
             if due && !segment.pending.is_empty() {
                 let entries = segment.pending.clone();
-                return Some(WriteJob::Entries(segment.base, segment.indexed, entries));
+                return Some(WriteJob::Entries(segment.id(), segment.indexed, entries));
             }
         }
         None
@@ -169,16 +170,19 @@ impl PartitionLogState {
         let (mut parts, mut bytes, mut next) = (Vec::new(), 0, segment);
         for tail in self.tail.iter().take_while(|tail| tail.segment == segment) {
             let batch = &tail.batch;
-            if !parts.is_empty() && (parts.len() + 2 > RUN_SLICES || bytes + batch.len() > RUN_BYTES) {
+            if !parts.is_empty() && (parts.len() + 2 > RUN_SLICES || bytes + batch.file_len() > RUN_BYTES) {
                 break;
             }
             debug_assert_eq!(tail.position, position + bytes as u64);
-            parts.extend([batch.head.clone(), batch.rest.clone()]);
-            bytes += batch.len();
+            match batch.extent {
+                Some(extent) => parts.push(Reference::encode(&batch.head, extent)),
+                None => parts.extend([batch.head.clone(), batch.rest.clone()]),
+            }
+            bytes += batch.file_len();
             next = batch.last_offset + 1;
         }
         (bytes > 0).then_some(WriteJob::Batches(BatchRun {
-            segment,
+            segment: SegmentId::appended(segment),
             position,
             parts,
             bytes: bytes as u64,
@@ -187,12 +191,11 @@ impl PartitionLogState {
     }
 }
 
-/// [`PartitionLog::flush`], but waits while the disk is full. Any other error ends all writing.
-pub(super) fn flush(log: &PartitionLog, index: bool) -> io::Result<()> {
-    let shared = &log.shared;
+/// Repeats a write while the disk is full. Any other error ends all writing.
+pub(super) fn retry_while_full(shared: &LogContext, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
     loop {
         shared.check()?;
-        match log.flush(index) {
+        match write() {
             Ok(()) => {
                 shared.set_full(false);
                 return Ok(());
@@ -215,7 +218,7 @@ pub(super) fn flush(log: &PartitionLog, index: bool) -> io::Result<()> {
 pub(super) fn write_rounds(shared: &LogContext) {
     while let Some(logs) = shared.next_round() {
         for log in logs {
-            if flush(&log, false).is_err() {
+            if retry_while_full(shared, || log.flush(false)).is_err() {
                 // Writing failed, or the logs close with a full disk. The write-ahead log has the remaining batches.
                 return;
             }
@@ -228,9 +231,9 @@ pub(super) fn remove_files(shared: &LogContext) {
     while let Some(Removal { log, segments, last }) = shared.next_removal() {
         // Wait for a writer of these files. No new one can begin.
         drop(log.io.lock());
-        for base in segments {
+        for segment in segments {
             for kind in [FileKind::Segment, FileKind::Index] {
-                let id = log.file(base, kind);
+                let id = log.file(segment, kind);
                 if let Err(error) = shared.files.remove(id) {
                     tracing::warn!(file = id.name(), %error, "file can't be removed, will be at the next start");
                 }

@@ -1,20 +1,28 @@
 //! Converts flags to the configurations of the modules.
 
 use super::Node;
-use crate::broker::Packing;
-use crate::config::{Config, Pack, Validate};
+use crate::config::{Config, Validate};
 use crate::connections::{MemoryBudget, PortLimits};
 use crate::groups::GroupConfig;
 use crate::kafka::KafkaConfig;
 use crate::log::LogConfig;
 use crate::resp::{CommandLimits, RespConfig};
-use cluster::raft::HostConfig;
+use cluster::raft::{HostConfig, RangeHost};
+use cluster::wal::WalConfig;
 use std::path::Path;
 use std::time::Duration;
 
 pub fn host(config: &Config) -> HostConfig {
     let defaults = HostConfig::default();
     HostConfig {
+        wal: WalConfig {
+            extent_bytes: match config.storage.extent_bytes {
+                0 => usize::MAX,
+                // Space is freed in whole pages.
+                bytes => bytes.max(cluster::fs::PAGE),
+            },
+            ..WalConfig::default()
+        },
         checkpoint_bytes: config.storage.checkpoint_bytes,
         checkpoint_interval: Duration::from_secs(config.storage.checkpoint_seconds),
         log_span: config.storage.checkpoint_bytes.saturating_mul(4),
@@ -26,20 +34,13 @@ pub fn host(config: &Config) -> HostConfig {
     }
 }
 
-pub fn log(config: &Config, dir: &Path) -> LogConfig {
+pub fn log(config: &Config, dir: &Path, host: &RangeHost) -> LogConfig {
     LogConfig {
         dir: dir.join("topics"),
         segment_bytes: config.storage.segment_bytes,
         index_interval: 4096,
         tail_bytes: 64 << 20,
-    }
-}
-
-pub fn packing(config: &Config) -> Packing {
-    match config.storage.pack {
-        Pack::Auto => Packing::Auto,
-        Pack::Always => Packing::Always,
-        Pack::Never => Packing::Never,
+        extents: Some(host.extents()),
     }
 }
 

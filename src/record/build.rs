@@ -1,8 +1,8 @@
 //! Builds batches for TessariQL and Redis appends, and for tests.
 
-use super::header::HEADER_LEN;
+use super::header::{BatchHeader, HEADER_LEN};
 use super::varint;
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 
 /// Why a batch could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -148,29 +148,24 @@ impl BatchBuilder {
             return Err(BuildError::Empty);
         }
         let append_time_bit = if self.append_time.is_some() { 0x08 } else { 0 };
-        // `push` keeps it below 2 GiB.
-        let length = (self.batch.len() - 12) as i32;
-        let mut header = &mut self.batch[8..HEADER_LEN];
-        header.put_i32(length);
-        header.put_i32(-1); // leader epoch
-        header.put_u8(2); // magic
-        header.put_u32(0); // CRC, see below
-        header.put_i16(self.attributes | append_time_bit);
-        header.put_i32(self.count - 1);
-        header.put_i64(self.base_timestamp);
-        header.put_i64(self.max_timestamp);
-        header.put_i64(self.producer.0);
-        header.put_i16(self.producer.1);
-        header.put_i32(self.producer.2);
-        header.put_i32(self.count);
-        let crc = super::validate::batch_crc(&self.batch);
-        self.batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        let header = BatchHeader {
+            attributes: self.attributes | append_time_bit,
+            last_offset_delta: self.count - 1,
+            base_timestamp: self.base_timestamp,
+            max_timestamp: self.max_timestamp,
+            producer_id: self.producer.0,
+            producer_epoch: self.producer.1,
+            base_sequence: self.producer.2,
+            record_count: self.count,
+            ..BatchHeader::EMPTY
+        };
+        header.seal(&mut self.batch);
         self.batch.shrink_to_fit();
         Ok(self.batch.into())
     }
 }
 
-fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+pub(super) fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     varint::put(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
     out.extend_from_slice(bytes.unwrap_or_default());
 }

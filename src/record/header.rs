@@ -71,7 +71,7 @@ impl BatchHeader {
     /// Attribute bit 14: the batch contains TessariQL documents (JSON values). Internal: refused from clients, and
     /// ignored by them.
     pub const DOCUMENTS: i16 = 0x4000;
-    /// Attribute bit 15: the bytes after the header are packed ([`super::pack`]). Internal: refused from clients, never
+    /// Attribute bit 15: the bytes after the header are packed ([`super::unpack`]). Internal: refused from clients, never
     /// sent to them.
     pub const PACKED: i16 = i16::MIN;
 

@@ -14,7 +14,7 @@
 use super::fault::RecordFault;
 use super::lz4::reserve;
 
-const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
+pub(super) const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
 /// A copy element has 3 bytes and produces at most 64.
 const MAX_RATIO: u64 = 22;
 

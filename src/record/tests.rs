@@ -1,5 +1,6 @@
 mod accept;
 mod codecs;
+mod filtered;
 mod golden;
 mod oracle;
 mod refuse;

@@ -14,6 +14,7 @@ use crate::acknowledged::Acknowledged;
 use crate::cluster::{Cluster, node_id};
 use crate::load::{Load, Stream};
 use crate::process::TIMEOUT;
+use chaos::Table;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
@@ -103,12 +104,13 @@ fn until(what: &str, cluster: &Cluster, mut holds: impl FnMut() -> bool) {
 
 #[test]
 fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
-    let mut cluster = Cluster::form(MEMBERS);
+    let mut cluster = Cluster::form_with_arguments(MEMBERS, &Table::FLAGS);
     cluster.define_topic("led", PARTITIONS);
     let bootstrap: Vec<String> = cluster.nodes.iter().map(|node| node.bootstrap()).collect();
     let acknowledged = Acknowledged::default();
     let load = Load::start(&acknowledged, &bootstrap.join(","), STREAM);
     let follower = Follower::start(&bootstrap.join(","));
+    let table = Table::start(&bootstrap.join(",")).expect("a compacted topic");
     let mut gaps = Vec::new();
     let all: Vec<usize> = (0..MEMBERS).collect();
     for kill in 0..kills() {
@@ -152,6 +154,7 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
     let sent = load.finish();
     assert_eq!(acknowledged.count(), sent, "all was acknowledged in the end");
     follower.finish(&cluster, sent);
+    table.finish().expect("the compacted topic");
     gaps.sort();
     let at = |share: usize| gaps[(gaps.len() - 1) * share / 100];
     eprintln!(

@@ -2,6 +2,7 @@
 
 use crate::acknowledged::Acknowledged;
 use crate::process::{Process, TIMEOUT};
+use chaos::Table;
 use rand::Rng;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer};
@@ -23,14 +24,14 @@ fn kills() -> u32 {
 
 #[test]
 fn nothing_acknowledged_is_lost_doubled_or_reordered_by_kill_9() {
-    // Small segments and frequent checkpoints, so that kills also hit these. Large batches are packed, small ones are
-    // not.
+    // Small segments and frequent checkpoints, so that kills also hit these.
     let small = ["--segment-bytes", "1048576", "--checkpoint-bytes", "2097152"];
-    let mut node = Process::start(&[&small[..], &["--pack", "always"]].concat());
+    let mut node = Process::start(&[&small[..], &Table::FLAGS].concat());
     node.script(&format!(
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
          DEFINE TOPIC killed PARTITIONS {PARTITIONS} BY id;"
     ));
+    let table = Table::start(&node.bootstrap()).expect("a compacted topic");
     let acknowledged = Acknowledged::default();
     let producer = acknowledged.producer(&node.bootstrap());
     let stop = Arc::new(AtomicBool::new(false));
@@ -61,9 +62,11 @@ fn nothing_acknowledged_is_lost_doubled_or_reordered_by_kill_9() {
         }
     });
     let mut random = rand::rng();
-    for _ in 0..kills() {
+    for kill in 0..kills() {
+        // Compaction begins a second after the start.
+        let longest = if kill % 4 == 0 { 2_000 } else { 400 };
         let before = acknowledged.count();
-        std::thread::sleep(Duration::from_millis(random.random_range(1..400)));
+        std::thread::sleep(Duration::from_millis(random.random_range(1..longest)));
         // After every restart the node must acknowledge something, or the load would prove nothing.
         let start = Instant::now();
         while acknowledged.count() == before {
@@ -80,4 +83,5 @@ fn nothing_acknowledged_is_lost_doubled_or_reordered_by_kill_9() {
     node.kill();
     node.restart();
     acknowledged.check(&node.bootstrap(), TOPIC, PARTITIONS);
+    table.finish().expect("the compacted topic");
 }

@@ -66,6 +66,7 @@ mod resp;
 mod sandbox;
 mod sasl;
 mod shell;
+mod storage;
 mod store_recreated;
 mod tls;
 mod topic_recreated;

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -135,12 +135,8 @@ impl FileSystem for Disk {
             return Ok(None);
         }
         let dir = fs::File::open(dir)?;
-        // SAFETY: statfs is plain data, for which zeros are a value.
-        let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
-        // SAFETY: an open descriptor, and the struct outlives the call.
-        check(unsafe { libc::fstatfs(dir.as_raw_fd(), &mut stat) })?;
         // Only ext4: it is known to flush the device as well, and was measured.
-        if stat.f_type != libc::EXT4_SUPER_MAGIC {
+        if statfs(&dir)?.f_type != libc::EXT4_SUPER_MAGIC {
             return Ok(None);
         }
         // SAFETY: a plain call on a descriptor that the closure keeps open.
@@ -231,6 +227,40 @@ impl File for DiskFile {
         if end > self.len()? { self.set_len(end) } else { Ok(()) }
     }
 
+    fn allocated(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.blocks() * 512)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+        // SAFETY: a plain call on an open descriptor.
+        match check(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, to_off(offset)?, to_off(len)?) }) {
+            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
+            punched => punched,
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn evict(&self) -> bool {
+        // The files of tmpfs exist in the page cache only.
+        if statfs(&self.file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC) {
+            return true;
+        }
+        let (fd, len) = (self.file.as_raw_fd(), self.len().unwrap_or(0) as usize);
+        let mut cached = vec![0u8; len.div_ceil(super::PAGE)];
+        // SAFETY: the mapping is new, never accessed, and removed again. `cached` has a byte for each of its pages.
+        unsafe {
+            libc::posix_fadvise(fd, 0, 0, libc::POSIX_FADV_DONTNEED);
+            let mapping = libc::mmap(std::ptr::null_mut(), len, libc::PROT_NONE, libc::MAP_SHARED, fd, 0);
+            if mapping != libc::MAP_FAILED {
+                libc::mincore(mapping, len, cached.as_mut_ptr());
+                libc::munmap(mapping, len);
+            }
+        }
+        cached.iter().all(|page| page & 1 == 0)
+    }
+
     fn write_back(&self, offset: u64, len: u64) {
         #[cfg(target_os = "linux")]
         if let (Ok(offset), Ok(len)) = (to_off(offset), to_off(len)) {
@@ -282,6 +312,15 @@ impl File for DiskFile {
     fn raw_fd(&self) -> Option<RawFd> {
         Some(self.file.as_raw_fd())
     }
+}
+
+#[cfg(target_os = "linux")]
+fn statfs(file: &fs::File) -> io::Result<libc::statfs> {
+    // SAFETY: statfs is plain data, for which zeros are a value.
+    let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
+    // SAFETY: an open descriptor, and the struct outlives the call.
+    check(unsafe { libc::fstatfs(file.as_raw_fd(), &mut stat) })?;
+    Ok(stat)
 }
 
 fn to_off(n: u64) -> io::Result<libc::off_t> {

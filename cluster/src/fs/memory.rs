@@ -228,7 +228,7 @@ impl State {
             .values()
             .map(|node| match node {
                 Node::Dir => 0,
-                Node::File(content) => content.lock().bytes.len() as u64,
+                Node::File(content) => content.lock().allocated(),
             })
             .sum()
     }

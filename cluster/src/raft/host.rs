@@ -330,6 +330,11 @@ impl RangeHost {
         self.inner.log.wal.space()
     }
 
+    /// The large batches that stay in the files of the write-ahead log.
+    pub fn extents(&self) -> Arc<wal::Extents> {
+        self.inner.log.wal.extents()
+    }
+
     /// Bytes of the write-ahead log on disk, from the oldest entry that is still needed.
     pub fn log_span(&self) -> u64 {
         self.inner.log.wal.span()

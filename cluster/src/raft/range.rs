@@ -6,10 +6,12 @@ use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
 use crate::wal::Wal;
 use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResult;
 use openraft::raft::responder::Responder;
 use openraft::{OptionalSend, ReadPolicy};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -176,9 +178,16 @@ impl Range {
         Ok(self.submit(command).await?.await?.answer)
     }
 
-    /// Whether to compress commands: true if they are replicated or if the disk is the bottleneck.
-    pub fn should_compress(&self) -> bool {
-        self.inner.wal.is_slow() || !self.inner.is_sole_voter()
+    /// Whether work that frees disk space may write. It may use half of the headroom of the write-ahead log.
+    pub fn has_space_for_cleanup(&self) -> bool {
+        let space = self.inner.wal.space();
+        space.free >= space.headroom / 2
+    }
+
+    /// The range's voters and learners, as far as this node knows.
+    pub fn members(&self) -> BTreeSet<NodeId> {
+        let membership = self.inner.raft.metrics().borrow_watched().membership_config.clone();
+        membership.nodes().map(|(node, _)| *node).collect()
     }
 
     /// Whether all submitted commands were answered.

@@ -16,9 +16,15 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// `Machine::applied` is called at least once per this many entries.
 const RUN: usize = 1024;
+
+/// How long a run of entries waits for this node's disk, if other members have committed them first. After that, the
+/// machine gets them without their location, and copies them.
+const DISK_WAIT: Duration = Duration::from_secs(1);
 
 const MARKER_VERSION: u32 = 1;
 
@@ -161,10 +167,16 @@ impl RaftStateMachine<Types> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         let (mut answers, mut run, mut bytes) = (Vec::new(), 0, 0);
+        let mut deadline = None;
         while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
-            if let EntryPayload::Normal(command) = &entry.payload {
+            let (mut entry, responder) = item?;
+            if let EntryPayload::Normal(command) = &mut entry.payload {
                 bytes += command.size() as u64;
+                if self.group.has_large_parts(command) {
+                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + DISK_WAIT);
+                    let stored = timeout_at(deadline, self.group.locate(entry.log_id.index, command)).await;
+                    command.stored = stored.ok().flatten();
+                }
             }
             let answer = self.apply_entry(entry)?;
             answers.extend(responder.map(|responder| (responder, answer)));

@@ -1,11 +1,12 @@
 //! A handle to the log of one group.
 
-use super::format::{self, EncodedEntry};
+use super::format::{self, EncodedEntry, RECORD_HEADER_LEN};
 use super::memory_log::{MemoryLog, SharedLog};
 use super::queue::{Job, LogOperation};
 use super::read::read_bodies;
 use super::{Entry, GroupLogState, LogId, OnDurable, Vote, WalError, WalShared};
 use crate::ids::RangeId;
+use crate::machine::{Payload, StoredParts};
 use std::io;
 use std::sync::Arc;
 
@@ -140,6 +141,31 @@ impl GroupLog {
         let log = self.log.lock();
         let record = log.records_from(index).next()?;
         (record.id.index == index).then_some(record.id.term)
+    }
+
+    /// Whether a command has a part that can be claimed as an extent.
+    pub fn has_large_parts(&self, command: &Payload) -> bool {
+        let min = self.shared.config.extent_bytes;
+        command.parts.iter().any(|part| part.len() >= min)
+    }
+
+    /// Where the parts of `command`, the entry at `index`, are stored. Waits until the entry is durable. `None` if the
+    /// log does not have it.
+    pub async fn locate(&self, index: u64, command: &Payload) -> Option<StoredParts> {
+        loop {
+            let synced = self.shared.synced.notified();
+            let record = self.log.lock().records_from(index).next().copied();
+            let record = record.filter(|record| record.id.index == index)?;
+            if record.seq > 0 {
+                // The parts are the end of the record.
+                let before = record.len.checked_sub((command.size() - command.head.len()) as u32)?;
+                return Some(StoredParts {
+                    segment: record.seq,
+                    position: record.offset + RECORD_HEADER_LEN as u32 + before,
+                });
+            }
+            synced.await;
+        }
     }
 
     /// Index of the first entry of the longest suffix with at most `bytes` bytes, all of them in the last `span` bytes

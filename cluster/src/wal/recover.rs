@@ -39,7 +39,7 @@ struct Replay {
 type UsedSegments = BTreeMap<u64, (SegmentHeader, Arc<WalSegment>)>;
 
 pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig) -> Result<Recovered, OpenError> {
-    let (mut used, mut spare) = find_segments(&*files, dir)?;
+    let (used, spare) = find_segments(&*files, dir)?;
     // Released segments may still have their headers. Those before a gap surely were released.
     let newest = used.keys().next_back().copied().unwrap_or(1);
     let mut begin = newest;
@@ -70,10 +70,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         groups.insert(id, group);
     }
     // Only now: on a full disk, unneeded segments are removed at once.
-    let live = used.split_off(&begin);
-    spare.extend(used.into_values().map(|(_, segment)| segment));
-    let live = live.into_iter().map(|(seq, (_, segment))| (seq, segment)).collect();
-    let segments = Segments::new(files.clone(), dir, config, live, spare);
+    let used = used.into_iter().map(|(seq, (_, segment))| (seq, segment)).collect();
+    let segments = Segments::new(files.clone(), dir, config, used, begin, spare)?;
     // A killed process may have left names and data in memory only. A name matters even if no file has data yet: the
     // first segment may reuse the file.
     files.sync_dir(dir)?;

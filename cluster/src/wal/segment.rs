@@ -1,7 +1,7 @@
 //! The segment files: those in use, those kept for reuse, and the free disk space.
 
 use super::format::PAGE;
-use super::{WalConfig, WalError};
+use super::{Extents, WalConfig, WalError};
 use crate::fs::{self, File, FileSystem, Pages, VolumeSpace};
 use crate::threads::{self, Thread};
 use parking_lot::{Mutex, RwLock};
@@ -71,18 +71,26 @@ pub(super) struct Segments {
     last_check: Mutex<Instant>,
     /// Notified when the disk becomes full.
     pub filled: Notify,
+    pub extents: Arc<Extents>,
 }
 
 impl Segments {
+    /// `used`: the segments with a header, by seq. Those before `first_live` were released.
     pub fn new(
         files: Arc<dyn FileSystem>,
         dir: &Path,
         config: &WalConfig,
-        live: BTreeMap<u64, Arc<WalSegment>>,
-        spare: Vec<Arc<WalSegment>>,
-    ) -> Self {
+        mut used: BTreeMap<u64, Arc<WalSegment>>,
+        first_live: u64,
+        mut spare: Vec<Arc<WalSegment>>,
+    ) -> io::Result<Self> {
         let number = |segment: &Arc<WalSegment>| name_number(&segment.name).unwrap_or(0) + 1;
-        let next = live.values().chain(&spare).map(number).max().unwrap_or(0);
+        let next = used.values().chain(&spare).map(number).max().unwrap_or(0);
+        let all = used.iter().map(|(seq, segment)| (*seq, &**segment));
+        let extents = Arc::new(Extents::recover(files.clone(), dir, config.extent_bytes, all)?);
+        let live = used.split_off(&first_live);
+        used.retain(|seq, segment| extents.release(*seq, segment));
+        spare.extend(used.into_values());
         let segments = Self {
             files,
             dir: dir.to_path_buf(),
@@ -97,9 +105,10 @@ impl Segments {
             size: AtomicU64::new(u64::MAX),
             last_check: Mutex::new(Instant::now()),
             filled: Notify::new(),
+            extents,
         };
         segments.refresh_free_space();
-        segments
+        Ok(segments)
     }
 
     /// A segment in use. It is not reused while this is held.
@@ -133,13 +142,14 @@ impl Segments {
             Some(segment) => segment,
             None => self.create(false).inspect_err(|e| self.note_error(e))?,
         };
+        self.extents.add_segment(seq, &segment);
         self.live.write().insert(seq, segment.clone());
         Ok(segment)
     }
 
     /// Releases all segments before `seq`.
     pub fn release_before(&self, seq: u64) {
-        let (released, limit) = {
+        let (mut released, limit) = {
             let mut live = self.live.write();
             let limit = match self.full.load(Ordering::Acquire) {
                 true => SPARES_OF_A_FULL_DISK,
@@ -150,6 +160,7 @@ impl Segments {
             (std::mem::replace(&mut *live, kept), limit)
         };
         if !released.is_empty() {
+            released.retain(|seq, segment| self.extents.release(*seq, segment));
             self.spare(released.into_values(), limit);
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! Records are gathered in private pages and written with direct I/O. Adding pages to the page cache costs more than
 //! the copy, and the log is rarely read back: only after a crash or for a member that lags far behind.
+//!
+//! Large parts are different: they become extents, which consumers read. They go straight from the request's buffer into
+//! the page cache. So does the rest of their segment, because direct I/O must not race with readers of the same file.
 
 mod idle;
 mod records;
@@ -17,7 +20,7 @@ use crate::ids::RangeId;
 use crate::planted::{self, Bug};
 use crate::threads;
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -72,6 +75,8 @@ pub(super) struct Writer {
     done: Vec<OnDurable>,
     /// Whether segments may be unneeded once the batch is durable.
     may_release: bool,
+    /// Bytes of large parts in this segment.
+    large_bytes: u64,
     /// When this segment was begun.
     segment_begun: Instant,
     /// The newest segment when [`Self::copy_idle_groups`] last ran.
@@ -87,6 +92,7 @@ impl Writer {
             written: Vec::new(),
             done: Vec::new(),
             may_release: false,
+            large_bytes: 0,
             segment_begun: Instant::now(),
             last_copy: tail.seq,
             shared,
@@ -203,10 +209,17 @@ impl Writer {
         self.pages_at + self.pages.len() as u64
     }
 
-    fn write_pages(&mut self) -> io::Result<()> {
+    /// Writes the gathered pages, followed by bytes of a large part. Together they are whole pages.
+    fn write_pages(&mut self, large: &[u8]) -> io::Result<()> {
         let begin = Instant::now();
-        self.retry_while_full(|writer| writer.tail.segment.file.write_pages_at(&writer.pages, writer.pages_at))?;
-        self.pages_at = self.end();
+        self.retry_while_full(|writer| {
+            let (file, pages, at) = (&writer.tail.segment.file, &writer.pages, writer.pages_at);
+            match writer.large_bytes {
+                0 => file.write_pages_at(pages, at),
+                _ => file.write_all_vectored_at(&mut [IoSlice::new(pages), IoSlice::new(large)], at),
+            }
+        })?;
+        self.pages_at = self.end() + large.len() as u64;
         self.pages.clear();
         self.write_time += begin.elapsed();
         Ok(())
@@ -221,7 +234,7 @@ impl Writer {
                 threads::sleep(Duration::from_millis(400));
             }
             self.pad(end.next_multiple_of(PAGE))?;
-            self.write_pages()?;
+            self.write_pages(&[])?;
             let sync_begin = Instant::now();
             self.tail.segment.file.sync_data()?;
             self.tail.synced = end as u32;
@@ -229,13 +242,13 @@ impl Writer {
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
-            self.shared.disk_speed.record(end - begin, threads::spin_time(duration));
             *self.shared.last_write.lock() = (self.done.len(), duration);
         }
         let cache_bytes = self.shared.config.cache_bytes;
         for (log, record) in self.written.drain(..) {
             log.lock().written(record, cache_bytes);
         }
+        self.shared.synced.notify_waiters();
         self.done.drain(..).for_each(|done| done(Ok(())));
         if std::mem::take(&mut self.may_release) {
             self.shared.segments.release_before(self.oldest_needed());

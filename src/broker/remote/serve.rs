@@ -14,7 +14,7 @@ use cluster::forward::{AnswerSender, ForwardEndpoint, HandlerError};
 use cluster::ids::{PartitionId, TopicId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
-use cluster::peer::proto::{BatchRead, BatchReads, FetchedRecords, PartitionAnswers, PositionList};
+use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
 use std::io;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
@@ -79,6 +79,13 @@ impl Broker {
                 let topics = declared.topics.into_iter().map(TopicId).collect();
                 let index = declared.index;
                 Part::Known(self.wait_until_applied(DeclarationTarget { index, topics }).await)
+            }
+            Request::Compaction(query) => {
+                let partitions = query.topics.into_iter().zip(query.indexes);
+                let ends = partitions.map(|(topic, index)| self.compacted_end(partition(topic, index)));
+                Part::Compacted(CompactedEnds {
+                    offsets: ends.collect(),
+                })
             }
             Request::Kafka(_) | Request::Group(_) | Request::Groups(_) => return Err(unknown()),
         };
@@ -268,7 +275,6 @@ fn next_part(piece: &mut Piece) -> io::Result<Bytes> {
             *len -= bytes.len();
             Ok(bytes.into())
         }
-        Piece::Packed(batch) => Ok(batch.next_part().unwrap_or_default()),
     }
 }
 

@@ -66,7 +66,6 @@ async fn remote_reads_equal_local_reads() {
     let (marks, slice) = there.read(&topic, index, 7, 1 << 20, true).unwrap();
     let files = |piece: &Piece| matches!(piece, Piece::File { .. });
     assert!(slice.bytes > 3000, "over several segments");
-    assert!(slice.pieces.iter().any(|piece| matches!(piece, Piece::Packed(_))));
     let fetched = first(&trio, 1, NodeId(2), requested(&topic, index, 7, 0, 1))
         .await
         .unwrap();

@@ -32,7 +32,6 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     let large = batch_at(&[1; 1000]);
     let write = |index| {
         let batch = AppendBatch {
-            packed: None,
             ..to(&topic, index, large.clone())
         };
         one.broker.append(vec![batch])

@@ -2,7 +2,7 @@
 
 use crate::broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
 use crate::log::{LogConfig, Logs, Slice};
-use crate::record::{BatchBuilder, BatchHeader, HEADER_LEN, NewRecord, pack};
+use crate::record::{BatchBuilder, BatchHeader, NewRecord};
 use bytes::Bytes;
 use cluster::catalog::{Acknowledge, Catalog, CatalogCommand, CatalogMachine, CatalogReply, Topic, TopicSpec};
 use cluster::forward::{Forward, ForwardParts};
@@ -47,10 +47,14 @@ impl Store {
         let shared: Arc<dyn FileSystem> = Arc::new(files.clone());
         shared.create_dir(Path::new("/data")).unwrap();
         let meta = Arc::new(MetaStore::open(shared.clone(), Path::new("/data/meta")).unwrap());
-        let logs = Logs::open(shared.clone(), log_config(), log_checkpoints(&meta).unwrap()).unwrap();
-        let host = RangeHost::open(shared, Path::new("/data/wal"), NODE, host_config())
+        let host = RangeHost::open(shared.clone(), Path::new("/data/wal"), NODE, host_config())
             .await
             .unwrap();
+        let with_extents = LogConfig {
+            extents: Some(host.extents()),
+            ..log_config()
+        };
+        let logs = Logs::open(shared, with_extents, log_checkpoints(&meta).unwrap()).unwrap();
         let machine = CatalogMachine::open(meta.clone()).unwrap();
         let source = machine.source();
         let system = host
@@ -171,6 +175,7 @@ pub(crate) fn log_config() -> LogConfig {
         segment_bytes: 4000,
         index_interval: 300,
         tail_bytes: 1 << 20,
+        extents: None,
     }
 }
 
@@ -180,6 +185,7 @@ pub(crate) fn host_config() -> HostConfig {
         wal: WalConfig {
             segment_bytes: 1 << 20,
             spare_segments: 1,
+            extent_bytes: 1000,
             ..WalConfig::default()
         },
         ..HostConfig::default()
@@ -215,7 +221,6 @@ pub(crate) fn to(topic: &Topic, index: u32, bytes: Bytes) -> AppendBatch {
         partition: PartitionId { topic: topic.id, index },
         range: topic.partitions[index as usize],
         header: BatchHeader::parse(&bytes).unwrap(),
-        packed: pack(&bytes[HEADER_LEN..]),
         bytes,
         log_append_time: topic.log_append_time,
         resumes: false,

@@ -55,8 +55,7 @@ struct FetchPass {
 }
 
 impl FetchPass {
-    /// Bytes held in memory until the response is written. A packed batch is decompressed
-    /// while it is written, 64 KiB at a time.
+    /// Bytes held in memory until the response is written.
     fn in_memory(&self) -> usize {
         self.answers.iter().flat_map(|a| &a.pieces).map(Piece::memory).sum()
     }

@@ -17,7 +17,7 @@ use crate::kafka::partitions::{self, LeaderLookup};
 use crate::kafka::refused_batches::Sequenced;
 use crate::kafka::response::{KafkaResponse, RequestError};
 use crate::kafka::topic_configs::MAX_AHEAD_MS;
-use crate::record::{self, BatchHeader, BatchLimits, Compression, HEADER_LEN, TimestampType, restamp_time};
+use crate::record::{self, BatchHeader, BatchLimits, Compression, TimestampType, restamp_time};
 use crate::record::{RecordBatchError, RecordFault};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, PreviousTopic, Topic};
@@ -43,12 +43,8 @@ const USUAL_DECOMPRESSED: u64 = 8 << 20;
 const INLINE_DECOMPRESSED: u64 = 1 << 20;
 /// Requests with more bytes are validated on a blocking thread.
 const INLINE: usize = 256 << 10;
-/// The same for batches to be packed, which takes about five times as long, and for compressed
-/// batches, where a byte may expand to a thousand.
-const INLINE_PACKED: usize = 48 << 10;
+/// The same for compressed batches, where a byte may expand to a thousand.
 const INLINE_COMPRESSED: usize = 1 << 10;
-/// Batches with fewer bytes after the header are not packed.
-const WORTH_PACKING: usize = 4 << 10;
 /// Minimum wait for the result, as durability takes a sync, whatever `timeout_ms` says.
 const LEAST_WAIT: Duration = Duration::from_secs(1);
 
@@ -74,8 +70,6 @@ struct ReceivedBatch {
     target: Target,
     sent: Bytes,
     limit: usize,
-    /// Pack the batch if that saves much.
-    pack: bool,
 }
 
 struct SubmittedBatch {
@@ -287,7 +281,6 @@ fn received(
                     };
                     received.push(ReceivedBatch {
                         limit: topic.max_bytes.unwrap_or(call.shared.config.max_message_bytes) as usize,
-                        pack: sent.len() >= WORTH_PACKING && call.broker().should_pack(target.range()),
                         sent,
                         target,
                     });
@@ -363,16 +356,15 @@ async fn off_reactor<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
 
 fn is_light(items: &[ReceivedBatch]) -> bool {
     // The codec is in the low bits of the attributes, at byte 21.
-    let compressed = |sent: &[u8]| sent.get(22).is_some_and(|b| b & 7 != 0);
-    let (mut plain, mut packed, mut to_pack) = (0, 0, 0);
+    let is_compressed = |sent: &[u8]| sent.get(22).is_some_and(|b| b & 7 != 0);
+    let (mut plain, mut compressed) = (0, 0);
     for item in items {
-        match compressed(&item.sent) {
-            true => packed += item.sent.len(),
-            false if item.pack => to_pack += item.sent.len(),
+        match is_compressed(&item.sent) {
+            true => compressed += item.sent.len(),
             false => plain += item.sent.len(),
         }
     }
-    plain <= INLINE && packed <= INLINE_COMPRESSED && to_pack <= INLINE_PACKED
+    plain <= INLINE && compressed <= INLINE_COMPRESSED
 }
 
 /// `cap` is the maximum decompressed size.
@@ -413,15 +405,10 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<App
         // As in Kafka, the header is corrected, because lookups by time rely on it.
         (bytes, header) = create_time(&bytes, max_timestamp)?;
     }
-    let packs = item.pack && valid.compression == Compression::None;
     Ok(AppendBatch {
         partition: item.target.partition,
         range: item.target.range(),
         header,
-        packed: match packs {
-            true => record::pack(&bytes[HEADER_LEN..]),
-            false => None,
-        },
         bytes,
         log_append_time: topic.log_append_time,
         resumes: false,

@@ -15,7 +15,6 @@ enum Op {
         epoch_up: bool,
         ms: i64,
         timestamp: i64,
-        pack: bool,
     },
     Trim {
         partition: u32,
@@ -41,9 +40,9 @@ enum Op {
 fn op() -> impl Strategy<Value = Op> {
     let partition = 0..PARTITIONS;
     prop_oneof![
-        20 => (partition.clone(), 1..5i32, 0..900usize, prop::bool::weighted(0.1), 0..3i64, 0..100i64, any::<bool>()).prop_map(
-            |(partition, count, size, epoch_up, ms, timestamp, pack)| {
-                Op::Append { partition, count, size, epoch_up, ms, timestamp, pack }
+        20 => (partition.clone(), 1..5i32, 0..900usize, prop::bool::weighted(0.1), 0..3i64, 0..100i64).prop_map(
+            |(partition, count, size, epoch_up, ms, timestamp)| {
+                Op::Append { partition, count, size, epoch_up, ms, timestamp }
             }
         ),
         2 => (partition.clone(), any::<u8>()).prop_map(|(partition, part)| Op::Trim { partition, part }),
@@ -132,7 +131,6 @@ impl World {
                 epoch_up,
                 ms,
                 timestamp,
-                pack,
             } => {
                 let dropped = |(n, change): &(u32, Change)| n == partition && matches!(change, Change::Drop);
                 if self.changes.iter().any(dropped) {
@@ -142,7 +140,6 @@ impl World {
                 self.ms += ms;
                 let epoch = model.epoch + i32::from(*epoch_up);
                 let batch = batch(model.log_end, *count, *size, epoch, self.ms, *timestamp);
-                let batch = if *pack { packed(batch) } else { batch };
                 self.change(*partition, Change::Append(batch));
             }
             Op::Trim { partition, part } => {

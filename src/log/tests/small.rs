@@ -327,7 +327,7 @@ fn readers_follow_a_writer_while_old_segments_go() {
         });
         for n in 0..BATCHES {
             let batch = batch(n, 1, (n * 7 % 900) as usize, 1, n, n);
-            log.append(if n % 2 == 0 { packed(batch) } else { batch });
+            log.append(batch);
         }
         done.store(true, Ordering::Release);
     });

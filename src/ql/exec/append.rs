@@ -277,7 +277,6 @@ pub(super) fn batch(
         range: range.ok_or_else(|| internal(&"no such partition"))?,
         header: BatchHeader::parse(&bytes).map_err(|error| internal(&error))?,
         bytes,
-        packed: None,
         log_append_time,
         resumes: false,
     })

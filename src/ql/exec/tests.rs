@@ -86,6 +86,7 @@ impl Store {
             segment_bytes: 1 << 20,
             index_interval: 4096,
             tail_bytes: 1 << 20,
+            extents: None,
         };
         let logs = Logs::open(dyn_files, config, log_checkpoints(&meta).unwrap()).unwrap();
         let routes = Routes::new(NODE);
@@ -211,7 +212,6 @@ impl Store {
             .append(vec![AppendBatch {
                 partition: PartitionId { topic: topic.id, index },
                 range: topic.partitions[index as usize],
-                packed: None,
                 header: BatchHeader::parse(&batch).unwrap(),
                 bytes: batch,
                 log_append_time: topic.log_append_time,

@@ -8,6 +8,8 @@ pub struct Usage {
     pub cpu_s: f64,
     pub rss_mb: f64,
     pub peak_mb: f64,
+    /// Bytes that it caused to be written to disks.
+    pub written: f64,
 }
 
 /// Reads /proc; `None` once the process is gone.
@@ -18,15 +20,17 @@ pub fn usage(pid: u32) -> Option<Usage> {
     let hz = unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64;
     let ticks = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib = |key: &str| -> f64 {
-        let line = status.lines().find(|l| l.starts_with(key));
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    let number = |key: &str| -> f64 {
+        let line = status.lines().chain(io.lines()).find(|l| l.starts_with(key));
         line.and_then(|l| l.split_whitespace().nth(1)?.parse().ok())
             .unwrap_or(0.0)
     };
     Some(Usage {
         cpu_s: ticks / hz,
-        rss_mb: kib("VmRSS:") / 1024.0,
-        peak_mb: kib("VmHWM:") / 1024.0,
+        rss_mb: number("VmRSS:") / 1024.0,
+        peak_mb: number("VmHWM:") / 1024.0,
+        written: number("write_bytes:"),
     })
 }
 
@@ -38,6 +42,7 @@ pub fn usage_of(pids: &[u32]) -> Option<Usage> {
             cpu_s: a.cpu_s + b.cpu_s,
             rss_mb: a.rss_mb + b.rss_mb,
             peak_mb: a.peak_mb + b.peak_mb,
+            written: a.written + b.written,
         })
     })?
 }
@@ -59,6 +64,10 @@ impl Meter {
         into.insert("broker_cpu_s".into(), json!(round(cpu, 2)));
         if bytes > 0.0 {
             into.insert("broker_cpu_s_per_gb".into(), json!(round(cpu / (bytes / 1e9), 2)));
+            into.insert(
+                "written_per_byte".into(),
+                json!(round((after.written - before.written) / bytes, 3)),
+            );
         }
         into.insert("rss_mb".into(), json!(after.rss_mb.round()));
         into.insert("peak_rss_mb".into(), json!(after.peak_mb.round()));

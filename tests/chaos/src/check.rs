@@ -60,6 +60,8 @@ pub enum HistoryViolation {
         via: u32,
         requested: Millis,
     },
+    /// The compacted topic is wrong. The run finds this itself: it is not part of the history.
+    Compaction { why: String },
     /// This did not work again after the last fault.
     Dead { what: String },
 }

@@ -17,6 +17,7 @@ mod history;
 mod member;
 mod net;
 mod run;
+mod table;
 mod wire;
 mod work;
 
@@ -25,3 +26,4 @@ pub use faults::{Fault, Schedule, Step, Tools};
 pub use history::{Event, Recorder};
 pub use net::possible as namespaces_are_possible;
 pub use run::{Outcome, Plan, judge, run};
+pub use table::Table;

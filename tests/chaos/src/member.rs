@@ -142,7 +142,8 @@ impl Member {
             .args(["--cluster-key", &file(&format!("{address}.key"))])
             .args(["--cluster-authority", &file("ca.pem")])
             // Small sizes, so that faults also hit checkpoints and segment rolls.
-            .args(["--checkpoint-bytes", "2097152", "--segment-bytes", "1048576"]);
+            .args(["--checkpoint-bytes", "2097152", "--segment-bytes", "1048576"])
+            .args(crate::Table::FLAGS);
         if let Some(library) = &self.place.clock {
             command
                 .env("LD_PRELOAD", library)

@@ -5,6 +5,7 @@ use crate::faults::{Fault, Schedule, Tools};
 use crate::history::{self, Event, Recorder};
 use crate::member::{self, Member, MemberSettings};
 use crate::net::Net;
+use crate::table::Table;
 use crate::work::{self, GROUP, Scene};
 use anyhow::{Context, ensure};
 use std::path::{Path, PathBuf};
@@ -76,6 +77,7 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
         groups: vec![GROUP.into()],
     });
     let producers = work::producers(&scene)?;
+    let table = Table::start(&scene.bootstrap())?;
     let group = work::group(&scene, CONSUMERS);
     let askers = work::pollers(&scene);
     let end = Instant::now() + plan.length;
@@ -123,12 +125,15 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     group.finish()?;
     work::read_all(&scene, TIMEOUT);
     askers.finish()?;
+    let table = table
+        .finish()
+        .map_err(|why| HistoryViolation::Compaction { why: why.to_string() });
     store.live()?;
     recorder.flush()?;
     let events = history::read(&history)?;
     let acknowledged = events.iter().filter(|e| matches!(e, Event::Acknowledged { .. }));
     Ok(Outcome {
-        wrong: check(&events),
+        wrong: check(&events).into_iter().chain(table.err()).collect(),
         acknowledged: acknowledged.count(),
         history,
         steps,

@@ -41,7 +41,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    fn bootstrap(&self) -> String {
+    pub fn bootstrap(&self) -> String {
         let all: Vec<String> = self.members.iter().map(SocketAddr::to_string).collect();
         all.join(",")
     }

@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod catalog;
+pub mod compaction;
 mod leaders;
 mod liveness;
 mod offsets;

@@ -84,7 +84,7 @@ impl Beginning {
         let how = if self.first { Start::Bootstrap } else { Start::Join };
         let system = host.start(SYSTEM_RANGE, Box::new(machine), how).await?;
         let catalog = Catalog::new(source, system.clone());
-        let logs = Logs::open(files, log_config(), log_checkpoints(&meta)?)?;
+        let logs = Logs::open(files, log_config(&host), log_checkpoints(&meta)?)?;
         let routes = Routes::new(id);
         routes.follow(&system);
         let forward = Forward::new(ForwardParts {
@@ -184,6 +184,7 @@ fn host_config(plan: &Plan) -> HostConfig {
             live_segments: 3,
             cache_bytes: 4 << 10,
             headroom: HEADROOM,
+            extent_bytes: 400,
         },
         heartbeat: Duration::from_millis(300),
         election: (Duration::from_millis(600), Duration::from_millis(1200)),
@@ -195,12 +196,13 @@ fn host_config(plan: &Plan) -> HostConfig {
     }
 }
 
-fn log_config() -> LogConfig {
+fn log_config(host: &RangeHost) -> LogConfig {
     LogConfig {
         dir: "/data/topics".into(),
         segment_bytes: 4_000,
         index_interval: 300,
         tail_bytes: 64 << 20,
+        extents: Some(host.extents()),
     }
 }
 

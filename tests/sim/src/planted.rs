@@ -16,7 +16,8 @@ fn noticed_by(bug: Bug) -> &'static str {
     match bug {
         Bug::AckBeforeSync | Bug::RepeatsStored => "acknowledged",
         Bug::ForgottenVote | Bug::LeadsUnelected => "leaders",
-        Bug::SkippedAppend => "replicas",
+        Bug::SkippedAppend | Bug::SweptExtent => "replicas",
+        Bug::KeepsOldest => "compaction",
         Bug::UnevenStamp => "offsets",
         Bug::ReadWithoutLead => "watermarks",
         Bug::UnsavedPositions => "positions",

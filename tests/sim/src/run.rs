@@ -1,7 +1,7 @@
 //! A simulation from its beginning to its end.
 
 use crate::history::{History, Violation};
-use crate::invariants::{FORMING, HEALING, LIVENESS};
+use crate::invariants::{FORMING, HEALING, LIVENESS, compaction};
 use crate::node::id_of;
 use crate::seeded;
 use crate::trace::Trace;
@@ -67,12 +67,13 @@ fn panic_is_violation(history: History) {
 }
 
 fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
-    let topic = form(world, plan)?;
+    let [topic, table] = form(world, plan)?;
     let (stage, stages) = watch::channel(Stage::Faults);
     let clients = Clients {
         endpoints: world.endpoints.clone(),
         plan: plan.clone(),
         topic: topic.clone(),
+        table: table.clone(),
         stage: stages,
         shared: Arc::new(Shared::default()),
     };
@@ -107,10 +108,10 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     work(world, "a partition takes no records through a node", &|_| probed())?;
     stage.send_replace(Stage::Produced);
     work(world, "readers have not come to the end", &|_| working.have_read())?;
-    work(world, "replicas differ in length", &|world| {
-        settled(world, plan, &topic)
-    })
-    .map_err(|violation| lengths(violation, world, plan, &topic))?;
+    for topic in [&topic, &table] {
+        work(world, "replicas differ in length", &|world| settled(world, plan, topic))
+            .map_err(|violation| lengths(violation, world, plan, topic))?;
+    }
     end(world, plan, &topic, &clients)
 }
 
@@ -125,8 +126,8 @@ fn step(world: &mut World, topic: &Topic) -> Result<(), Violation> {
     }
 }
 
-/// Nodes become members of a store that has a topic.
-fn form(world: &mut World, plan: &Arc<Plan>) -> Result<Arc<Topic>, Violation> {
+/// Nodes become members of a store that has topics.
+fn form(world: &mut World, plan: &Arc<Plan>) -> Result<[Arc<Topic>; 2], Violation> {
     for node in 0..plan.nodes {
         world.start(node);
     }
@@ -272,7 +273,7 @@ fn ends(world: &World, topic: &Topic, index: u32) -> BTreeMap<u128, (i64, i64)> 
 
 /// Whether all replicas hold as much.
 fn settled(world: &World, plan: &Plan, topic: &Topic) -> bool {
-    (0..plan.partitions).all(|partition| {
+    (0..topic.partitions.len() as u32).all(|partition| {
         let ends = ends(world, topic, partition);
         let mut all = ends.values();
         let first = all.next();
@@ -285,7 +286,7 @@ fn lengths(violation: Violation, world: &World, plan: &Plan, topic: &Topic) -> V
     if violation.invariant != LIVENESS {
         return violation;
     }
-    let all = (0..plan.partitions).map(|partition| (partition, ends(world, topic, partition)));
+    let all = (0..topic.partitions.len() as u32).map(|partition| (partition, ends(world, topic, partition)));
     let apart: Vec<_> = all
         .filter(|(_, ends)| ends.len() != plan.nodes || ends.values().any(|end| Some(end) != ends.values().next()))
         .collect();
@@ -331,6 +332,17 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         world.history.report(|i| i.replicas.end(partition, &ends));
         for (start, end) in ends.values() {
             world.history.report(|i| i.watermarks.end(partition, *end, *start));
+        }
+    }
+    for node in (0..plan.nodes).filter_map(|node| world.open(node)) {
+        let log = |topic: &Topic, index| node.logs.get(PartitionId { topic: topic.id, index });
+        for log in (0..plan.partitions).filter_map(|index| log(topic, index)) {
+            world.history.report(|i| i.replicas.readable(&log, node.id.0));
+        }
+        if let Some(log) = log(&clients.table, 0) {
+            let (compacted, end) = (log.compacted_end(), log.log_end());
+            world.history.note(format_args!("compacted to {compacted} of {end}"));
+            world.history.report(|_| compaction::copy(&log, node.id.0));
         }
     }
     let sent = clients.shared.sent.lock().clone();

@@ -6,6 +6,7 @@ mod groups;
 mod producer;
 mod reader;
 mod replace;
+mod table;
 mod trimmer;
 
 use crate::endpoints::Endpoints;
@@ -40,6 +41,8 @@ pub struct Clients {
     pub endpoints: Endpoints,
     pub plan: Arc<Plan>,
     pub topic: Arc<Topic>,
+    /// A compacted topic with one partition.
+    pub table: Arc<Topic>,
     pub stage: watch::Receiver<Stage>,
     pub shared: Arc<Shared>,
 }
@@ -78,6 +81,7 @@ impl Clients {
             working.producers.push(tokio::spawn(groups::run(self.clone(), group)));
         }
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
+        working.producers.push(tokio::spawn(table::run(self.clone())));
         working
     }
 

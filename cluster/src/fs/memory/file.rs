@@ -23,6 +23,8 @@ pub(super) struct Content {
     /// The bytes on disk, without the `unsynced` changes.
     durable: Vec<u8>,
     unsynced: Vec<Change>,
+    /// Pages that take no space.
+    holes: BTreeSet<usize>,
     /// Cached pages; `None` for all.
     pub cached: Option<BTreeSet<usize>>,
 }
@@ -56,6 +58,10 @@ fn overwrite(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 }
 
 impl Content {
+    pub fn allocated(&self) -> u64 {
+        self.bytes.len().saturating_sub(self.holes.len() * CACHED) as u64
+    }
+
     /// Keeps what was synced, and any part of the later changes.
     pub fn crash(&mut self, random: &mut StdRng) {
         for change in self.unsynced.drain(..) {
@@ -195,6 +201,23 @@ impl File for MemoryFile {
         let content = &mut *self.content.lock();
         content.bytes.resize(len as usize, 0);
         content.unsynced.push(Change::SetLen(len as usize));
+        Ok(())
+    }
+
+    fn allocated(&self) -> io::Result<u64> {
+        self.alive(&self.fs.state.lock())?;
+        Ok(self.content.lock().allocated())
+    }
+
+    /// Durable at once, which is the worst case for data that is still needed after a crash.
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.alive(&self.fs.state.lock())?;
+        let (content, from, to) = (&mut *self.content.lock(), offset as usize, (offset + len) as usize);
+        for bytes in [&mut content.bytes, &mut content.durable] {
+            let end = to.min(bytes.len());
+            bytes[from.min(end)..end].fill(0);
+        }
+        content.holes.extend(from / CACHED..to / CACHED);
         Ok(())
     }
 

@@ -12,13 +12,22 @@ use std::time::{Duration, Instant};
 /// limited by bandwidth, not by the file system's journal, and zero-filling would write every byte twice.
 const FAST_SEGMENT: Duration = Duration::from_secs(1);
 
+/// Large parts are written in steps that end at multiples of this. Linux allocates page cache in units as large as the
+/// write, and units of 2 MiB are expensive in virtual machines.
+const LARGE_STEP: u64 = 256 << 10;
+
 static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
 
 impl Writer {
     pub(super) fn add_entry(&mut self, group: RangeId, entry: &EncodedEntry) -> io::Result<EntryRecord> {
         self.make_room(entry.len as usize)?;
         let offset = self.put_header(group, RecordKind::Entry, entry.len, entry.crc)?;
-        entry.slices().try_for_each(|slice| self.put(slice))?;
+        for slice in entry.slices() {
+            match slice.len() >= self.shared.config.extent_bytes {
+                true => self.put_large(slice)?,
+                false => self.put(slice)?,
+            }
+        }
         Ok(EntryRecord {
             id: entry.id,
             seq: self.tail.seq,
@@ -47,9 +56,13 @@ impl Writer {
             WalTail::in_new_segment(&writer.shared.segments, seq + 1, chain, salt)
         })?;
         self.pages_at = 0;
+        // A segment with extents is not reused, so zero-filling would write each of them twice.
+        let was_large = std::mem::take(&mut self.large_bytes) > self.shared.config.segment_bytes / 2;
         self.put_beginning()?;
         let lasted = std::mem::replace(&mut self.segment_begun, Instant::now()).elapsed();
-        self.shared.segments.prepare(lasted >= threads::spin_time(FAST_SEGMENT));
+        self.shared
+            .segments
+            .prepare(!was_large && lasted >= threads::spin_time(FAST_SEGMENT));
         Ok(())
     }
 
@@ -103,12 +116,29 @@ impl Writer {
         self.put(&ZEROS[..(to - self.end()) as usize])
     }
 
+    /// Adds bytes to the batch, and copies only those in their last page.
+    fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        self.large_bytes += bytes.len() as u64;
+        let end = (self.end() + bytes.len() as u64) / PAGE * PAGE;
+        while self.end() < end {
+            let to = (self.end() + 1).next_multiple_of(LARGE_STEP).min(end);
+            let (step, rest) = bytes.split_at((to - self.end()) as usize);
+            self.write_pages(step)?;
+            if to.is_multiple_of(LARGE_STEP) {
+                // The disk works while the next step is copied.
+                self.tail.segment.file.write_back(to - LARGE_STEP, LARGE_STEP);
+            }
+            bytes = rest;
+        }
+        self.put(bytes)
+    }
+
     /// Adds bytes to the batch.
     fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             bytes = &bytes[self.pages.fill(bytes)..];
             if self.pages.is_full() {
-                self.write_pages()?;
+                self.write_pages(&[])?;
             }
         }
         Ok(())

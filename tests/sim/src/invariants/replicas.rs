@@ -2,6 +2,7 @@
 
 use super::{Checked, check};
 use std::collections::BTreeMap;
+use tessaridb::log::PartitionLog;
 
 const NAME: &str = "replicas";
 
@@ -18,6 +19,12 @@ impl Replicas {
         check(NAME, known == sum, || {
             format!("partition {partition}: the batch at {base} is another on node {node} than on node {by}")
         })
+    }
+
+    /// Everything has healed and settled: a node can read all of its copy.
+    pub fn readable(&self, log: &PartitionLog, node: u128) -> Checked {
+        let error = (log.log_start()..log.log_end()).find_map(|offset| log.read(offset, 0, true).err());
+        check(NAME, error.is_none(), || format!("node {node}: {error:?}"))
     }
 
     /// Everything has healed and settled: where each replica ends.

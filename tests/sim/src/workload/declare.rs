@@ -1,18 +1,19 @@
-//! Members, then a topic.
+//! Members, then topics.
 
 use super::Arc;
 use crate::endpoints::{Endpoints, Gone, Life};
 use crate::node::{address_of, id_of};
 use cluster::catalog::{
-    Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, MemberCommand, MemberPhase, ReplicaSpec, Topic,
-    TopicSpec,
+    Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, MemberCommand, MemberPhase,
+    ReplicaSpec, Topic, TopicSpec,
 };
 use cluster::raft::ProposeError;
 use plan::Plan;
 use uuid::Uuid;
 
-/// Declares the members, waits until all have joined, declares a topic and waits until all know it.
-pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> Arc<Topic> {
+/// Declares the members, waits until all have joined, declares a plain and a compacted topic, and waits until all know
+/// them.
+pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
     for node in 0..plan.nodes {
         let spec = ReplicaSpec {
             name: format!("member{node}"),
@@ -52,22 +53,43 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> Arc<Topic> {
         if_not_exists: true,
     };
     propose(&endpoints, endpoints.some(), database).await;
+    let plain = TopicSpec {
+        partitions: plan.partitions,
+        // Longer than a simulation lasts.
+        retain_ms: Some(60 * 60 * 1000),
+        ..TopicSpec::default()
+    };
+    let compacted = TopicSpec {
+        partitions: 1,
+        cleanup: Cleanup {
+            policy: CleanupPolicy::Compact,
+            min_dirty_ratio: Some(0.1),
+            tombstone_ms: Some(0),
+            segment_ms: Some(1_000),
+            ..Cleanup::default()
+        },
+        ..TopicSpec::default()
+    };
+    let topics = [
+        declare_topic(&endpoints, &plan, "placed", plain).await,
+        declare_topic(&endpoints, &plan, "table", compacted).await,
+    ];
+    endpoints.history.note(format_args!("formed"));
+    topics
+}
+
+async fn declare_topic(endpoints: &Endpoints, plan: &Plan, name: &str, spec: TopicSpec) -> Arc<Topic> {
     let topic = CatalogCommand::DefineTopic {
         namespace: "shop".into(),
         database: "orders".into(),
-        name: "placed".into(),
+        name: name.into(),
         if_not_exists: true,
-        spec: TopicSpec {
-            partitions: plan.partitions,
-            // Longer than a simulation lasts.
-            retain_ms: Some(60 * 60 * 1000),
-            ..TopicSpec::default()
-        },
+        spec,
         uuid: Uuid::new_v4(),
         now_ms: 1,
     };
     let topic = loop {
-        if let CatalogReply::Topic(topic) = propose(&endpoints, endpoints.some(), topic.clone()).await {
+        if let CatalogReply::Topic(topic) = propose(endpoints, endpoints.some(), topic.clone()).await {
             break topic;
         }
     };
@@ -86,7 +108,6 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> Arc<Topic> {
             endpoints.pause(100).await;
         }
     }
-    endpoints.history.note(format_args!("formed"));
     topic
 }
 

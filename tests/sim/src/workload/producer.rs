@@ -3,10 +3,11 @@
 use super::{Clients, is_retriable};
 use crate::endpoints::Gone;
 use bytes::Bytes;
+use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use std::collections::VecDeque;
 use tessaridb::broker::{AppendBatch, AppendError, Appended};
-use tessaridb::record::{BatchBuilder, BatchHeader, HEADER_LEN, NewRecord, pack};
+use tessaridb::record::{BatchBuilder, BatchHeader, NewRecord};
 
 /// A batch that is not acknowledged.
 #[derive(Clone)]
@@ -17,17 +18,33 @@ struct Batch {
     bytes: Bytes,
 }
 
-/// Sends to two partitions until the faults are over and all is acknowledged.
-pub async fn run(clients: Clients, producer: u32) {
-    let id = loop {
-        let got = clients.endpoints.ask(clients.endpoints.some(), |life| async move {
-            life.node().broker.producer_id().await
-        });
+/// Asks the node that `node` returns until it gets an id.
+pub async fn producer_id(clients: &Clients, node: impl Fn() -> usize) -> i64 {
+    loop {
+        let got = clients
+            .endpoints
+            .ask(node(), |life| async move { life.node().broker.producer_id().await });
         match got.await {
-            Ok(Ok(id)) => break id,
+            Ok(Ok(id)) => return id,
             _ => clients.endpoints.pause(100).await,
         }
-    };
+    }
+}
+
+pub fn append_batch(topic: &Topic, index: u32, bytes: &Bytes) -> AppendBatch {
+    AppendBatch {
+        partition: PartitionId { topic: topic.id, index },
+        range: topic.partitions[index as usize],
+        header: BatchHeader::parse(bytes).expect("a header"),
+        bytes: bytes.clone(),
+        log_append_time: false,
+        resumes: false,
+    }
+}
+
+/// Sends to two partitions until the faults are over and all is acknowledged.
+pub async fn run(clients: Clients, producer: u32) {
+    let id = producer_id(&clients, || clients.endpoints.some()).await;
     let partitions = clients.plan.partitions;
     let both: std::collections::BTreeSet<u32> = [producer % partitions, (producer + 1) % partitions].into();
     futures::future::join_all(both.into_iter().map(|partition| {
@@ -48,15 +65,7 @@ const PROBER: u32 = 100;
 /// Has every partition take a record through one node.
 pub async fn probe(clients: Clients, node: usize) {
     let producer = PROBER + node as u32;
-    let id = loop {
-        let got = clients
-            .endpoints
-            .ask(node, |life| async move { life.node().broker.producer_id().await });
-        match got.await {
-            Ok(Ok(id)) => break id,
-            _ => clients.endpoints.pause(100).await,
-        }
-    };
+    let id = producer_id(&clients, || node).await;
     for partition in 0..clients.plan.partitions {
         let sends = Sends {
             clients: clients.clone(),
@@ -113,7 +122,7 @@ impl Sends {
             let value = format!("{} {number}", self.producer);
             let record = NewRecord {
                 timestamp: now,
-                // Something to pack.
+                // Batches of several records become extents.
                 key: Some(&[b'k'; 200]),
                 value: Some(value.as_bytes()),
                 ..NewRecord::default()
@@ -133,21 +142,7 @@ impl Sends {
         let topic = &self.clients.topic;
         let batches: Vec<AppendBatch> = window
             .iter()
-            .map(|batch| AppendBatch {
-                partition: PartitionId {
-                    topic: topic.id,
-                    index: self.partition,
-                },
-                range: topic.partitions[self.partition as usize],
-                header: BatchHeader::parse(&batch.bytes).expect("a header"),
-                packed: match batch.first % 2 {
-                    0 => pack(&batch.bytes[HEADER_LEN..]),
-                    _ => None,
-                },
-                bytes: batch.bytes.clone(),
-                log_append_time: false,
-                resumes: false,
-            })
+            .map(|batch| append_batch(topic, self.partition, &batch.bytes))
             .collect();
         let answers = endpoints.ask(node, |life| async move {
             let broker = life.node().broker.clone();

@@ -1,0 +1,219 @@
+//! The sweeper frees the space in released segments that no partition needs: small batches, which were copied, and
+//! extents that were deleted or compacted. It copies nothing, so it works on a full disk.
+//!
+//! A sweep depends only on a segment's list and on the partitions' first needed offsets. It can be repeated at any time.
+//! After a start, every file is swept once in the background.
+
+use super::list::{self, Claim};
+use super::{DATA, ExtentState, Extents, LIST};
+use crate::fs;
+use crate::ids::PartitionId;
+use crate::planted::{self, Bug};
+use crate::wal::format::PAGE;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::ops::{Range, RangeInclusive};
+use std::time::{Duration, Instant};
+
+/// Pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Holes are punched once a file takes more space than its needed pages plus this fraction of them.
+const SLACK: u64 = 16;
+
+struct Sweeper<'a> {
+    extents: &'a Extents,
+    first_needed: &'a dyn Fn(PartitionId) -> i64,
+    /// For each partition, the first and the last file with needed extents.
+    spans: BTreeMap<PartitionId, RangeInclusive<u64>>,
+    /// Files to sweep in any case.
+    unswept: BTreeSet<u64>,
+    can_punch: bool,
+}
+
+impl Extents {
+    /// Frees space until [`Self::stop_sweeper`]. `first_needed` returns the offset below which a partition needs no
+    /// extents; report its changes with [`Self::trimmed`].
+    ///
+    /// # Errors
+    /// Fatal: a file could not be moved durably.
+    pub fn run_sweeper(&self, first_needed: &dyn Fn(PartitionId) -> i64) -> io::Result<()> {
+        let mut sweeper = Sweeper {
+            extents: self,
+            first_needed,
+            spans: BTreeMap::new(),
+            unswept: self.state.lock().moved(0).collect(),
+            can_punch: true,
+        };
+        while let Some(trimmed) = sweeper.wait() {
+            sweeper.round(trimmed)?;
+        }
+        Ok(())
+    }
+
+    /// Ends [`Self::run_sweeper`].
+    pub fn stop_sweeper(&self) {
+        self.state.lock().stopped = true;
+        self.changed.notify_all();
+    }
+}
+
+impl ExtentState {
+    /// The files that have left the log's folder, from seq `from` on.
+    fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
+        let files = self.files.range(from..);
+        files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
+    }
+
+    /// The released segments whose lists are complete.
+    fn movable(&self) -> Vec<(u64, String)> {
+        let listed = self.released.iter().filter(|(seq, _)| !self.unlisted.contains_key(seq));
+        listed.map(|(seq, name)| (*seq, name.clone())).collect()
+    }
+}
+
+impl Sweeper<'_> {
+    /// Waits for work, and returns the trimmed partitions. `None` once stopped.
+    fn wait(&self) -> Option<BTreeSet<PartitionId>> {
+        let Extents { state, changed, .. } = self.extents;
+        let (mut state, earliest) = (state.lock(), Instant::now() + PAUSE);
+        while !state.stopped && !changed.wait_until(&mut state, earliest) {}
+        while !state.stopped && self.unswept.is_empty() && state.trimmed.is_empty() && state.movable().is_empty() {
+            changed.wait(&mut state);
+        }
+        (!state.stopped).then(|| std::mem::take(&mut state.trimmed))
+    }
+
+    /// Sweeps the unswept files, and those of each trimmed partition up to its first needed extent.
+    fn round(&mut self, trimmed: BTreeSet<PartitionId>) -> io::Result<()> {
+        let mut due: BTreeMap<_, _> = trimmed.iter().filter_map(|id| self.spans.remove_entry(id)).collect();
+        let mut from = 0;
+        loop {
+            // Also within a long round: a start reads all segments that are still in the log's folder.
+            self.move_released()?;
+            let starts = due.values().filter(|span| *span.end() >= from).map(|span| span.start());
+            let wanted = starts.chain(self.unswept.range(from..).next()).min();
+            let next = wanted.and_then(|wanted| {
+                let state = self.extents.state.lock();
+                state.moved(from.max(*wanted)).next().filter(|_| !state.stopped)
+            });
+            let Some(seq) = next else { return Ok(()) };
+            for Claim { partition, .. } in self.sweep(seq) {
+                let last = due.remove(&partition).map_or(seq, |span| seq.max(*span.end()));
+                let span = self.spans.entry(partition).or_insert(seq..=last);
+                *span = seq.min(*span.start())..=last.max(*span.end());
+            }
+            from = seq + 1;
+        }
+    }
+
+    /// Moves released segments out of the log's folder. That is durable before they get holes, because recovery would
+    /// take a segment without a header for an unused one.
+    fn move_released(&mut self) -> io::Result<()> {
+        let extents = self.extents;
+        let (movable, mut moved) = (extents.state.lock().movable(), false);
+        for (seq, name) in movable {
+            match extents.fs.rename(&extents.wal_dir.join(name), &extents.path(seq, DATA)) {
+                Err(error) if fs::is_full(&error) => break,
+                renamed => renamed?,
+            }
+            let mut state = extents.state.lock();
+            state.released.remove(&seq);
+            state.files.entry(seq).or_default().wal_name = None;
+            self.unswept.insert(seq);
+            moved = true;
+        }
+        if moved {
+            extents.fs.sync_dir(&extents.dir)?;
+            extents.fs.sync_dir(&extents.wal_dir)?;
+        }
+        Ok(())
+    }
+
+    /// Frees what a file holds in vain. Returns its needed extents.
+    fn sweep(&mut self, seq: u64) -> Vec<Claim> {
+        let extents = self.extents;
+        let mut needed = Vec::new();
+        let freed = list::read(&*extents.fs, &extents.path(seq, LIST)).and_then(|claims| {
+            let is_needed = |claim: &&Claim| claim.last_offset >= (self.first_needed)(claim.partition);
+            needed.extend(claims.iter().filter(is_needed));
+            if planted::has(Bug::SweptExtent) {
+                needed.pop();
+            }
+            needed.sort_by_key(|claim: &Claim| claim.position);
+            match needed.len() {
+                0 => self.delete(seq),
+                count if self.can_punch => self.punch(seq, &needed, count < claims.len()),
+                _ => Ok(()),
+            }
+        });
+        self.unswept.remove(&seq);
+        let file = extents.path(seq, DATA);
+        match freed {
+            Ok(()) => {}
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                tracing::warn!("the file system can't punch holes: a log file is freed only with its last record");
+                self.can_punch = false;
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) => {
+                tracing::error!(file = %file.display(), %error, "can't free the space of a file");
+            }
+            Err(error) => {
+                tracing::debug!(file = %file.display(), %error, "can't free the space of a file yet");
+                self.unswept.insert(seq);
+            }
+        }
+        needed
+    }
+
+    fn delete(&self, seq: u64) -> io::Result<()> {
+        let extents = self.extents;
+        extents.fs.remove(&extents.path(seq, DATA))?;
+        // The last handle is closed outside of the lock, because that frees the file's blocks.
+        let _handle = {
+            let mut state = extents.state.lock();
+            let handle = state.files.remove(&seq).and_then(|file| file.handle());
+            state.open.retain(|(open, _)| *open != seq);
+            handle
+        };
+        // The next start deletes a list that is left.
+        let _ = extents.fs.remove(&extents.path(seq, LIST));
+        Ok(())
+    }
+
+    /// Frees the pages between the needed extents. `was_served`: clients may have read from these pages.
+    fn punch(&self, seq: u64, needed: &[Claim], was_served: bool) -> io::Result<()> {
+        let file = self.extents.fs.open(&self.extents.path(seq, DATA))?;
+        let len = file.len()?.next_multiple_of(PAGE);
+        let holes = holes(needed, len);
+        let kept = len - holes.iter().map(|hole| hole.end - hole.start).sum::<u64>();
+        if file.allocated()? <= kept + kept / SLACK {
+            return Ok(());
+        }
+        let has_readers = {
+            let mut state = self.extents.state.lock();
+            state.open.retain(|(open, _)| *open != seq);
+            state.files.get(&seq).is_some_and(|file| file.handle().is_some())
+        };
+        // A socket keeps the pages that `sendfile` gave it, and a hole may fill them with zeros.
+        if has_readers || was_served && !file.evict() {
+            return Err(ErrorKind::ResourceBusy.into());
+        }
+        holes
+            .into_iter()
+            .try_for_each(|hole| file.punch_hole(hole.start, hole.end - hole.start))
+    }
+}
+
+/// The whole pages of a file that none of the extents touches. They are sorted by position.
+fn holes(extents: &[Claim], file_len: u64) -> Vec<Range<u64>> {
+    let (mut holes, mut from) = (Vec::new(), 0);
+    for extent in extents {
+        let position = u64::from(extent.position);
+        holes.push(from..file_len.min(position / PAGE * PAGE));
+        from = from.max((position + u64::from(extent.len)).next_multiple_of(PAGE));
+    }
+    holes.push(from..file_len);
+    holes.retain(|hole| !hole.is_empty());
+    holes
+}

@@ -1,0 +1,338 @@
+//! Compaction: removes the records whose key has a newer record.
+//!
+//! ```text
+//!   log start           compacted end                                log end
+//!       |---- one record a key ----|---- dirty ----|---- not yet ----|
+//!                                                    active, too young, or in no checkpoint
+//! ```
+//!
+//! A pass notes the newest offset of each key in the dirty part. Then it rewrites the segments up to there, oldest first,
+//! and merges small ones. If the table of keys fills up, the pass ends early, and a later one continues. Offsets never
+//! change.
+
+use super::format::{CompactionMarks, SegmentId};
+use super::partition::{PartitionLog, PartitionLogState, is_older};
+use super::rewrite::SegmentDraft;
+use super::scan::check_crc;
+use super::times::AppendTimes;
+use super::{Offset, ReadError, StampedBatch};
+use crate::record::{BatchHeader, BatchLimits, RecordReader, RecordView, filter_batch, split_batches};
+use bytes::Bytes;
+use cluster::planted::{self, Bug};
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+/// Bytes per read.
+const READ_BYTES: usize = 1 << 20;
+
+/// The rules of one pass. Times are in milliseconds, and ages count from the append time.
+#[derive(Clone, Debug)]
+pub struct Compaction {
+    /// The time since the epoch.
+    pub now_ms: i64,
+    /// The share of dirty bytes from which a pass is due, 0 to 1.
+    pub min_dirty_ratio: f64,
+    /// Segments with a younger record are left alone.
+    pub min_lag_ms: u64,
+    /// A pass is also due if a dirty record is older.
+    pub max_lag_ms: Option<u64>,
+    /// The time from which the tombstones that this pass meets first may be removed.
+    pub delete_horizon_ms: i64,
+    /// The least [`PartitionLog::compacted_end`] of all copies of the partition. Later tombstones stay.
+    pub compacted_everywhere: Offset,
+    /// Segments are merged up to this size, and at most up to the size of a segment.
+    pub merge_bytes: Option<u64>,
+    /// Segments are merged only if their newest records are at most this far apart.
+    pub merge_ms: Option<u64>,
+    /// Most keys in the table, at least 1.
+    pub max_keys: usize,
+}
+
+impl Compaction {
+    /// Whether a tombstone may be removed. The last record of a log stays, so that consumers reach the log end.
+    fn removes(&self, (horizon_ms, offset): (i64, Offset), log_end: Offset) -> bool {
+        horizon_ms <= self.now_ms && offset < self.compacted_everywhere.min(log_end - 1)
+    }
+}
+
+/// A segment that may be rewritten.
+struct Candidate {
+    id: SegmentId,
+    end: Offset,
+    bytes: u64,
+    has_removable_tombstone: bool,
+}
+
+/// The newest offset of each key. Keys are known by a hash of 128 bits with a secret seed, so that their size does not
+/// matter and no producer can make two collide.
+#[derive(Default)]
+struct KeyTable {
+    seeds: [RandomState; 2],
+    newest: HashMap<[u64; 2], Offset>,
+}
+
+impl KeyTable {
+    fn hash(&self, key: &[u8]) -> [u64; 2] {
+        self.seeds.each_ref().map(|seed| seed.hash_one(key))
+    }
+
+    /// Returns `false` if the table is full.
+    fn insert(&mut self, key: &[u8], offset: Offset, max_keys: usize) -> bool {
+        let hash = self.hash(key);
+        let has_room = self.newest.len() < max_keys || self.newest.contains_key(&hash);
+        if has_room && !(planted::has(Bug::KeepsOldest) && self.newest.contains_key(&hash)) {
+            self.newest.insert(hash, offset);
+        }
+        has_room
+    }
+
+    fn is_newest(&self, key: &[u8], offset: Offset) -> bool {
+        self.newest.get(&self.hash(key)).is_none_or(|newest| *newest == offset)
+    }
+}
+
+impl PartitionLogState {
+    fn compacted_end(&self) -> Offset {
+        let ends = self.segments.iter().map(|segment| segment.marks.compacted_end);
+        ends.max().unwrap_or(0)
+    }
+
+    fn candidates(&self, rules: &Compaction) -> Vec<Candidate> {
+        let closed = self.segments.iter().take_while(|segment| segment.closed);
+        let candidates = closed.enumerate().map(|(n, segment)| Candidate {
+            id: segment.id(),
+            end: self.segment_end(n),
+            bytes: segment.data_len(),
+            has_removable_tombstone: segment
+                .marks
+                .tombstone
+                .is_some_and(|first| rules.removes(first, self.log_end)),
+        });
+        candidates
+            .take_while(|segment| segment.end <= self.checkpoint_end)
+            .collect()
+    }
+}
+
+/// Whether enough of the bytes are dirty.
+fn is_dirty_enough(segments: &[Candidate], compacted_end: Offset, min_ratio: f64) -> bool {
+    let bytes = |from| segments.iter().filter(|s| s.end > from).map(|s| s.bytes).sum::<u64>() as f64;
+    let dirty = bytes(compacted_end);
+    dirty > 0.0 && dirty >= bytes(0) * min_ratio
+}
+
+impl PartitionLog {
+    /// Below this offset, the log has at most one record of each key. That also holds after a crash.
+    pub fn compacted_end(&self) -> Offset {
+        self.state.lock().compacted_end()
+    }
+
+    /// Whether the delete horizon of a tombstone has passed.
+    pub fn has_expired_tombstones(&self, now_ms: i64) -> bool {
+        let state = self.state.lock();
+        let mut tombstones = state.segments.iter().filter_map(|segment| segment.marks.tombstone);
+        tombstones.any(|(horizon_ms, offset)| horizon_ms <= now_ms && offset < state.log_end - 1)
+    }
+
+    /// Whether [`Self::compact`] may have work. Reads no file.
+    pub fn may_compact(&self, rules: &Compaction) -> bool {
+        let state = self.state.lock();
+        let segments = state.candidates(rules);
+        let min_ratio = rules.max_lag_ms.map_or(rules.min_dirty_ratio, |_| 0.0);
+        is_dirty_enough(&segments, state.compacted_end(), min_ratio)
+            || segments.iter().any(|s| s.has_removable_tombstone)
+    }
+
+    /// Runs a pass if one is due, and returns the bytes saved. Blocks; calls must not overlap. `pace` is called with the
+    /// size of each read. It may wait, and its error ends the pass.
+    ///
+    /// # Errors
+    /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. Segments that were
+    /// rewritten before the error stay so.
+    pub fn compact(self: &Arc<Self>, rules: &Compaction, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<u64> {
+        let mut segments = self.state.lock().candidates(rules);
+        let mut pass = CompactionPass {
+            log: self,
+            rules,
+            pace,
+            keys: KeyTable::default(),
+            end: self.compacted_end().max(self.log_start()),
+            log_end: self.log_end(),
+        };
+        if let Some(young) = segments.iter().position(|segment| pass.is_young(segment)) {
+            segments.truncate(young);
+        }
+        let is_overdue = |lag| {
+            self.append_ms(pass.end)
+                .is_some_and(|oldest| is_older(oldest, rules.now_ms, lag))
+        };
+        let min_ratio = match rules.max_lag_ms.is_some_and(is_overdue) {
+            true => 0.0,
+            false => rules.min_dirty_ratio,
+        };
+        match segments.last() {
+            Some(last) if is_dirty_enough(&segments, pass.end, min_ratio) => {
+                pass.read_keys(last.end)?;
+                segments.retain(|segment| segment.id.base < pass.end);
+            }
+            _ => segments.retain(|segment| segment.has_removable_tombstone),
+        }
+        let (mut rest, mut saved) = (&segments[..], 0);
+        while !rest.is_empty() {
+            let (group, later) = rest.split_at(pass.mergeable(rest));
+            saved += pass.rewrite(group)?;
+            rest = later;
+        }
+        Ok(saved)
+    }
+}
+
+struct CompactionPass<'a> {
+    log: &'a Arc<PartitionLog>,
+    rules: &'a Compaction,
+    pace: &'a dyn Fn(usize) -> io::Result<()>,
+    keys: KeyTable,
+    /// The compacted end after the pass. Records from here on stay.
+    end: Offset,
+    log_end: Offset,
+}
+
+impl CompactionPass<'_> {
+    fn is_young(&self, segment: &Candidate) -> bool {
+        let Compaction { now_ms, min_lag_ms, .. } = *self.rules;
+        let is_old = |newest| is_older(newest, now_ms, min_lag_ms);
+        min_lag_ms > 0 && segment.end > self.end && !self.log.last_append_ms(segment.id).is_some_and(is_old)
+    }
+
+    /// Fills the table from the compacted end to `to`, or until it is full.
+    fn read_keys(&mut self, to: Offset) -> io::Result<()> {
+        let (mut keys, mut end) = (KeyTable::default(), to);
+        self.each_batch(self.end..to, |_, batch| {
+            // `rewrite` reports a batch that can't be decoded.
+            let mut reader = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).ok();
+            while let Some(record) = reader.as_mut().and_then(|reader| reader.next().ok()?) {
+                if let Some(key) = record.key.filter(|_| record.offset >= self.end)
+                    && !keys.insert(key, record.offset, self.rules.max_keys)
+                {
+                    end = record.offset;
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        (self.keys, self.end) = (keys, end);
+        Ok(())
+    }
+
+    /// How many of the first segments become one. At least 1.
+    fn mergeable(&self, segments: &[Candidate]) -> usize {
+        let (log, first) = (self.log, &segments[0]);
+        let limit = log
+            .shared
+            .config
+            .segment_bytes
+            .min(self.rules.merge_bytes.unwrap_or(u64::MAX));
+        let is_near = |segment: &Candidate, ms| {
+            let times = log.last_append_ms(first.id).zip(log.last_append_ms(segment.id));
+            times.is_some_and(|(first, last)| first.abs_diff(last) <= ms)
+        };
+        let mut bytes = first.bytes;
+        let more = segments.windows(2).take_while(|pair| {
+            bytes += pair[1].bytes;
+            pair[0].end == pair[1].id.base
+                && bytes <= limit
+                && self.rules.merge_ms.is_none_or(|ms| is_near(&pair[1], ms))
+        });
+        1 + more.count()
+    }
+
+    /// Replaces consecutive segments by one with the records that stay. Returns the bytes saved.
+    fn rewrite(&self, segments: &[Candidate]) -> io::Result<u64> {
+        let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
+        let end = segments[segments.len() - 1].end;
+        let mut draft = SegmentDraft::new(self.log, &ids, end)?;
+        let mut times = AppendTimes::new(self.log);
+        let mut marks = CompactionMarks {
+            compacted_end: self.end.min(end),
+            tombstone: None,
+        };
+        self.each_batch(ids[0].base.max(self.log.log_start())..end, |header, batch| {
+            if let Some(kept) = self.filter(header, batch, &mut marks) {
+                let header = BatchHeader::parse(&kept).map_err(io::Error::other)?;
+                draft.push(&StampedBatch::stored(&header, &kept, times.at(header.base_offset)))?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        draft.commit(times.at(end - 1), marks)
+    }
+
+    /// What stays of a batch. Notes its tombstones in `marks`.
+    fn filter(&self, header: &BatchHeader, batch: &Bytes, marks: &mut CompactionMarks) -> Option<Bytes> {
+        if header.base_offset >= self.end {
+            return Some(batch.clone());
+        }
+        let horizon_ms = header.delete_horizon().unwrap_or(self.rules.delete_horizon_ms);
+        let mut tombstone = None;
+        let kept = filter_batch(batch, horizon_ms, |record| {
+            let stays = self.stays(record, header);
+            if stays && record.value.is_none() {
+                tombstone.get_or_insert((horizon_ms, record.offset));
+            }
+            stays
+        });
+        match kept {
+            Ok(kept) => {
+                marks.tombstone = marks.tombstone.into_iter().chain(tombstone).min();
+                kept
+            }
+            // Possible if the records were not validated. Such a batch must not stop compaction for good.
+            Err(error) => {
+                tracing::warn!(partition = %self.log.id, offset = header.base_offset, %error, "compaction keeps a batch that it can't rewrite");
+                Some(batch.clone())
+            }
+        }
+    }
+
+    fn stays(&self, record: &RecordView<'_>, batch: &BatchHeader) -> bool {
+        if record.offset >= self.end.min(self.log_end - 1) {
+            return true;
+        }
+        let horizon_ms = batch.delete_horizon().filter(|_| record.value.is_none());
+        let has_expired =
+            horizon_ms.is_some_and(|horizon_ms| self.rules.removes((horizon_ms, record.offset), self.log_end));
+        // As in Kafka, records without a key are removed. They are from before the topic was compacted.
+        !has_expired && record.key.is_some_and(|key| self.keys.is_newest(key, record.offset))
+    }
+
+    /// Visits the batches with these offsets.
+    fn each_batch(
+        &self,
+        mut offsets: Range<Offset>,
+        mut visit: impl FnMut(&BatchHeader, &Bytes) -> io::Result<ControlFlow<()>>,
+    ) -> io::Result<()> {
+        while !offsets.is_empty() {
+            let slice = match self.log.read(offsets.start, READ_BYTES, true) {
+                Ok(slice) if slice.next > offsets.start => slice,
+                Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
+                Err(damage) => return Err(io::Error::other(damage)),
+            };
+            (self.pace)(slice.bytes)?;
+            for batch in split_batches(slice.load()?) {
+                let (header, batch) = batch.map_err(io::Error::other)?;
+                if header.base_offset >= offsets.end {
+                    return Ok(());
+                }
+                // A rewritten batch gets a new checksum, which would hide damage.
+                check_crc(&batch).map_err(io::Error::other)?;
+                if visit(&header, &batch)?.is_break() {
+                    return Ok(());
+                }
+            }
+            offsets.start = slice.next;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! References to batches whose records stay in the write-ahead log.
+//!
+//! ```text
+//!   0 the batch's header, with magic 0x82 instead of 2 | 61 segment of the log u64 | 69 position u32 | 73
+//! ```
+//!
+//! The batch's checksum also reveals a damaged reference.
+
+use super::partition::PartitionLog;
+use super::scan::check_crc;
+use super::{Piece, ReadError};
+use crate::record::HEADER_LEN;
+use bytes::{Buf, Bytes};
+use cluster::fs::File;
+use cluster::wal::Extent;
+use std::io;
+use std::sync::Arc;
+
+pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
+
+const MAGIC_AT: usize = 16;
+const MAGIC: u8 = 0x82;
+
+/// A batch's header, and the location of its records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reference {
+    pub head: [u8; HEADER_LEN],
+    pub extent: Extent,
+}
+
+impl Reference {
+    pub fn encode(head: &[u8], extent: Extent) -> Bytes {
+        let mut bytes = [head, &extent.segment.to_be_bytes(), &extent.position.to_be_bytes()].concat();
+        bytes[MAGIC_AT] = MAGIC;
+        bytes.into()
+    }
+
+    /// `None` if `bytes` don't begin with a reference.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (head, mut rest) = bytes.split_first_chunk().filter(|(head, _)| head[MAGIC_AT] == MAGIC)?;
+        let mut head: [u8; HEADER_LEN] = *head;
+        head[MAGIC_AT] = 2;
+        let extent = Extent {
+            segment: rest.try_get_u64().ok()?,
+            position: rest.try_get_u32().ok()?,
+            len: (&head[8..]).get_u32().checked_sub(HEADER_LEN as u32 - 12)?,
+        };
+        Some(Self { head, extent })
+    }
+
+    pub fn is_cached(&self, file: &dyn File) -> bool {
+        file.is_cached(self.extent.position.into(), self.extent.len.into())
+    }
+
+    /// The batch as readers get it.
+    pub fn pieces(&self, file: Arc<dyn File>) -> [Piece; 2] {
+        let (position, len) = (self.extent.position.into(), self.extent.len as usize);
+        let head = Bytes::copy_from_slice(&self.head);
+        [Piece::Memory(head), Piece::File { file, position, len }]
+    }
+}
+
+impl PartitionLog {
+    /// The file with an extent. `None` if it is not open, unless the caller `may_wait`.
+    pub(super) fn open_extent(&self, extent: Extent, may_wait: bool) -> Result<Option<Arc<dyn File>>, ReadError> {
+        let file = match &self.shared.config.extents {
+            Some(extents) if may_wait => extents.open(extent.segment).map(Some),
+            Some(extents) => Ok(extents.opened(extent.segment)),
+            None => Err(io::ErrorKind::NotFound.into()),
+        };
+        file.map_err(|error| self.damaged_extent(extent, &error))
+    }
+
+    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Blocks.
+    pub(super) fn verify_extent(&self, reference: &Reference, file: &dyn File) -> Result<(), ReadError> {
+        let Extent { position, len, .. } = reference.extent;
+        let verify = || {
+            if u64::from(position) + u64::from(len) > file.len()? {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let mut batch = vec![0; HEADER_LEN + len as usize];
+            batch[..HEADER_LEN].copy_from_slice(&reference.head);
+            file.read_exact_at(&mut batch[HEADER_LEN..], position.into())?;
+            check_crc(&batch).map_err(io::Error::other)
+        };
+        verify().map_err(|error| self.damaged_extent(reference.extent, &error))
+    }
+
+    fn damaged_extent(&self, extent: Extent, error: &io::Error) -> ReadError {
+        let path = self
+            .shared
+            .config
+            .extents
+            .as_ref()
+            .map(|all| all.data_path(extent.segment));
+        let path = path.unwrap_or_default();
+        ReadError::Storage {
+            file: path.file_name().unwrap_or_default().display().to_string(),
+            position: extent.position.into(),
+            why: error.to_string(),
+        }
+    }
+
+    /// The offset below which the partition needs no extents. Compaction copies the batches that it keeps.
+    pub(super) fn first_needed_extent(&self) -> super::Offset {
+        let state = self.state.lock();
+        let rewritten = state.segments.iter().map_while(|segment| segment.rewrite).last();
+        rewritten.map_or(state.log_start, |rewrite| rewrite.end.max(state.log_start))
+    }
+}

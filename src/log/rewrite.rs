@@ -1,0 +1,167 @@
+//! Replaces consecutive closed segments by a new one, atomically.
+//!
+//! ```text
+//!   write and sync <name>.index and <name>.draft --> rename to <name>.log --> sync the folder --> delete the old segments
+//! ```
+//!
+//! After a crash before the rename, recovery deletes the new files. After a later one, it deletes the old files.
+
+use super::format::{CompactionMarks, ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, Rewrite, SegmentId};
+use super::partition::PartitionLog;
+use super::segment::Segment;
+use super::shared::Removal;
+use super::{Offset, StampedBatch};
+use cluster::fs::File;
+use std::io;
+use std::sync::Arc;
+
+/// Bytes per write.
+const BUFFER: usize = 256 << 10;
+
+/// A new segment in the making. Its files are deleted unless it is committed.
+pub(super) struct SegmentDraft<'a> {
+    log: &'a Arc<PartitionLog>,
+    /// The first of the segments that it replaces.
+    first: SegmentId,
+    /// The offset after the last batch so far.
+    next: Offset,
+    end: Offset,
+    segment: Segment,
+    buffer: Vec<u8>,
+    committed: bool,
+}
+
+impl<'a> SegmentDraft<'a> {
+    /// Begins the replacement of the segments `old`, at least one, which end before the offset `end`.
+    pub fn new(log: &'a Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> io::Result<Self> {
+        let generations = old.iter().filter_map(|id| id.rewrite).map(|old| old.generation);
+        let generation = generations.max().unwrap_or(0) + 1;
+        let draft = Self {
+            log,
+            first: old[0],
+            next: old[0].base,
+            end,
+            segment: Segment {
+                rewrite: Some(Rewrite { end, generation }),
+                written: FILE_HEADER,
+                ..Segment::new(old[0].base)
+            },
+            buffer: Vec::new(),
+            committed: false,
+        };
+        for kind in [FileKind::Index, FileKind::Draft] {
+            let id = log.file(draft.segment.id(), kind);
+            log.shared.while_open(|| log.shared.files.create(id))?;
+        }
+        Ok(draft)
+    }
+
+    /// Adds a batch, and fillers for the offsets before it.
+    pub fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
+        self.fill(batch.base_offset, batch.append_ms);
+        self.add(batch);
+        match self.buffer.len() >= BUFFER {
+            true => self.log.shared.while_open(|| self.write()),
+            false => Ok(()),
+        }
+    }
+
+    fn fill(&mut self, to: Offset, append_ms: i64) {
+        StampedBatch::fillers(self.next..to, append_ms).for_each(|filler| self.add(&filler));
+    }
+
+    fn add(&mut self, batch: &StampedBatch) {
+        self.segment.push(batch, self.log.shared.config.index_interval);
+        self.buffer.extend_from_slice(&batch.head);
+        self.buffer.extend_from_slice(&batch.rest);
+        self.next = batch.last_offset + 1;
+    }
+
+    fn open(&self, kind: FileKind) -> io::Result<Arc<dyn File>> {
+        self.log.shared.files.open(self.log.file(self.segment.id(), kind))
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        let (file, index) = (self.open(FileKind::Draft)?, self.open(FileKind::Index)?);
+        let segment = &mut self.segment;
+        file.write_all_at(&self.buffer, segment.written)?;
+        // A sync of many dirty pages would delay the syncs of the write-ahead log.
+        file.write_back(segment.written, self.buffer.len() as u64);
+        let entries: Vec<u8> = segment.pending.iter().flat_map(IndexEntry::encode).collect();
+        index.write_all_at(&entries, FILE_HEADER + segment.indexed * ENTRY_LEN as u64)?;
+        segment.written = segment.len;
+        segment.indexed += std::mem::take(&mut segment.pending).len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Makes the segment durable and puts it in place. `append_ms`: of the last offset. Returns the bytes saved.
+    ///
+    /// # Errors
+    /// `Interrupted` if a trim has removed one of the old segments. A failed sync ends all writing.
+    pub fn commit(mut self, append_ms: i64, marks: CompactionMarks) -> io::Result<u64> {
+        self.fill(self.end, append_ms);
+        self.segment.close(self.end);
+        self.segment.marks = marks;
+        let (log, shared) = (self.log, &self.log.shared);
+        let [draft, name] = [FileKind::Draft, FileKind::Segment].map(|kind| log.file(self.segment.id(), kind));
+        shared.while_open(|| {
+            self.write()?;
+            self.open(FileKind::Draft)?.write_all_at(&name.header(marks), 0)?;
+            for kind in [FileKind::Index, FileKind::Draft] {
+                self.open(kind)?.sync_data().inspect_err(|error| shared.fail(error))?;
+            }
+            // The remover waits for this lock. So no later segment is deleted while the new one is unknown to trims.
+            let _io = log.io.lock();
+            if log.state.lock().segment(self.first).is_none() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            shared.files.rename(draft, name)?;
+            self.committed = true;
+            shared.files.sync_dir().inspect_err(|error| shared.fail(error))?;
+            self.replace().ok_or_else(|| {
+                self.committed = false;
+                shared
+                    .files
+                    .remove(name)
+                    .err()
+                    .unwrap_or_else(|| io::ErrorKind::Interrupted.into())
+            })
+        })
+    }
+
+    /// Puts the segment in place of the old ones. `None` if a trim has removed them all.
+    fn replace(&mut self) -> Option<u64> {
+        let mut state = self.log.state.lock();
+        let [from, to] = [self.first.base, self.end].map(|at| state.segments.partition_point(|s| s.base < at));
+        if from == to {
+            return None;
+        }
+        let old: Vec<Segment> = state.segments.drain(from..to).collect();
+        let (before, after) = (old.iter().map(Segment::data_len).sum::<u64>(), self.segment.data_len());
+        state.segments.insert(from, std::mem::take(&mut self.segment));
+        state.size = state.size - before + after;
+        state.rewrites += 1;
+        // Under the lock, so that the old files are deleted before a trim deletes the new one.
+        self.log.shared.remove(Removal {
+            log: self.log.clone(),
+            segments: old.iter().map(Segment::id).collect(),
+            last: false,
+        });
+        self.log.shared.trimmed(self.log.id);
+        Some(before.saturating_sub(after))
+    }
+}
+
+impl Drop for SegmentDraft<'_> {
+    fn drop(&mut self) {
+        let (log, id) = (self.log, self.segment.id());
+        for kind in [FileKind::Draft, FileKind::Index]
+            .into_iter()
+            .filter(|_| !self.committed)
+        {
+            // The next start deletes what is left.
+            let _ = log.shared.while_open(|| log.shared.files.remove(log.file(id, kind)));
+        }
+    }
+}

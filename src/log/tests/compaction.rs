@@ -1,0 +1,283 @@
+//! Compaction, compared with a plain list of records.
+
+use super::store::{Store, eventually};
+use super::*;
+use crate::record::{BatchBuilder, NewRecord, RecordReader, split_batches};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::collections::BTreeMap;
+
+/// Offset, key, and size of the value. Without a value, a tombstone.
+type Row = (Offset, u8, Option<usize>);
+
+const HORIZON: i64 = 1_000_000;
+
+fn rules() -> Compaction {
+    Compaction {
+        now_ms: 10_000,
+        min_dirty_ratio: 0.0,
+        min_lag_ms: 0,
+        max_lag_ms: None,
+        delete_horizon_ms: HORIZON,
+        compacted_everywhere: Offset::MAX,
+        merge_bytes: None,
+        merge_ms: None,
+        max_keys: 1000,
+    }
+}
+
+/// Appends one batch. A record's timestamp is its offset, and the append time is the base offset.
+fn append(store: &Store, records: &[(u8, Option<usize>)]) -> Vec<Row> {
+    let (base, mut builder) = (store.log(0).log_end(), BatchBuilder::new());
+    let rows: Vec<Row> = (base..)
+        .zip(records)
+        .map(|(offset, (key, size))| (offset, *key, *size))
+        .collect();
+    for (offset, key, size) in &rows {
+        let value = size.map(|size| vec![*key; size]);
+        let record = NewRecord {
+            timestamp: *offset,
+            key: Some(&[*key]),
+            value: value.as_deref(),
+            headers: &[("h", None)],
+        };
+        builder.push(record).unwrap();
+    }
+    let batch = [&base.to_be_bytes(), &builder.build().unwrap()[8..]].concat();
+    store.append(0, &batch.into(), base);
+    rows
+}
+
+fn append_random(store: &Store, batches: usize, random: &mut StdRng) -> Vec<Row> {
+    let mut batch = || {
+        let count = random.random_range(1..4);
+        let mut record = || {
+            (
+                random.random_range(0..20),
+                random.random_bool(0.8).then(|| random.random_range(0..500)),
+            )
+        };
+        append(store, &Vec::from_iter((0..count).map(|_| record())))
+    };
+    (0..batches).flat_map(|_| batch()).collect()
+}
+
+/// Makes everything so far ready for compaction.
+fn close(store: &mut Store) {
+    store.log(0).roll_if(0, None, Some(1));
+    store.checkpoint();
+}
+
+fn compact(store: &Store, rules: &Compaction) -> u64 {
+    store.log(0).compact(rules, &|_| Ok(())).unwrap()
+}
+
+fn rows(log: &PartitionLog) -> Vec<Row> {
+    let (mut rows, mut at) = (Vec::new(), log.log_start());
+    while at < log.log_end() {
+        let slice = log.read(at, 900, true).unwrap();
+        for batch in split_batches(slice.load().unwrap()) {
+            let (header, batch) = batch.unwrap();
+            assert!(header.record_count > 0 && header.crc == record::batch_crc(&batch));
+            assert_eq!(log.append_ms(at.max(header.base_offset)), Some(header.base_offset));
+            let mut reader = RecordReader::new(&batch, 1 << 20).unwrap();
+            while let Some(record) = reader.next().unwrap() {
+                assert_eq!((record.timestamp, record.headers.len()), (record.offset, 1));
+                let row = (record.offset, record.key.unwrap()[0], record.value.map(<[u8]>::len));
+                rows.extend(Some(row).filter(|_| record.offset >= at));
+            }
+        }
+        assert!(slice.next > at);
+        at = slice.next;
+    }
+    rows
+}
+
+fn offsets(store: &Store) -> Vec<Offset> {
+    rows(&store.log(0)).iter().map(|(offset, ..)| *offset).collect()
+}
+
+/// The newest record of each key, in offset order.
+fn newest(rows: &[Row]) -> Vec<Row> {
+    let by_key: BTreeMap<u8, Row> = rows.iter().map(|row| (row.1, *row)).collect();
+    let mut newest = Vec::from_iter(by_key.into_values());
+    newest.sort_unstable();
+    newest
+}
+
+#[test]
+fn the_newest_record_of_each_key_stays_whatever_the_size_of_the_table() {
+    for max_keys in [1, 2, 7, 1000] {
+        let (mut random, mut written) = (StdRng::seed_from_u64(max_keys as u64), Vec::new());
+        let (memory, mut store) = Store::in_memory(1, 4096);
+        let rules = Compaction { max_keys, ..rules() };
+        for _ in 0..3 {
+            written.extend(append_random(&store, 30, &mut random));
+            close(&mut store);
+            while store.log(0).may_compact(&rules) {
+                let before = store.log(0).compacted_end();
+                compact(&store, &rules);
+                assert!(store.log(0).compacted_end() > before);
+            }
+            let size = store.log(0).size();
+            store = store.crash(&memory);
+            assert_eq!(rows(&store.log(0)), newest(&written));
+            assert_eq!((store.log(0).size(), store.log(0).may_compact(&rules)), (size, false));
+        }
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_sync_loses_nothing() {
+    for sync in 0..24 {
+        let (mut random, mut written) = (StdRng::seed_from_u64(sync), Vec::new());
+        let (memory, mut store) = Store::in_memory(sync, 4096);
+        for round in 0..3 {
+            written.extend(append_random(&store, 25, &mut random));
+            store.log(0).trim(round * 9);
+            written.retain(|(offset, ..)| *offset >= round * 9);
+            close(&mut store);
+            memory.power_off_at_sync(sync);
+            let _ = store.log(0).compact(&rules(), &|_| Ok(()));
+            store = store.crash(&memory);
+            assert_eq!(newest(&rows(&store.log(0))), newest(&written));
+            assert_eq!(store.files("logs", "").len(), 2 * store.log(0).segments().len());
+        }
+        close(&mut store);
+        compact(&store, &rules());
+        assert_eq!(rows(&store.log(0)), newest(&written));
+    }
+}
+
+#[test]
+fn only_closed_segments_that_a_checkpoint_covers_are_compacted() {
+    let (_, mut store) = Store::in_memory(1, 4096);
+    append(&store, &[(1, Some(9)); 3]);
+    store.checkpoint();
+    assert_eq!(compact(&store, &rules()), 0);
+    append(&store, &[(1, Some(9))]);
+    store.log(0).roll_if(0, None, Some(1));
+    assert_eq!(compact(&store, &rules()), 0);
+    store.checkpoint();
+    append(&store, &[(1, Some(9)); 2]);
+    assert!(compact(&store, &rules()) > 0);
+    assert_eq!(offsets(&store), [3, 4, 5]);
+}
+
+#[test]
+fn the_dirty_ratio_and_the_lags_decide_when_a_pass_is_due() {
+    let (_, mut store) = Store::in_memory(1, 4096);
+    append(&store, &[(1, Some(2000)), (2, Some(9))]);
+    close(&mut store);
+    compact(&store, &rules());
+    append(&store, &[(2, Some(9))]);
+    close(&mut store);
+    for (min_dirty_ratio, min_lag_ms, max_lag_ms, left) in [
+        (0.5, 0, None, 3),
+        (0.0, 20_000, None, 3),
+        (0.5, 0, Some(20_000), 3),
+        (0.5, 1_000, Some(5_000), 2),
+    ] {
+        compact(
+            &store,
+            &Compaction {
+                min_dirty_ratio,
+                min_lag_ms,
+                max_lag_ms,
+                ..rules()
+            },
+        );
+        assert_eq!(offsets(&store).len(), left);
+    }
+}
+
+#[test]
+fn a_tombstone_stays_until_its_horizon_and_until_every_copy_is_compacted() {
+    let (memory, mut store) = Store::in_memory(1, 4096);
+    append(&store, &[(1, Some(9)), (2, Some(9)), (1, None), (3, None)]);
+    close(&mut store);
+    for (now_ms, compacted_everywhere, left) in [
+        (HORIZON, 4, &[1, 2, 3][..]),
+        (HORIZON - 1, 4, &[1, 2, 3]),
+        (HORIZON, 2, &[1, 2, 3]),
+        // The last record of the log stays.
+        (HORIZON, 4, &[1, 3]),
+    ] {
+        compact(
+            &store,
+            &Compaction {
+                now_ms,
+                compacted_everywhere,
+                ..rules()
+            },
+        );
+        store = store.crash(&memory);
+        assert_eq!(offsets(&store), left);
+    }
+    assert!(!store.log(0).has_expired_tombstones(HORIZON));
+}
+
+#[test]
+fn a_copy_continues_from_its_own_end_across_gaps() {
+    let (mut random, (_, mut store)) = (StdRng::seed_from_u64(1), Store::in_memory(1, 4096));
+    let (source, copy) = (store.log(0), store.log(1));
+    let mut written = Vec::new();
+    for _ in 0..5 {
+        written.extend(append_random(&store, 10, &mut random));
+        let to = source.log_end();
+        written.extend(append_random(&store, 20, &mut random));
+        close(&mut store);
+        compact(&store, &rules());
+        for to in [to, source.log_end()] {
+            while copy.log_end() < to {
+                let from = copy.log_end();
+                assert!(
+                    copy.append_chunk(source.read_chunk(from, to, 700).unwrap(), to)
+                        .unwrap()
+                        > from
+                );
+            }
+        }
+        store.checkpoint();
+        assert_eq!(newest(&rows(&copy)), newest(&written));
+    }
+}
+
+#[test]
+fn readers_are_not_disturbed_and_replaced_files_are_deleted() {
+    let (_, mut store) = Store::in_memory(1, 4096);
+    let written = append_random(&store, 100, &mut StdRng::seed_from_u64(1));
+    close(&mut store);
+    store.release();
+    let (log, rules) = (store.log(0), Compaction { max_keys: 3, ..rules() });
+    std::thread::scope(|scope| {
+        let compacting = scope.spawn(|| {
+            while log.may_compact(&rules) {
+                compact(&store, &rules);
+            }
+        });
+        while !compacting.is_finished() {
+            assert_eq!(newest(&rows(&log)), newest(&written));
+            assert!(log.batch_by_timestamp(log.log_end() - 1).unwrap().is_some());
+        }
+    });
+    assert!(log.segments().len() < 6, "small segments are merged");
+    eventually("only the new segments are left", || {
+        store.files("wal/extents", "").is_empty() && store.files("logs", "").len() == 2 * log.segments().len()
+    });
+}
+
+#[test]
+fn a_pass_that_fails_leaves_the_log_as_it_was() {
+    let (memory, mut store) = Store::in_memory(1, 1 << 20);
+    let written = append(&store, &[(1, Some(200)); 2]);
+    close(&mut store);
+    let (files, pass) = (store.files("logs", ""), || store.log(0).compact(&rules(), &|_| Ok(())));
+    memory.set_capacity(memory.used() + 200);
+    assert!(cluster::fs::is_full(&pass().unwrap_err()));
+    assert_eq!((rows(&store.log(0)), &store.files("logs", "")), (written, &files));
+    memory.set_capacity(u64::MAX);
+    memory.flip_bit(&store.files("logs", ".log")[0], 500 * 8).unwrap();
+    assert!(pass().unwrap_err().to_string().contains("checksum"));
+    assert_eq!(store.files("logs", ""), files);
+}

@@ -1,0 +1,167 @@
+//! Large batches that stay in the write-ahead log.
+
+use super::store::{LARGE, Store, eventually};
+use super::*;
+use cluster::fs::Disk;
+use std::path::Path;
+
+const SIZE: usize = 40_000;
+const EXTENTS: &str = "wal/extents";
+
+fn numbered(offset: Offset, size: usize) -> Bytes {
+    content(&batch(offset, 1, size, 1, offset, offset)).into()
+}
+
+/// Appends 30 large batches to each of two partitions, in turn. Returns the bytes of one partition.
+fn fill(store: &mut Store) -> Vec<u8> {
+    for offset in 0..30 {
+        (0..2).for_each(|partition| store.append(partition, &numbered(offset, SIZE), offset));
+    }
+    store.checkpoint();
+    (0..30).flat_map(|offset| numbered(offset, SIZE)).collect()
+}
+
+fn release(store: &Store) {
+    store.release();
+    eventually("all files with extents are moved", || {
+        store.files(EXTENTS, ".data").len() == store.files(EXTENTS, ".list").len()
+    });
+}
+
+fn all(store: &Store, partition: u32) -> Vec<u8> {
+    let log = store.log(partition);
+    fetched(&log.read(log.log_start(), usize::MAX, true).unwrap())
+}
+
+#[test]
+fn large_batches_are_not_copied_but_count_in_full() {
+    let (memory, mut store) = Store::in_memory(1, 200_000);
+    let sizes = [SIZE, LARGE - 1, LARGE, 0, SIZE].into_iter().cycle();
+    let batches: Vec<Bytes> = (0..50)
+        .zip(sizes)
+        .map(|(offset, size)| numbered(offset, size))
+        .collect();
+    batches.iter().for_each(|batch| store.append(0, batch, 1));
+    store.checkpoint();
+    for _ in 0..2 {
+        assert!(all(&store, 0) == batches.concat());
+        assert_eq!(store.log(0).size(), batches.concat().len() as u64);
+        assert_eq!(store.files("logs", ".log").len(), 5);
+        assert!(store.allocated("logs") < SIZE as u64 / 2);
+        store = store.crash(&memory);
+    }
+}
+
+#[test]
+fn a_segment_with_extents_is_not_reused_after_a_crash() {
+    for seed in 0..8 {
+        let (memory, mut store) = Store::in_memory(seed, 1 << 20);
+        let written = fill(&mut store);
+        for _ in 0..3 {
+            store = store.crash(&memory);
+            store.release();
+            assert!(all(&store, 0) == written && all(&store, 1) == written);
+        }
+    }
+}
+
+#[test]
+fn space_returns_although_another_partition_shares_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(Arc::new(Disk), dir.path(), 16 << 20, Vec::new());
+    let written = fill(&mut store);
+    release(&store);
+    let fits = |live: usize| store.allocated(EXTENTS) <= live as u64 * 13 / 10;
+    assert!(!fits(written.len()));
+    store.logs.drop_partition(id(0));
+    eventually("a drop frees space", || fits(written.len()));
+    assert!(all(&store, 1) == written);
+    store.log(1).trim(15);
+    eventually("a trim frees space", || fits(written.len() / 2));
+    assert!(all(&store, 1) == written[written.len() / 2..]);
+    store.log(1).trim(30);
+    eventually("no file is left", || store.files(EXTENTS, "").is_empty());
+}
+
+#[test]
+fn a_start_frees_what_a_crash_left_even_on_a_full_disk() {
+    let (memory, mut store) = Store::in_memory(2, 16 << 20);
+    let written = fill(&mut store);
+    release(&store);
+    store.wal.extents().stop_sweeper();
+    store.log(0).trim(30);
+    store.checkpoint();
+    let store = store.crash(&memory);
+    memory.set_capacity(0);
+    eventually("space returns", || {
+        store.allocated(EXTENTS) <= written.len() as u64 * 13 / 10
+    });
+    assert!(all(&store, 1) == written);
+}
+
+#[test]
+fn extents_stay_readable_for_a_reader_that_holds_them() {
+    let (_, mut store) = Store::in_memory(3, 16 << 20);
+    let written = fill(&mut store);
+    release(&store);
+    let held = store.log(0).read(0, 0, true).unwrap();
+    store.logs.drop_partition(id(0));
+    eventually("later files are swept", || {
+        store.allocated(EXTENTS) <= written.len() as u64 * 3 / 2
+    });
+    assert!(fetched(&held) == numbered(0, SIZE));
+    drop(held);
+    let first = store.fs.open(&store.files(EXTENTS, ".data")[0]).unwrap();
+    eventually("the first file is swept", || {
+        first.allocated().unwrap() < 4 * SIZE as u64
+    });
+}
+
+#[test]
+fn a_damaged_list_frees_nothing() {
+    let (memory, mut store) = Store::in_memory(4, 16 << 20);
+    let written = fill(&mut store);
+    release(&store);
+    // The topic in the row of the second extent, which belongs to partition 1.
+    memory.flip_bit(&store.files(EXTENTS, ".list")[0], 64 * 8).unwrap();
+    store.logs.drop_partition(id(0));
+    eventually("later files are swept", || {
+        store.allocated(EXTENTS) <= written.len() as u64 * 3 / 2
+    });
+    assert!(all(&store, 1) == written);
+}
+
+#[test]
+fn a_damaged_or_missing_extent_is_reported_and_never_served() {
+    let (memory, mut store) = Store::in_memory(5, 16 << 20);
+    fill(&mut store);
+    release(&store);
+    let files = store.files(EXTENTS, ".data");
+    memory.flip_bit(&files[0], 20_000 * 8).unwrap();
+    memory.remove(files.last().unwrap()).unwrap();
+    memory.forget_pages(Path::new("/wal/extents"));
+    for offset in [0, 0, 29] {
+        let read = store.log(0).read(offset, 0, true);
+        assert!(matches!(read, Err(ReadError::Storage { file, .. }) if file.ends_with(".data")));
+    }
+    assert!(fetched(&store.log(0).read(1, 0, true).unwrap()) == numbered(1, SIZE));
+}
+
+#[test]
+fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
+    let (memory, mut store) = Store::in_memory(6, 16 << 20);
+    fill(&mut store);
+    release(&store);
+    let log = store.log(0);
+    for (from, also_cold) in [(0, "/logs"), (0, "/"), (15, "/"), (15, "/logs")] {
+        memory.forget_pages(Path::new(also_cold));
+        memory.forget_pages(Path::new("/wal/extents"));
+        assert!(log.read_warm(from, 11 * SIZE, true).unwrap().is_none());
+        assert!(!memory.waited().contains(&std::thread::current().id()));
+        log.warm(from, 11 * SIZE);
+        // The sweeper may close a file at any time.
+        let _open = log.read(from, 11 * SIZE, true).unwrap();
+        let slice = log.read_warm(from, 11 * SIZE, true).unwrap();
+        assert_eq!(slice.map(|slice| slice.next), Some(from + 10));
+    }
+}

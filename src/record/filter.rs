@@ -1,0 +1,141 @@
+//! Removes records from stored batches, for compaction.
+
+use super::build::put_nullable;
+use super::compress::compress;
+use super::decode::{RecordReader, RecordView};
+use super::header::{BatchHeader, Compression, HEADER_LEN};
+use super::validate::{BatchLimits, batch_crc};
+use super::varint;
+use bytes::{BufMut, Bytes};
+use std::io;
+
+/// Attribute bit 6: the base timestamp is the time from which the batch's tombstones may be removed (KIP-534).
+const DELETE_HORIZON: i16 = 0x40;
+
+impl BatchHeader {
+    /// The time from which compaction may remove the batch's tombstones, in milliseconds since the epoch (KIP-534).
+    pub fn delete_horizon(&self) -> Option<i64> {
+        (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp)
+    }
+
+    /// Writes the header to the start of `batch`, with the length and the CRC of `batch`.
+    pub(super) fn seal(&self, batch: &mut [u8]) {
+        let length = (batch.len() - 12) as i32;
+        let mut out = &mut batch[..HEADER_LEN];
+        out.put_i64(self.base_offset);
+        out.put_i32(length);
+        out.put_i32(self.leader_epoch);
+        out.put_i8(self.magic);
+        out.put_u32(0);
+        out.put_i16(self.attributes);
+        out.put_i32(self.last_offset_delta);
+        out.put_i64(self.base_timestamp);
+        out.put_i64(self.max_timestamp);
+        out.put_i64(self.producer_id);
+        out.put_i16(self.producer_epoch);
+        out.put_i32(self.base_sequence);
+        out.put_i32(self.record_count);
+        let crc = batch_crc(batch);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    }
+
+    /// The header of a batch without records, producer and leader epoch.
+    pub(super) const EMPTY: Self = Self {
+        base_offset: 0,
+        length: 0,
+        leader_epoch: -1,
+        magic: 2,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: 0,
+        base_timestamp: -1,
+        max_timestamp: i64::MIN,
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
+        record_count: 0,
+    };
+}
+
+/// A batch without records that uses `last_offset_delta + 1` offsets.
+pub fn empty_batch(base_offset: i64, last_offset_delta: i32) -> Bytes {
+    let header = BatchHeader {
+        base_offset,
+        last_offset_delta,
+        ..BatchHeader::EMPTY
+    };
+    let mut batch = vec![0; HEADER_LEN];
+    header.seal(&mut batch);
+    batch.into()
+}
+
+/// The batch with only the records for which `keep` holds; `None` if there are none. Offsets, timestamps, producer and
+/// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`.
+///
+/// `keep` is called up to twice for each record, and must answer the same.
+///
+/// # Errors
+/// The records can't be decoded, or a timestamp is too far from the horizon.
+pub fn filter_batch(
+    batch: &Bytes,
+    horizon_ms: i64,
+    mut keep: impl FnMut(&RecordView<'_>) -> bool,
+) -> io::Result<Option<Bytes>> {
+    let read = || RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(io::Error::other);
+    let mut reader = read()?;
+    let original = *reader.header();
+    let mut header = BatchHeader {
+        record_count: 0,
+        max_timestamp: i64::MIN,
+        ..original
+    };
+    while let Some(record) = reader.next().map_err(io::Error::other)? {
+        if keep(&record) {
+            header.record_count += 1;
+            header.max_timestamp = header.max_timestamp.max(record.timestamp);
+            if record.value.is_none() && header.delete_horizon().is_none() {
+                header.attributes |= DELETE_HORIZON;
+                header.base_timestamp = horizon_ms;
+            }
+        }
+    }
+    if header.record_count == 0 || header == original {
+        return Ok((header.record_count > 0).then(|| batch.clone()));
+    }
+    let (mut records, mut fields) = (Vec::new(), Vec::new());
+    reader = read()?;
+    while let Some(record) = reader.next().map_err(io::Error::other)? {
+        if keep(&record) {
+            put_fields(&mut fields, &record, &header)?;
+            varint::put(&mut records, fields.len() as i64);
+            records.append(&mut fields);
+        }
+    }
+    let mut filtered = vec![0; HEADER_LEN];
+    compress(
+        header.compression().unwrap_or(Compression::None),
+        &records,
+        &mut filtered,
+    )?;
+    header.seal(&mut filtered);
+    Ok(Some(filtered.into()))
+}
+
+/// Encodes a record without its length.
+fn put_fields(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) -> io::Result<()> {
+    let delta = record.timestamp.checked_sub(batch.base_timestamp);
+    out.push(0); // attributes
+    varint::put(
+        out,
+        delta.ok_or_else(|| io::Error::other("a timestamp is out of range"))?,
+    );
+    varint::put(out, record.offset - batch.base_offset);
+    put_nullable(out, record.key);
+    put_nullable(out, record.value);
+    varint::put(out, record.headers.len() as i64);
+    for header in record.headers {
+        put_nullable(out, Some(header.key));
+        put_nullable(out, header.value);
+    }
+    Ok(())
+}

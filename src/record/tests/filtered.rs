@@ -1,0 +1,34 @@
+//! Batches from which compaction has removed records.
+
+use super::*;
+
+fn records(batch: &[u8]) -> Vec<String> {
+    let (mut reader, mut all) = (RecordReader::new(batch, 1 << 20).unwrap(), Vec::new());
+    while let Some(record) = reader.next().unwrap() {
+        all.push(format!("{record:?}"));
+    }
+    all
+}
+
+#[test]
+fn records_that_stay_are_unchanged_in_every_codec() {
+    for codec in CODECS {
+        let batch = compressed(&three(BatchBuilder::new().producer(7, 1, 5)), codec, SnappyForm::Raw);
+        assert_eq!(filter_batch(&batch, 99, |_| false).unwrap(), None);
+        for offset in 0..3 {
+            let kept = filter_batch(&batch, 99, |record| record.offset == offset)
+                .unwrap()
+                .unwrap();
+            assert_eq!(records(&kept), [records(&batch).remove(offset as usize)]);
+            let header = BatchHeader::parse(&kept).unwrap();
+            assert_eq!((header.compression(), header.crc), (Some(codec), batch_crc(&kept)));
+            assert_eq!(
+                (header.last_offset_delta, header.producer_id, header.base_sequence),
+                (2, 7, 5)
+            );
+            // The second record is a tombstone. A later pass does not move its horizon.
+            assert_eq!(header.delete_horizon(), (offset == 1).then_some(99));
+            assert_eq!(filter_batch(&kept, 200, |_| true).unwrap(), Some(kept));
+        }
+    }
+}

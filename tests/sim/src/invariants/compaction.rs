@@ -1,0 +1,51 @@
+//! Every copy of a compacted partition gives the same table as all of its records would: no key is lost, and no deleted
+//! key is back. One producer writes the partition, so each record follows from its offset.
+
+use super::{Checked, check};
+use std::collections::BTreeMap;
+use tessaridb::log::PartitionLog;
+use tessaridb::record::{RecordReader, split_batches};
+
+const NAME: &str = "compaction";
+
+/// Key and value of the record at an offset. Keys go out of use, so old records must survive.
+pub fn record(offset: i64) -> (String, Option<String>) {
+    let value = (offset % 3 != 0).then(|| format!("{offset:>300}"));
+    ((offset / 17 + offset * offset % 7).to_string(), value)
+}
+
+/// Checks a copy that has all records so far.
+pub fn copy(log: &PartitionLog, node: u128) -> Checked {
+    let table = |offsets: &mut dyn Iterator<Item = i64>| {
+        let mut table: BTreeMap<String, i64> = offsets.map(|offset| (record(offset).0, offset)).collect();
+        table.retain(|_, offset| record(*offset).1.is_some());
+        table
+    };
+    let expected = table(&mut (0..log.log_end()));
+    let found = offsets(log).map(|offsets| table(&mut offsets.into_iter()));
+    check(NAME, found.as_ref().is_ok_and(|found| *found == expected), || {
+        format!(
+            "node {node} has {:?} instead of {expected:?}",
+            found.map_err(|error| error.to_string())
+        )
+    })
+}
+
+fn offsets(log: &PartitionLog) -> anyhow::Result<Vec<i64>> {
+    let (mut offsets, mut at) = (Vec::new(), 0);
+    while at < log.log_end() {
+        let slice = log.read(at, 1 << 20, true)?;
+        for batch in split_batches(slice.load()?) {
+            let (_, batch) = batch?;
+            let mut records = RecordReader::new(&batch, 1 << 20)?;
+            while let Some(found) = records.next()? {
+                let (key, value) = record(found.offset);
+                let is_right = (found.key, found.value) == (Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
+                anyhow::ensure!(is_right, "a wrong record at offset {}", found.offset);
+                offsets.push(found.offset);
+            }
+        }
+        at = slice.next;
+    }
+    Ok(offsets)
+}

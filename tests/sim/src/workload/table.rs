@@ -1,0 +1,39 @@
+//! The producer of the compacted topic: one batch at a time, sent again until it is acknowledged.
+
+use super::Clients;
+use super::producer::{append_batch, producer_id};
+use crate::invariants::compaction::record;
+use tessaridb::broker::AppendError;
+use tessaridb::record::{BatchBuilder, NewRecord};
+
+/// Sends until the faults are over.
+pub async fn run(clients: Clients) {
+    let endpoints = &clients.endpoints;
+    let (id, mut next) = (producer_id(&clients, || endpoints.some()).await, 0);
+    while !clients.is_over() {
+        let end = next + 1 + endpoints.any(4) as i64;
+        let mut builder = BatchBuilder::new().producer(id, 0, next as i32);
+        for (key, value) in (next..end).map(record) {
+            let record = NewRecord {
+                key: Some(key.as_bytes()),
+                value: value.as_deref().map(str::as_bytes),
+                ..NewRecord::default()
+            };
+            builder.push(record).expect("a small record");
+        }
+        let batch = append_batch(&clients.table, 0, &builder.build().expect("a small batch"));
+        while next < end {
+            let batch = batch.clone();
+            let answer = endpoints.ask(endpoints.some(), |life| async move {
+                let broker = life.node().broker.clone();
+                broker.append(vec![batch]).await.await.remove(0)
+            });
+            match answer.await {
+                Ok(Ok(stored)) if stored.base_offset == next => next = end,
+                Ok(Err(AppendError::Propose(_))) | Err(_) => {}
+                Ok(answer) => return clients.wrong("table", format!("the batch at {next}: {answer:?}")),
+            }
+            endpoints.pause(300).await;
+        }
+    }
+}
