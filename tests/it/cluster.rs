@@ -71,10 +71,10 @@ pub fn node_id(number: usize) -> String {
 impl Cluster {
     /// Starts `count` nodes. Each has its own store.
     pub fn start(count: usize) -> Self {
-        Self::start_with(count, ClusterFlags::IdAndMembers)
+        Self::start_with(count, ClusterFlags::IdAndMembers, &[])
     }
 
-    fn start_with(count: usize, flags: ClusterFlags) -> Self {
+    fn start_with(count: usize, flags: ClusterFlags, extra: &[&str]) -> Self {
         let authority = Authority::new();
         let peers: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let addresses: Vec<String> = peers.iter().map(|peer| format!("127.0.0.1:{peer}")).collect();
@@ -98,6 +98,7 @@ impl Cluster {
             if let ClusterFlags::IdAndMembers | ClusterFlags::Members = flags {
                 arguments.extend(["--cluster-members", &members]);
             }
+            arguments.extend(extra);
             Process::start_unready(&arguments)
         };
         let mut nodes: Vec<Process> = addresses.iter().enumerate().map(node).collect();
@@ -117,7 +118,16 @@ impl Cluster {
 
     /// Like [`Self::form`], with these flags.
     pub fn form_with(count: usize, flags: ClusterFlags) -> Self {
-        let cluster = Self::start_with(count, flags);
+        Self::declare_members(Self::start_with(count, flags, &[]))
+    }
+
+    /// Like [`Self::form`], with more arguments for each node.
+    pub fn form_with_arguments(count: usize, arguments: &[&str]) -> Self {
+        Self::declare_members(Self::start_with(count, ClusterFlags::IdAndMembers, arguments))
+    }
+
+    fn declare_members(cluster: Self) -> Self {
+        let count = cluster.nodes.len();
         for number in 0..count {
             cluster.anywhere(&[0], &cluster.row(number));
         }

@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 const REQUIREMENTS: &str = include_str!("../../clients/requirements.txt");
-const JAVA_POM: &str = include_str!("../../clients/java/pom.xml");
 const KCAT: &str = "kcat=1.7.1-2";
 
 pub fn program(name: &str) -> PathBuf {
@@ -53,35 +52,44 @@ pub(crate) fn environment(name: &str, requirements: &str, file: &Path) -> PathBu
 /// missing. Both are required if `CI` is set.
 pub fn java() -> Option<Command> {
     static CLASSES: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let classes = CLASSES.get_or_init(|| {
-        let mut pins = DefaultHasher::new();
-        JAVA_POM.hash(&mut pins);
-        let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("java-clients-{:016x}", pins.finish()));
-        let done = root.join("complete");
-        std::fs::create_dir_all(env!("CARGO_TARGET_TMPDIR")).expect("target/tmp");
-        let lock = File::create(root.with_extension("lock")).expect("a lock file");
-        lock.lock().expect("the lock");
-        let runs = |program: &str| quiet(Command::new(program).arg("-version"));
-        if !runs("java") || !(done.exists() || runs("mvn")) {
-            assert!(std::env::var_os("CI").is_none(), "Java or Maven is missing");
-            eprintln!("Java or Maven is missing: with Java 17 and Maven the tests use Java's client, too");
-            return None;
-        }
-        if !done.exists() {
-            run(Command::new("mvn")
-                .args(["-q", "-B", "-f"])
-                .arg(program("java/pom.xml"))
-                .arg("dependency:copy-dependencies")
-                .arg(format!("-DoutputDirectory={}", root.display())));
-            File::create(&done).expect("a mark");
-        }
-        Some(root.join("*"))
-    });
+    let classes = CLASSES.get_or_init(|| class_path("java-clients", "java/pom.xml"));
+    classes.as_deref().map(java_with)
+}
+
+/// The class path with the dependencies of a POM in tests/clients, installed in target/. `None` as for [`java`].
+pub(crate) fn class_path(name: &str, pom: &str) -> Option<PathBuf> {
+    let pom = program(pom);
+    let mut pins = DefaultHasher::new();
+    std::fs::read_to_string(&pom).expect("a POM").hash(&mut pins);
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{:016x}", pins.finish()));
+    let done = root.join("complete");
+    std::fs::create_dir_all(env!("CARGO_TARGET_TMPDIR")).expect("target/tmp");
+    let lock = File::create(root.with_extension("lock")).expect("a lock file");
+    lock.lock().expect("the lock");
+    let runs = |program: &str| quiet(Command::new(program).arg("-version"));
+    if !runs("java") || !(done.exists() || runs("mvn")) {
+        assert!(std::env::var_os("CI").is_none(), "Java or Maven is missing");
+        eprintln!("Java or Maven is missing: with Java 17 and Maven the tests use Java's client, too");
+        return None;
+    }
+    if !done.exists() {
+        run(Command::new("mvn")
+            .args(["-q", "-B", "-f"])
+            .arg(pom)
+            .arg("dependency:copy-dependencies")
+            .arg(format!("-DoutputDirectory={}", root.display())));
+        File::create(&done).expect("a mark");
+    }
+    Some(root.join("*"))
+}
+
+/// Java with this class path, tuned for a quick start.
+pub(crate) fn java_with(classes: &Path) -> Command {
     let mut command = Command::new("java");
     command
         .args(["-Xmx256M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
-        .arg(classes.as_ref()?);
-    Some(command)
+        .arg(classes);
+    command
 }
 
 /// Whether kcat is available, as [`debian`] says.
