@@ -19,7 +19,7 @@ mod sign_ins;
 mod state;
 mod users;
 
-pub use cleanup::{Cleanup, CleanupPolicy};
+pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
 pub use handle::{Catalog, CatalogSource, CatalogStopped};

@@ -3,6 +3,8 @@
 //! Every Kafka key is reported with its effective value. Some topic keys can be set: they are fields of [`TopicSpec`].
 //! The others accept only the value they have.
 
+mod cleanup;
+
 use super::config::KafkaConfig;
 use super::errors::AdminError;
 use crate::groups::GroupConfig;
@@ -61,7 +63,6 @@ const LONG_MAX: &str = "9223372036854775807";
 /// far future would prevent the deletion of its segment and mislead lookups by time.
 pub(crate) const MAX_AHEAD_MS: u64 = 3_600_000;
 
-const CLEANUP: &str = "cleanup.policy";
 const MAX_AHEAD: &str = "message.timestamp.after.max.ms";
 const MAX_BYTES: &str = "max.message.bytes";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -72,34 +73,34 @@ const RETAIN_MS: &str = "retention.ms";
 /// The topic keys, sorted by name.
 #[rustfmt::skip]
 pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
-    key(CLEANUP, Type::List, "delete", Some("log.cleanup.policy"), "Old messages are deleted; compaction is not offered."),
+    key(cleanup::POLICY, Type::List, "delete", Some("log.cleanup.policy"), "delete: retention deletes old messages. compact: the newest message of each key is kept."),
     key("compression.gzip.level", Type::Int, "-1", Some("compression.gzip.level"), "Unused: batches are stored as sent."),
     key("compression.lz4.level", Type::Int, "9", Some("compression.lz4.level"), "Unused: batches are stored as sent."),
     key("compression.type", Type::Text, "producer", Some("compression.type"), "Batches are stored as the producer compressed them."),
     key("compression.zstd.level", Type::Int, "3", Some("compression.zstd.level"), "Unused: batches are stored as sent."),
-    key("delete.retention.ms", Type::Long, "86400000", Some("log.cleaner.delete.retention.ms"), "Unused: there is no compaction."),
+    key(cleanup::TOMBSTONE_MS, Type::Long, "86400000", Some("log.cleaner.delete.retention.ms"), "How long a tombstone stays after its first compaction."),
     key("file.delete.delay.ms", Type::Long, "0", Some("log.segment.delete.delay.ms"), "Files are deleted at once; readers keep what they hold."),
     key("flush.messages", Type::Long, "1", Some("log.flush.interval.messages"), "Every batch is durable before it is acknowledged."),
     key("flush.ms", Type::Long, "0", Some("log.flush.interval.ms"), "Every batch is durable before it is acknowledged."),
     key("follower.replication.throttled.replicas", Type::List, "", None, "Unused."),
     key("index.interval.bytes", Type::Int, "4096", Some("log.index.interval.bytes"), "Bytes between two index entries."),
     key("leader.replication.throttled.replicas", Type::List, "", None, "Unused."),
-    key("max.compaction.lag.ms", Type::Long, LONG_MAX, Some("log.cleaner.max.compaction.lag.ms"), "Unused: there is no compaction."),
+    key(cleanup::MAX_LAG, Type::Long, LONG_MAX, Some("log.cleaner.max.compaction.lag.ms"), "Older messages are compacted whatever the dirty ratio is."),
     key(MAX_BYTES, Type::Int, "1048588", Some("message.max.bytes"), "Largest batch accepted, in bytes as sent."),
     key(MAX_AHEAD, Type::Long, "3600000", Some("log.message.timestamp.after.max.ms"), "How far ahead of the node's clock a timestamp may be."),
     key("message.timestamp.before.max.ms", Type::Long, LONG_MAX, Some("log.message.timestamp.before.max.ms"), "Timestamps in the past are accepted."),
     key(TIMESTAMP_TYPE, Type::Text, "CreateTime", Some("log.message.timestamp.type"), "Source of the timestamps: CreateTime or LogAppendTime."),
-    key("min.cleanable.dirty.ratio", Type::Double, "0.5", Some("log.cleaner.min.cleanable.ratio"), "Unused: there is no compaction."),
-    key("min.compaction.lag.ms", Type::Long, "0", Some("log.cleaner.min.compaction.lag.ms"), "Unused: there is no compaction."),
+    key(cleanup::DIRTY_RATIO, Type::Double, "0.5", Some("log.cleaner.min.cleanable.ratio"), "Compaction starts once this share of the closed segments is new."),
+    key(cleanup::MIN_LAG, Type::Long, "0", Some("log.cleaner.min.compaction.lag.ms"), "Younger messages are not compacted."),
     key(MIN_IN_SYNC, Type::Int, "1", Some(MIN_IN_SYNC), "Replicas that must have a write before it is acknowledged, up to the majority that the store always waits for."),
     key("preallocate", Type::Boolean, "false", Some("log.preallocate"), "Unused."),
     key("remote.storage.enable", Type::Boolean, "false", None, "There is no tiered storage."),
     key(RETAIN_BYTES, Type::Long, "-1", Some("log.retention.bytes"), "Size of a partition in bytes above which old messages are deleted; -1: unlimited."),
     key(RETAIN_MS, Type::Long, "-1", Some("log.retention.ms"), "Milliseconds after which messages are deleted; -1: unlimited."),
-    key("segment.bytes", Type::Int, "536870912", Some("log.segment.bytes"), "Bytes after which a segment file is closed."),
+    key(cleanup::SEGMENT_BYTES, Type::Int, "536870912", Some("log.segment.bytes"), "Bytes after which a segment is closed. A topic's own value applies if it is compacted, up to the node's."),
     key("segment.index.bytes", Type::Int, "10485760", Some("log.index.size.max.bytes"), "Unused."),
     key("segment.jitter.ms", Type::Long, "0", Some("log.roll.jitter.ms"), "Unused."),
-    key("segment.ms", Type::Long, LONG_MAX, Some("log.roll.ms"), "Segments are closed by size."),
+    key(cleanup::SEGMENT_MS, Type::Long, "604800000", Some("log.roll.ms"), "Age at which the active segment of a compacted topic is closed."),
     key("unclean.leader.election.enable", Type::Boolean, "false", Some("unclean.leader.election.enable"), "Never: a leader holds all that a majority has."),
 ];
 
@@ -138,8 +139,10 @@ pub(crate) fn changes(before: &TopicSpec, after: &TopicSpec) -> Vec<TopicChange>
             TopicChange::MaxAheadMs(settings.max_ahead_ms),
             TopicChange::MinInSync(settings.min_in_sync),
         ]
+        .into_iter()
+        .chain(settings.cleanup.fields().map(TopicChange::Cleanup))
     };
-    let pairs = all(before).into_iter().zip(all(after));
+    let pairs = all(before).zip(all(after));
     pairs.filter(|(old, new)| old != new).map(|(_, new)| new).collect()
 }
 
@@ -160,6 +163,11 @@ pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, namespace: &Name
     }
 }
 
+/// Checks the settings of compaction against each other.
+pub(crate) fn check_cleanup(settings: &TopicSpec) -> Result<(), AdminError> {
+    settings.cleanup.check().map_err(|error| invalid(error.to_string()))
+}
+
 /// Sets a key. `None` resets it to the node's default.
 pub(crate) fn set(
     settings: &mut TopicSpec,
@@ -169,6 +177,14 @@ pub(crate) fn set(
 ) -> Result<(), AdminError> {
     let key = find(name)?;
     let value = value.map(str::trim);
+    let refuse = |expected: &str| {
+        let value = value.unwrap_or_default();
+        invalid(format!("invalid value {value} for configuration {name}: {expected}"))
+    };
+    if let Some(change) = cleanup::parse(name, value) {
+        settings.cleanup.apply(change.map_err(refuse)?);
+        return Ok(());
+    }
     let set = match key.name {
         RETAIN_MS => number(value, -1..).map(|ms| settings.retain_ms = ms),
         RETAIN_BYTES => number(value, ..).map(|bytes| settings.retain_bytes = bytes),
@@ -188,19 +204,14 @@ pub(crate) fn set(
         }
     };
     set.ok_or_else(|| {
-        let expected = match key.name {
+        refuse(match key.name {
             RETAIN_MS => "a number of milliseconds, or -1",
             RETAIN_BYTES => "a number of bytes, or -1",
             MAX_BYTES => "a number of bytes, at least 0",
             MAX_AHEAD => "a number of milliseconds, at least 0",
             MIN_IN_SYNC => "a number of replicas, at least 1",
             _ => "CreateTime or LogAppendTime",
-        };
-        let value = value.unwrap_or_default();
-        invalid(format!(
-            "invalid value {value} for configuration {}: {expected}",
-            key.name
-        ))
+        })
     })
 }
 
@@ -220,7 +231,7 @@ pub(crate) fn topic_value(settings: &TopicSpec, config: &KafkaConfig, key: &Conf
         MAX_AHEAD => settings.max_ahead_ms.map(|v| v.to_string()),
         MIN_IN_SYNC => settings.min_in_sync.map(|v| v.to_string()),
         TIMESTAMP_TYPE => settings.log_append_time.then(|| "LogAppendTime".to_owned()),
-        _ => None,
+        name => cleanup::value(&settings.cleanup, name),
     };
     own.map_or_else(|| node_value(config, key), |value| (value, ConfigSource::Topic))
 }
@@ -241,7 +252,7 @@ fn with_source(key: &ConfigKey, value: String) -> (String, ConfigSource) {
 fn built_in(config: &KafkaConfig, key: &ConfigKey) -> String {
     match key.name {
         MAX_BYTES => config.max_message_bytes.to_string(),
-        "segment.bytes" => config.segment_bytes.to_string(),
+        cleanup::SEGMENT_BYTES => config.segment_bytes.to_string(),
         _ => key.default.to_owned(),
     }
 }
@@ -404,7 +415,7 @@ pub(crate) mod tests {
             (TIMESTAMP_TYPE, "LogAppendTime"),
             (MAX_AHEAD, "9223372036854775807"),
             (MIN_IN_SYNC, "2"),
-            (CLEANUP, "delete"),
+            (cleanup::POLICY, "delete"),
             ("compression.type", "producer"),
         ] {
             set(&mut settings, &config(), name, Some(value)).unwrap();
@@ -478,7 +489,7 @@ pub(crate) mod tests {
             (MAX_BYTES, "-1"),
             (MAX_BYTES, "3000000000"),
             (TIMESTAMP_TYPE, "logappendtime"),
-            (CLEANUP, "compact"),
+            (cleanup::POLICY, "burn"),
             (MAX_AHEAD, "-1"),
             (MIN_IN_SYNC, "0"),
             (MIN_IN_SYNC, "all"),

@@ -160,7 +160,10 @@ impl Display for Declaration {
                     TopicChange::RetainBytes(to) => clause_or_none(f, "RETAIN BYTES", *to),
                     TopicChange::MaxBytes(to) => clause_or_none(f, "MAX BYTES", *to),
                     // Only Kafka clients make these changes.
-                    TopicChange::LogAppendTime(_) | TopicChange::MaxAheadMs(_) | TopicChange::MinInSync(_) => Ok(()),
+                    TopicChange::LogAppendTime(_)
+                    | TopicChange::MaxAheadMs(_)
+                    | TopicChange::MinInSync(_)
+                    | TopicChange::Cleanup(_) => Ok(()),
                 }
             }
             Self::DropTopic(name) => write!(f, "DROP TOPIC {name}"),

@@ -1,5 +1,6 @@
 //! How a topic's old records are removed: Kafka's `cleanup.policy`, and the settings of compaction.
 
+use super::error::CatalogError;
 use serde::{Deserialize, Serialize};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -17,6 +18,15 @@ pub enum CleanupPolicy {
 }
 
 impl CleanupPolicy {
+    /// The policy with these effects. Without compaction, retention always applies.
+    pub fn new(compacts: bool, deletes: bool) -> Self {
+        match (compacts, deletes) {
+            (false, _) => Self::Delete,
+            (true, false) => Self::Compact,
+            (true, true) => Self::CompactDelete,
+        }
+    }
+
     /// Whether the topic is compacted. Its records must have keys.
     pub fn compacts(self) -> bool {
         self != Self::Delete
@@ -55,9 +65,61 @@ impl Cleanup {
     pub const TOMBSTONE_MS: u64 = DAY_MS;
     /// Default of [`Self::segment_ms`].
     pub const SEGMENT_MS: u64 = 7 * DAY_MS;
+    /// The lowest [`Self::segment_bytes`] that users may set, as in Kafka.
+    pub const MIN_SEGMENT_BYTES: u32 = 1 << 20;
 
     /// Whether nothing is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Each field, as the change that sets it to its current value.
+    pub fn fields(&self) -> [CleanupChange; 7] {
+        [
+            CleanupChange::Policy(self.policy),
+            CleanupChange::MinDirtyRatio(self.min_dirty_ratio),
+            CleanupChange::MinLagMs(self.min_lag_ms),
+            CleanupChange::MaxLagMs(self.max_lag_ms),
+            CleanupChange::TombstoneMs(self.tombstone_ms),
+            CleanupChange::SegmentMs(self.segment_ms),
+            CleanupChange::SegmentBytes(self.segment_bytes),
+        ]
+    }
+
+    /// Sets one field.
+    pub fn apply(&mut self, change: CleanupChange) {
+        match change {
+            CleanupChange::Policy(to) => self.policy = to,
+            CleanupChange::MinDirtyRatio(to) => self.min_dirty_ratio = to,
+            CleanupChange::MinLagMs(to) => self.min_lag_ms = to,
+            CleanupChange::MaxLagMs(to) => self.max_lag_ms = to,
+            CleanupChange::TombstoneMs(to) => self.tombstone_ms = to,
+            CleanupChange::SegmentMs(to) => self.segment_ms = to,
+            CleanupChange::SegmentBytes(to) => self.segment_bytes = to,
+        }
+    }
+
+    /// Refuses settings that contradict each other.
+    pub fn check(&self) -> Result<(), CatalogError> {
+        match self.min_lag_ms.zip(self.max_lag_ms) {
+            Some((min, max)) if min > max => Err(CatalogError::InvalidValue(format!(
+                "the minimum compaction lag of {min} ms exceeds the maximum of {max} ms; change one of them"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A new value for one field of [`Cleanup`]. Concurrent changes of different fields do not undo each other.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)]
+pub enum CleanupChange {
+    Policy(CleanupPolicy),
+    MinDirtyRatio(Option<f64>),
+    MinLagMs(Option<u64>),
+    MaxLagMs(Option<u64>),
+    TombstoneMs(Option<u64>),
+    SegmentMs(Option<u64>),
+    SegmentBytes(Option<u64>),
 }

@@ -4,7 +4,7 @@
 //! the command instead of ignoring the field. A new field must be left out of the encoding where it has its default
 //! value.
 
-use super::cleanup::Cleanup;
+use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
 use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
 use super::replica::MemberCommand;
@@ -67,6 +67,8 @@ pub enum TopicChange {
     MaxAheadMs(Option<u64>),
     /// Replicas, or `None`.
     MinInSync(Option<u8>),
+    /// The cleanup policy, or a setting of compaction.
+    Cleanup(CleanupChange),
 }
 
 /// The scope of a user's role, by name.

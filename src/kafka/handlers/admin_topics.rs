@@ -7,7 +7,7 @@ use crate::kafka::access::Access;
 use crate::kafka::call::{KafkaCall, now_ms};
 use crate::kafka::errors::{self, AdminError};
 use crate::kafka::partitions;
-use crate::kafka::topic_configs::{TOPIC_KEYS, check, replicas, set, topic_value};
+use crate::kafka::topic_configs::{TOPIC_KEYS, check, check_cleanup, replicas, set, topic_value};
 use cluster::catalog::{CatalogCommand, CatalogReply, CatalogState, MAX_PARTITIONS, Topic, TopicChange, TopicSpec};
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
@@ -127,6 +127,7 @@ async fn create(
         };
         set(&mut spec, &call.shared.config, &config.name, Some(value))?;
     }
+    check_cleanup(&spec)?;
     check(&spec, state, namespace)?;
     let configs = TOPIC_KEYS.iter().map(|key| {
         let (value, source) = topic_value(&spec, &call.shared.config, key);
@@ -386,6 +387,9 @@ async fn trim(
 ) -> Result<i64, ResponseError> {
     let topic = topic?;
     let index = partitions::index(topic, partition)?;
+    if !topic.cleanup.policy.deletes() {
+        return Err(ResponseError::PolicyViolation);
+    }
     let to = match offset {
         -1 => None,
         0.. => Some(offset),

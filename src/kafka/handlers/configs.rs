@@ -6,8 +6,8 @@ use crate::kafka::access::Access;
 use crate::kafka::call::KafkaCall;
 use crate::kafka::errors::AdminError;
 use crate::kafka::topic_configs::{
-    BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, Type, broker_value, changes, check, effective_settings, find,
-    node_value, replicas, set, settings, topic_value,
+    BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, Type, broker_value, changes, check, check_cleanup,
+    effective_settings, find, node_value, replicas, set, settings, topic_value,
 };
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
 use kafka_protocol::ResponseError;
@@ -264,6 +264,7 @@ async fn alter(
     for config in &resource.configs {
         change(call, &mut after, config)?;
     }
+    check_cleanup(&after)?;
     if after.min_in_sync != before.min_in_sync
         && let Some(namespace) = state.namespace_by_id(topic.namespace)
     {
@@ -289,14 +290,14 @@ fn change(call: &KafkaCall, settings: &mut TopicSpec, change: &AlterableConfig) 
         SET => set(settings, config, name, Some(value()?)),
         DELETE if find(name).is_ok() => set(settings, config, name, None),
         DELETE => Ok(()),
-        // Lists have fixed values. An operation that leaves the value unchanged succeeds.
         operation @ (APPEND | SUBTRACT) => {
             let key = find(name)?;
             if key.kind != Type::List {
                 let why = format!("{name} is not a list");
                 return Err(AdminError::new(ResponseError::InvalidConfig, why));
             }
-            let mut items: Vec<&str> = key.default.split(',').filter(|i| !i.is_empty()).collect();
+            let (current, _) = topic_value(settings, config, key);
+            let mut items: Vec<&str> = current.split(',').filter(|i| !i.is_empty()).collect();
             for item in value()?.split(',').map(str::trim).filter(|i| !i.is_empty()) {
                 match operation {
                     APPEND if !items.contains(&item) => items.push(item),

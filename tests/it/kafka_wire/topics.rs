@@ -182,7 +182,7 @@ fn topics_are_made_and_grown() {
     for (name, value) in [
         ("nope", Some("1")),
         ("retention.ms", Some("-5")),
-        ("cleanup.policy", Some("compact")),
+        ("cleanup.policy", Some("burn")),
     ] {
         let answer = ask(
             &mut wire,
@@ -329,7 +329,7 @@ fn configurations_are_described_and_changed() {
         (&[("retention.ms", 0, None)][..], 42),
         (&[("retention.ms", 2, Some("1"))], 40),
         (&[("retention.ms", 3, Some("1"))], 40),
-        (&[("cleanup.policy", 2, Some("compact"))], 40),
+        (&[("cleanup.policy", 2, Some("compact"))], 0),
         (&[("cleanup.policy", 2, Some("delete"))], 0),
         (&[("cleanup.policy", 3, Some("compact"))], 0),
         (&[("retention.ms", 0, Some("1")), ("retention.ms", 0, Some("2"))], 42),

@@ -28,6 +28,7 @@ impl CatalogState {
             return name_taken(ObjectKind::Topic, name, if_not_exists).map(|_| CatalogReply::Topic(topic));
         }
         check_partitions(spec.partitions, 1)?;
+        spec.cleanup.check()?;
         let id = TopicId(self.next.topic);
         self.next.topic += 1;
         let mut topic = Topic {
@@ -72,6 +73,13 @@ impl CatalogState {
 
     pub(super) fn alter_topic(&mut self, id: TopicId, changes: Vec<TopicChange>) -> Result<CatalogReply, CatalogError> {
         let mut topic = (**self.find_topic(id)?).clone();
+        // Check these first: placing partitions changes the state.
+        for change in &changes {
+            if let TopicChange::Cleanup(change) = change {
+                topic.cleanup.apply(*change);
+            }
+        }
+        topic.cleanup.check()?;
         for change in changes {
             match change {
                 TopicChange::Partitions(count) => {
@@ -84,6 +92,7 @@ impl CatalogState {
                 TopicChange::LogAppendTime(v) => topic.log_append_time = v,
                 TopicChange::MaxAheadMs(v) => topic.max_ahead_ms = v,
                 TopicChange::MinInSync(v) => topic.min_in_sync = v,
+                TopicChange::Cleanup(_) => {}
             }
         }
         Ok(CatalogReply::Topic(self.put_topic(topic)))
