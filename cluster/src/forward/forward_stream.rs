@@ -162,7 +162,7 @@ async fn drive(
     while more || !unanswered.is_empty() {
         tokio::select! {
             next = async { Some((outgoing.reserve().await.ok()?, waiting.recv().await?)) }, if more => match next {
-                Some((slot, (Payload { head, parts }, waiter))) => {
+                Some((slot, (Payload { head, parts, .. }, waiter))) => {
                     unanswered.push_back(waiter);
                     slot.send(request(Request::Command(proto::Command { head, parts: parts.to_vec() })));
                 }
