@@ -115,7 +115,7 @@ impl PartitionLog {
             }
             // Length 0: up to the end of the file.
             (FileKind::Index, Some(_)) => (0, 0),
-            (_, None) => return,
+            (FileKind::Draft, _) | (_, None) => return,
         };
         if let Ok(file) = self.shared.files.open(id) {
             file.write_back(from, len);
