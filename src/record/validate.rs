@@ -16,6 +16,10 @@ const LENGTH_END: usize = 12;
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
 const LEAST_LENGTH: i32 = 14;
+/// Attribute bit of the delete horizon (KIP-534). With it, a producer could make its tombstones expire at once.
+const DELETE_HORIZON_BIT: u8 = 6;
+/// An error names at most this many records, so that a small compressed batch cannot cause a large response.
+const MOST_NAMED: usize = 1000;
 
 /// Limits of the topic and the node.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +30,8 @@ pub struct BatchLimits {
     pub max_decompressed_bytes: u64,
     /// Whether to validate the records, or only the header (`--kafka-validate header`).
     pub walk: bool,
+    /// Whether each record must have a key, as in a compacted topic. The records are then always validated.
+    pub needs_keys: bool,
 }
 
 impl BatchLimits {
@@ -41,6 +47,7 @@ impl Default for BatchLimits {
             max_batch_bytes: Self::DEFAULT_MAX_BATCH_BYTES,
             max_decompressed_bytes: Self::DEFAULT_MAX_DECOMPRESSED_BYTES,
             walk: true,
+            needs_keys: false,
         }
     }
 }
@@ -111,7 +118,7 @@ pub enum RecordBatchError {
     /// Only brokers may write control batches.
     #[error("clients can't write control batches")]
     Control,
-    /// Attribute bits 14 and 15 are reserved for internal use.
+    /// Only the store may set this attribute bit.
     #[error("attribute bit {0} is reserved")]
     Reserved(u8),
     /// Codec bits 5 to 7.
@@ -128,6 +135,9 @@ pub enum RecordBatchError {
         /// What is wrong.
         fault: RecordFault,
     },
+    /// Records without a key, by their indexes in the batch.
+    #[error("the topic is compacted: give each record a key")]
+    NoKey(Vec<i32>),
 }
 
 impl RecordBatchError {
@@ -172,12 +182,21 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         return Err(RecordBatchError::SeveralBatches);
     }
     let compression = check_header(&header)?;
-    let max_timestamp = if limits.walk {
-        walk(batch, &header, limits.max_decompressed_bytes)
+    let mut without_key = Vec::new();
+    let note = |index| {
+        if limits.needs_keys && without_key.len() < MOST_NAMED {
+            without_key.push(index);
+        }
+    };
+    let max_timestamp = if limits.walk || limits.needs_keys {
+        walk(batch, &header, limits.max_decompressed_bytes, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
     } else {
         header.max_timestamp
     };
+    if !without_key.is_empty() {
+        return Err(RecordBatchError::NoKey(without_key));
+    }
     Ok(Validated {
         header,
         compression,
@@ -215,6 +234,9 @@ fn check_header(header: &BatchHeader) -> Result<Compression, RecordBatchError> {
             count: header.record_count,
             last_offset_delta: header.last_offset_delta,
         });
+    }
+    if header.attributes & (1 << DELETE_HORIZON_BIT) != 0 {
+        return Err(RecordBatchError::Reserved(DELETE_HORIZON_BIT));
     }
     if header.is_control() {
         return Err(RecordBatchError::Control);

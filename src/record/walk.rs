@@ -12,8 +12,13 @@ use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::varint;
 
 /// Validates the records of `batch`. The header gives their number and codec. Returns their largest timestamp; an error
-/// includes the index of the invalid record.
-pub(super) fn walk(batch: &[u8], header: &BatchHeader, cap: u64) -> Result<i64, (i32, RecordFault)> {
+/// includes the index of the invalid record. `without_key` gets the index of each record whose key is null.
+pub(super) fn walk(
+    batch: &[u8],
+    header: &BatchHeader,
+    cap: u64,
+    mut without_key: impl FnMut(i32),
+) -> Result<i64, (i32, RecordFault)> {
     let mut plain = batch.get(HEADER_LEN..).unwrap_or_default();
     let mut packed = match header.compression() {
         Some(Compression::None) => None,
@@ -22,11 +27,15 @@ pub(super) fn walk(batch: &[u8], header: &BatchHeader, cap: u64) -> Result<i64, 
     };
     let mut max_timestamp = i64::MIN;
     for expected in 0..header.record_count {
-        let timestamp = match &mut packed {
+        let checked = match &mut packed {
             None => check_record(&mut plain, header, expected),
             Some(input) => walk_record(input, header, expected),
         };
-        max_timestamp = max_timestamp.max(timestamp.map_err(|fault| (expected, fault))?);
+        let (timestamp, has_key) = checked.map_err(|fault| (expected, fault))?;
+        max_timestamp = max_timestamp.max(timestamp);
+        if !has_key {
+            without_key(expected);
+        }
     }
     let last = header.record_count - 1;
     let rest = match &mut packed {
@@ -40,22 +49,22 @@ pub(super) fn walk(batch: &[u8], header: &BatchHeader, cap: u64) -> Result<i64, 
     }
 }
 
-/// Validates the next record of an uncompressed batch.
-fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result<i64, RecordFault> {
+/// Validates the next record of an uncompressed batch. Returns its timestamp, and whether it has a key.
+fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result<(i64, bool), RecordFault> {
     let mut record = next_record(rest, header, expected)?;
     let found = (record.offset - header.base_offset) as i32;
     if found != expected {
         return Err(RecordFault::OffsetDelta { expected, found });
     }
     match record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
-        true => Ok(record.timestamp),
+        true => Ok((record.timestamp, record.key.is_some())),
         false => Err(RecordFault::HeaderKey),
     }
 }
 
 /// Validates the next record of a compressed batch, of which only a chunk is in memory.
 #[inline]
-fn walk_record(input: &mut Decompressor<'_>, header: &BatchHeader, expected: i32) -> Result<i64, RecordFault> {
+fn walk_record(input: &mut Decompressor<'_>, header: &BatchHeader, expected: i32) -> Result<(i64, bool), RecordFault> {
     let len = varint::read_i32(|| input.byte())?;
     let end = input.position() + u64::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
     input.byte()?; // attributes: unused
@@ -68,7 +77,7 @@ fn walk_record(input: &mut Decompressor<'_>, header: &BatchHeader, expected: i32
     if found != expected {
         return Err(RecordFault::OffsetDelta { expected, found });
     }
-    skip_nullable(input, end)?; // key
+    let has_key = skip_nullable(input, end)?;
     skip_nullable(input, end)?; // value
     let headers = varint::read_i32(|| input.byte())?;
     // A header has at least two bytes.
@@ -84,17 +93,18 @@ fn walk_record(input: &mut Decompressor<'_>, header: &BatchHeader, expected: i32
     if input.position() != end {
         return Err(RecordFault::Unfilled);
     }
-    Ok(timestamp)
+    Ok((timestamp, has_key))
 }
 
+/// False if the field is null.
 #[inline]
-fn skip_nullable(input: &mut Decompressor<'_>, end: u64) -> Result<(), RecordFault> {
+fn skip_nullable(input: &mut Decompressor<'_>, end: u64) -> Result<bool, RecordFault> {
     let len = varint::read_i32(|| input.byte())?;
     if len == -1 {
-        return Ok(());
+        return Ok(false);
     }
     let len = within(len, input.position(), end)?;
-    input.skip(len)
+    input.skip(len).map(|()| true)
 }
 
 #[inline]

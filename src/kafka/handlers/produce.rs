@@ -381,6 +381,7 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<App
         max_batch_bytes: item.limit,
         max_decompressed_bytes: cap,
         walk,
+        needs_keys: item.target.topic.cleanup.policy.compacts(),
     };
     let valid = record::validate(&item.sent, &limits)?;
     if valid.header.is_transactional() {
@@ -446,13 +447,17 @@ fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &Target, err
         answer.log_start_offset = marks.log_start;
     }
     answer.error_message = error.message.map(StrBytes::from_string);
-    if let Some(RecordBatchError::Record { index, .. }) = error.invalid {
-        answer.record_errors = vec![
-            BatchIndexAndErrorMessage::default()
-                .with_batch_index(index)
-                .with_batch_index_error_message(answer.error_message.clone()),
-        ];
-    }
+    let indexes = match error.invalid {
+        Some(RecordBatchError::Record { index, .. }) => vec![index],
+        Some(RecordBatchError::NoKey(indexes)) => indexes,
+        _ => Vec::new(),
+    };
+    let named = indexes.into_iter().map(|index| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(index)
+            .with_batch_index_error_message(answer.error_message.clone())
+    });
+    answer.record_errors = named.collect();
 }
 
 /// Writes the results into the response; `None`: they were not ready in time.

@@ -273,3 +273,24 @@ fn an_offset_delta_beyond_the_batch_is_reported_with_the_expected_one() {
     assert!(reader.next().is_ok());
     assert_eq!(reader.next(), Err(BatchDecodeError::Record { offset: 1, fault }));
 }
+
+#[test]
+fn a_compacted_topic_needs_keys_even_if_only_headers_are_validated() {
+    for (codec, walk) in CODECS.into_iter().flat_map(|codec| [(codec, true), (codec, false)]) {
+        let limits = BatchLimits {
+            walk,
+            needs_keys: true,
+            ..BatchLimits::default()
+        };
+        let batch = compressed(&three(BatchBuilder::new()), codec, SnappyForm::Raw);
+        assert_eq!(validate(&batch, &limits), Err(RecordBatchError::NoKey(vec![2])));
+    }
+}
+
+#[test]
+fn a_producer_cannot_set_the_delete_horizon() {
+    assert_eq!(
+        refused(&patched(21, &[0, 0x40]), INVALID),
+        RecordBatchError::Reserved(6)
+    );
+}

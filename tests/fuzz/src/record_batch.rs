@@ -16,6 +16,7 @@ fn limits() -> BatchLimits {
         max_batch_bytes: usize::MAX,
         max_decompressed_bytes: CAP,
         walk: true,
+        needs_keys: false,
     }
 }
 
