@@ -20,6 +20,7 @@ mod entries;
 mod errors;
 mod id;
 mod keys;
+mod last_entries;
 mod metrics;
 mod number;
 mod read;

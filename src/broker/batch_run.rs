@@ -2,8 +2,8 @@
 
 use super::read::storage;
 use super::{AccessError, Broker, PartitionOffsets};
-use crate::log::{Offset, ReadError, Slice};
-use crate::record::{TimestampType, split_batches};
+use crate::log::{Offset, ReadError};
+use crate::record::{BatchHeader, TimestampType, split_batches};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use std::ops::Range;
@@ -16,11 +16,11 @@ pub struct BatchQuery {
     pub topic: Arc<Topic>,
     /// The partition's number.
     pub index: u32,
-    /// The first batch is the one that contains this offset.
+    /// The first batch is the one that contains this offset or, if compaction removed it, the next one.
     pub offset: Offset,
     /// Maximum size of all batches. One is returned whatever its size.
     pub max_bytes: usize,
-    /// Instead, the last batch is the one that contains the record before `offset`.
+    /// Instead, the last batch is the one that begins last before `offset`.
     pub backwards: bool,
 }
 
@@ -105,20 +105,19 @@ impl Broker {
                     batches: Vec::new(),
                 });
             }
-            let slice = match query.backwards {
+            let bytes = match query.backwards {
                 false => self
                     .read(topic, index, start, query.max_bytes, true)
-                    .map(|(_, slice)| slice),
+                    .and_then(|(_, slice)| Ok(slice.load().map_err(|why| storage(start, why))?)),
                 true => self.read_up_to(query, start..end, &marks),
             };
-            let slice = match slice {
+            let bytes = match bytes {
                 // Retention moved the log start during the read. Try again from there.
                 Err(AccessError::Read(ReadError::OutOfRange { .. })) if self.marks(topic, index)?.log_start > start => {
                     continue;
                 }
-                slice => slice?,
+                bytes => bytes?,
             };
-            let bytes = slice.load().map_err(|why| storage(start, why))?;
             let (mut from, mut batches) = (start, Vec::new());
             for batch in split_batches(bytes) {
                 let (header, batch) = batch.map_err(|why| storage(start, why))?;
@@ -142,9 +141,9 @@ impl Broker {
     fn read_up_to(
         &self,
         query: &BatchQuery,
-        range: Range<Offset>,
+        mut range: Range<Offset>,
         marks: &PartitionOffsets,
-    ) -> Result<Slice, AccessError> {
+    ) -> Result<Bytes, AccessError> {
         let stored = marks.high_watermark.abs_diff(marks.log_start);
         // The number of records that have the wanted size on average. If those at the end are larger, fewer fit.
         let mut count = (query.max_bytes as u64).saturating_mul(stored) / marks.size.max(1);
@@ -152,10 +151,18 @@ impl Broker {
             count = count.clamp(1, stored);
             let from = range.end.saturating_sub_unsigned(count).max(range.start);
             let (_, slice) = self.read(&query.topic, query.index, from, query.max_bytes, true)?;
-            if slice.next >= range.end || count == 1 {
-                return Ok(slice);
+            if slice.next < range.end && count > 1 {
+                count /= 2;
+                continue;
             }
-            count /= 2;
+            let bytes = slice.load().map_err(|why| storage(from, why))?;
+            let is_gap = BatchHeader::parse(&bytes).is_ok_and(|first| first.base_offset >= range.end);
+            if !is_gap || from == range.start {
+                return Ok(bytes);
+            }
+            // Compaction removed these offsets. Look further back, in growing steps.
+            range.end = from;
+            count = count.saturating_mul(2);
         }
     }
 }

@@ -153,7 +153,8 @@ pub fn find_by_timestamp(
     if header.max_timestamp < timestamp || header.base_offset.saturating_add(header.offset_count()) <= from {
         return Ok(None);
     }
-    if header.timestamp_type() == TimestampType::LogAppendTime {
+    let has_gaps = header.offset_count() != i64::from(header.record_count);
+    if header.timestamp_type() == TimestampType::LogAppendTime && !has_gaps {
         return Ok(Some((header.base_offset.max(from), header.max_timestamp)));
     }
     let mut reader = RecordReader::new(batch, max_decompressed)?;

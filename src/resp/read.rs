@@ -9,7 +9,7 @@ use super::keys::Key;
 use super::number::integer;
 use super::reply::Reply;
 use super::session::unknown_subcommand;
-use super::stream::{EntryRange, StreamPartition};
+use super::stream::{EncodedEntries, EntryRange, StreamPartition};
 use super::table::CommandKind;
 use crate::auth::Action;
 use crate::broker::{OffsetQuery, PartitionOffsets, PartitionQuery};
@@ -37,7 +37,8 @@ fn is_there(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
     Ok(topic.is_some_and(|topic| key.partition_of(&topic).is_ok()))
 }
 
-/// XLEN key: the number of entries. Without a partition, the sum over all of them.
+/// XLEN key: the number of entries, including those that compaction removed. Without a partition, the sum over all
+/// of them.
 pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.get(1).unwrap_or_default();
     let key = Key::parse(raw)?;
@@ -112,11 +113,6 @@ pub(crate) async fn xrange(
     };
     let now = marks(call, &stream).await?;
     let (from, to) = (from.max(now.log_start), to.min(now.high_watermark));
-    // Offsets have no gaps, so the last `count` entries begin at a known offset.
-    let from = match backwards {
-        true => from.max(to.saturating_sub(Offset::try_from(count).unwrap_or(Offset::MAX))),
-        false => from,
-    };
     let bytes = call.answer_bytes();
     let span = EntryRange {
         from,
@@ -125,7 +121,10 @@ pub(crate) async fn xrange(
         bytes,
         first_whole: false,
     };
-    let taken = stream.read_entries(call, span, 0, permit).await?;
+    let taken = match backwards {
+        true => stream.read_last_entries(call, span, permit).await?,
+        false => stream.read_entries(call, span, 0, permit).await?,
+    };
     if taken.is_cut {
         // The client would take a partial range for the whole.
         return Err(RespError::invalid(format!(
@@ -153,7 +152,7 @@ async fn entry(
     (from, to): (Offset, Offset),
     before: usize,
     permit: &mut ResponsePermit,
-) -> Result<Option<Vec<u8>>, RespError> {
+) -> Result<EncodedEntries, RespError> {
     let span = EntryRange {
         from: from.max(0),
         to,
@@ -161,8 +160,7 @@ async fn entry(
         bytes: call.answer_bytes(),
         first_whole: true,
     };
-    let taken = stream.read_entries(call, span, before, permit).await?;
-    Ok(taken.first().map(<[u8]>::to_vec))
+    stream.read_entries(call, span, before, permit).await
 }
 
 /// XINFO STREAM key.
@@ -193,9 +191,8 @@ pub(crate) async fn xinfo(
     let now = marks(call, &stream).await?;
     let (start, end) = (now.log_start, now.high_watermark);
     let first = entry(call, &stream, (start, end), 0, permit).await?;
-    let before = first.as_ref().map_or(0, Vec::len);
-    let last = entry(call, &stream, (end - 1, end), before, permit).await?;
-    let shown = |entry: Option<Vec<u8>>| entry.map_or(Reply::Null, Reply::Written);
+    let last = entry(call, &stream, (end - 1, end), first.size(), permit).await?;
+    let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
     let nothing = || "0-0".to_owned();
     let of = |offset: Offset| if offset < 0 { nothing() } else { stream.ids().of(offset) };
     let facts = [
@@ -205,7 +202,7 @@ pub(crate) async fn xinfo(
         ("entries-added", Reply::Int(end)),
         (
             "recorded-first-entry-id",
-            Reply::text(if start < end { of(start) } else { nothing() }),
+            Reply::text(first.first_offset.map_or_else(nothing, of)),
         ),
         ("groups", Reply::Int(0)),
         ("first-entry", shown(first)),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// Bytes of stored batches per read.
 const RUN_BYTES: usize = 1 << 20;
 /// The size of the first read, and of all reads if few entries are wanted.
-const FEW_BYTES: usize = SMALL / 2;
+pub(super) const FEW_BYTES: usize = SMALL / 2;
 /// The number of entries that counts as few.
 const FEW: usize = 16;
 
@@ -43,6 +43,8 @@ pub(crate) struct EncodedEntries {
     bytes: Vec<u8>,
     /// Start of each entry in `bytes`.
     starts: Vec<usize>,
+    /// The offset of the first entry.
+    pub first_offset: Option<Offset>,
     /// The offset after the last one read.
     pub next: Offset,
     /// The byte limit ended the read.
@@ -170,6 +172,8 @@ impl EncodedEntries {
                     continue;
                 }
                 if record.offset >= span.to || self.len() == span.count {
+                    // Compaction may have left a gap before this record.
+                    self.next = record.offset;
                     return Ok(());
                 }
                 let start = self.bytes.len();
@@ -181,6 +185,7 @@ impl EncodedEntries {
                     return Ok(());
                 }
                 self.starts.push(start);
+                self.first_offset.get_or_insert(record.offset);
                 self.next = record.offset + 1;
             }
             self.next = self.next.max(header.base_offset + header.offset_count());

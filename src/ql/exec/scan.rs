@@ -145,8 +145,7 @@ impl Scan {
 
     /// Begins with the partitions' offsets, and the append times of their first or last messages.
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
-        let (newest, is_filtered) = (self.newest, self.filter.is_some());
-        let limit = Offset::try_from(self.limit).unwrap_or(Offset::MAX);
+        let newest = self.newest;
         for (place, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { marks, found } = edge?;
             let (first, end) = (marks.log_start, marks.high_watermark);
@@ -156,12 +155,7 @@ impl Scan {
             (part.end, part.edge) = (end, edge);
             let start = part.start.max(first).min(end);
             if newest {
-                // Without conditions, no partition has more of the newest messages than `limit`.
-                part.floor = if is_filtered {
-                    start
-                } else {
-                    start.max(end.saturating_sub(limit))
-                };
+                part.floor = start;
                 (part.at, part.is_done) = (end, part.floor >= end);
             } else {
                 (part.at, part.is_done) = (start, start >= end);
@@ -170,14 +164,16 @@ impl Scan {
         Ok(())
     }
 
+    /// Whether the partition's next message may belong to the answer.
+    fn may_rank(&self, part: &PartitionScan) -> bool {
+        let next = if self.newest { part.at - 1 } else { part.at };
+        let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next)];
+        !part.is_done && self.admits(rank)
+    }
+
     /// The partitions whose next message may belong to the answer, the best first.
     fn wanted(&self) -> Vec<usize> {
-        let may_rank = |place: &usize| {
-            let part = &self.partitions[*place];
-            let next = if self.newest { part.at - 1 } else { part.at };
-            let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next)];
-            !part.is_done && self.admits(rank)
-        };
+        let may_rank = |place: &usize| self.may_rank(&self.partitions[*place]);
         let mut wanted: Vec<usize> = (0..self.partitions.len()).filter(may_rank).collect();
         wanted.sort_by_key(|place| self.partitions[*place].edge);
         // Without conditions, each partition contributes a message, so no more are needed.
@@ -240,6 +236,17 @@ impl Scan {
         let edge = self.partitions[place].edge.max(self.ranked(append_ms));
         self.partitions[place].edge = edge;
         let partition = self.partitions[place].partition;
+        if self.newest && self.filter.is_none() {
+            if !self.may_rank(&self.partitions[place]) {
+                return Ok(false);
+            }
+            // Only the last `limit` wanted records can belong to the answer. Count records: offsets may have gaps.
+            let beyond = (header.base_offset + header.offset_count() - wanted.end).max(0);
+            let surplus = (i64::from(header.record_count) - beyond).saturating_sub_unsigned(self.limit as u64);
+            for _ in 0..surplus {
+                records.next().map_err(unreadable)?;
+            }
+        }
         while let Some(record) = records.next().map_err(unreadable)? {
             if !wanted.contains(&record.offset) {
                 continue;
@@ -249,6 +256,8 @@ impl Scan {
                 if self.newest {
                     continue;
                 }
+                // Skip a gap before the record, so that `may_rank` sees the same rank.
+                self.partitions[place].at = record.offset;
                 return Ok(false);
             }
             if self

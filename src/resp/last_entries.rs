@@ -1,0 +1,89 @@
+//! Reads the last entries of a range, for XREVRANGE. In a compacted topic, not every offset has an entry.
+
+use super::call::RespCall;
+use super::errors::RespError;
+use super::stream::{EncodedEntries, EntryRange, FEW_BYTES, StreamPartition};
+use crate::broker::{AccessError, BatchQuery, BatchRun};
+use crate::connections::ResponsePermit;
+use crate::log::Offset;
+use crate::record::{BatchDecodeError, BatchLimits, RecordReader};
+use std::ops::Range;
+
+/// No encoded entry is smaller, in bytes.
+const SMALLEST_ENTRY: usize = 16;
+
+impl StreamPartition {
+    /// Reads the last `span.count` entries of a span, the oldest first.
+    pub(crate) async fn read_last_entries(
+        &self,
+        call: &RespCall<'_>,
+        span: EntryRange,
+        permit: &mut ResponsePermit,
+    ) -> Result<EncodedEntries, RespError> {
+        // Without gaps, the first read finds them all.
+        let mut from = span.from.max(span.to.saturating_sub_unsigned(span.count as u64));
+        loop {
+            let taken = self.read_entries(call, EntryRange { from, ..span }, 0, permit).await?;
+            if taken.is_cut || taken.len() == span.count || from <= span.from {
+                return Ok(taken);
+            }
+            let missing = (span.count - taken.len()).min(span.bytes / SMALLEST_ENTRY + 1);
+            drop(taken);
+            from = self.start_of_last(call, span.from..from, missing).await?;
+        }
+    }
+
+    /// The offset at which the last `count` entries of `range` begin; its start if it has fewer.
+    async fn start_of_last(
+        &self,
+        call: &RespCall<'_>,
+        range: Range<Offset>,
+        mut count: usize,
+    ) -> Result<Offset, RespError> {
+        let mut offset = range.end;
+        while count > 0 && offset > range.start {
+            let query = BatchQuery {
+                topic: self.topic.clone(),
+                index: self.index,
+                offset,
+                max_bytes: FEW_BYTES,
+                backwards: true,
+            };
+            let run = call.shared.broker.read_batch_runs(vec![query]).await.pop();
+            let run = run.unwrap_or(Err(AccessError::NotLeader))?;
+            if run.batches.is_empty() {
+                return Ok(range.start);
+            }
+            // Batches may have to be decompressed.
+            (offset, count) = tokio::task::spawn_blocking(move || step_back(&run, offset, count))
+                .await
+                .map_err(|_| RespError::invalid("internal error: the read failed"))?
+                .map_err(|error| {
+                    tracing::error!(topic = self.topic.full_name(), %error, "can't read a stored batch");
+                    RespError::invalid("the stored entries cannot be read")
+                })?;
+        }
+        Ok(offset.max(range.start))
+    }
+}
+
+/// Goes back from `end` by up to `count` records. Returns the offset reached, and how many records are still missing.
+fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
+    for (_, batch) in run.batches.iter().rev() {
+        let reader = || RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
+        let (mut records, mut held) = (reader()?, 0);
+        while records.next()?.is_some_and(|record| record.offset < end) {
+            held += 1;
+        }
+        if held >= count {
+            // A second pass needs no memory for the offsets.
+            records = reader()?;
+            for _ in count..held {
+                records.next()?;
+            }
+            return Ok((records.next()?.map_or(run.from, |record| record.offset), 0));
+        }
+        count -= held;
+    }
+    Ok((run.from, count))
+}
