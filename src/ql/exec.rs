@@ -4,6 +4,7 @@
 //! and the effects of earlier statements remain.
 
 mod append;
+mod compaction;
 mod declare;
 mod explain;
 mod failure;
@@ -273,6 +274,7 @@ impl ScriptRun<'_> {
                 };
             }
             Statement::Declare(declaration) => {
+                engine.check_stored_keys(&declaration, &rights).boxed().await?;
                 let command = rights.declare(declaration)?;
                 engine.check_writable()?;
                 match &mut self.group {

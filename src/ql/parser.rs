@@ -6,6 +6,7 @@ mod declare;
 mod literal;
 mod member;
 mod tokens;
+mod topic;
 mod user;
 
 use super::ast::{Administration, Declaration, Info, LocatedStatement, Statement};

@@ -4,7 +4,9 @@ use super::ast::*;
 use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use crate::identifier::Identifier;
-use cluster::catalog::{Acknowledge, Privileges, ReplicaChange, Role, Roles, ScopeName, TopicChange};
+use cluster::catalog::{
+    Acknowledge, Cleanup, CleanupChange, Privileges, ReplicaChange, Role, Roles, ScopeName, TopicChange,
+};
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
@@ -150,7 +152,14 @@ impl Display for Declaration {
                 clause(f, "BY", spec.by.as_deref().map(FieldName))?;
                 clause(f, "RETAIN", spec.retain_ms.map(time))?;
                 clause(f, "RETAIN BYTES", spec.retain_bytes)?;
-                clause(f, "MAX BYTES", spec.max_bytes)
+                clause(f, "MAX BYTES", spec.max_bytes)?;
+                let defaults = Cleanup::default().fields();
+                let mut set = spec
+                    .cleanup
+                    .fields()
+                    .into_iter()
+                    .filter(|field| !defaults.contains(field));
+                set.try_for_each(|field| cleanup_clause(f, field))
             }
             Self::AlterTopic { name, change } => {
                 write!(f, "ALTER TOPIC {name}")?;
@@ -159,11 +168,9 @@ impl Display for Declaration {
                     TopicChange::RetainMs(to) => clause_or_none(f, "RETAIN", to.map(time)),
                     TopicChange::RetainBytes(to) => clause_or_none(f, "RETAIN BYTES", *to),
                     TopicChange::MaxBytes(to) => clause_or_none(f, "MAX BYTES", *to),
+                    TopicChange::Cleanup(change) => cleanup_clause(f, *change),
                     // Only Kafka clients make these changes.
-                    TopicChange::LogAppendTime(_)
-                    | TopicChange::MaxAheadMs(_)
-                    | TopicChange::MinInSync(_)
-                    | TopicChange::Cleanup(_) => Ok(()),
+                    TopicChange::LogAppendTime(_) | TopicChange::MaxAheadMs(_) | TopicChange::MinInSync(_) => Ok(()),
                 }
             }
             Self::DropTopic(name) => write!(f, "DROP TOPIC {name}"),
@@ -293,6 +300,19 @@ fn define(f: &mut Formatter<'_>, kind: &str, if_not_exists: bool, name: impl Dis
         "DEFINE {kind} {}{name}",
         if if_not_exists { "IF NOT EXISTS " } else { "" }
     )
+}
+
+fn cleanup_clause(f: &mut Formatter<'_>, change: CleanupChange) -> fmt::Result {
+    match change {
+        CleanupChange::Policy(policy) if policy.compacts() => f.write_str(" COMPACT"),
+        CleanupChange::Policy(_) => f.write_str(" COMPACT NONE"),
+        CleanupChange::MinDirtyRatio(to) => clause_or_none(f, "DIRTY RATIO", to.map(Value::Float)),
+        CleanupChange::MinLagMs(to) => clause_or_none(f, "MIN LAG", to.map(time)),
+        CleanupChange::MaxLagMs(to) => clause_or_none(f, "MAX LAG", to.map(time)),
+        CleanupChange::TombstoneMs(to) => clause_or_none(f, "TOMBSTONES", to.map(time)),
+        CleanupChange::SegmentMs(to) => clause_or_none(f, "SEGMENT", to.map(time)),
+        CleanupChange::SegmentBytes(to) => clause_or_none(f, "SEGMENT BYTES", to),
+    }
 }
 
 fn time(ms: u64) -> String {

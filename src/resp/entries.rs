@@ -77,9 +77,11 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
         Some(Fields(fields)) => fields.len(),
         None => usize::from(record.value.is_some()),
     };
+    // The key of a document repeats one of its fields.
+    let key = record.key.filter(|_| !documents);
     array(out, 2);
     bulk(out, id.as_bytes());
-    array(out, 2 * (own + usize::from(record.key.is_some()) + headers().count()));
+    array(out, 2 * (own + usize::from(key.is_some()) + headers().count()));
     match (&object, record.value) {
         (Some(Fields(fields)), _) => {
             for (name, value) in fields {
@@ -95,7 +97,7 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
         }
         (None, None) => {}
     }
-    if let Some(key) = record.key {
+    if let Some(key) = key {
         bulk(out, b"kafka.key");
         bulk(out, key);
     }
@@ -197,7 +199,7 @@ mod tests {
             ..value(r#"{"key":"own"}"#)
         };
         let rest = ["key", "own", "kafka.key", "c-17", "kafka.header.source", "web"];
-        assert_eq!(entry(record, true), rest);
+        assert_eq!(entry(record, true), ["key", "own", "kafka.header.source", "web"]);
         let types = ["kafka.header.tessari.types", "{}"];
         assert_eq!(
             entry(record, false),

@@ -9,6 +9,7 @@ use super::errors::RespError;
 use super::id::{Id, Ids};
 use super::number::integer;
 use crate::log::Offset;
+use cluster::catalog::{CleanupPolicy, Topic};
 
 /// With `~`, XADD trims only when this many entries can go, because each trim is a replicated and synced command.
 const SLACK: Offset = 100;
@@ -64,6 +65,17 @@ impl Trim {
         // As in Redis, 0 means no limit.
         trim.most = Some(count(argument(at + 2), "The LIMIT argument must be >= 0.")?).filter(|most| *most > 0);
         Ok((trim, at + 3))
+    }
+
+    /// Refuses a trim that the topic's cleanup policy does not allow.
+    pub(crate) fn check(&self, topic: &Topic) -> Result<(), RespError> {
+        let advice = match (topic.cleanup.policy, self.keep) {
+            (CleanupPolicy::Compact, _) => "it cannot be trimmed; remove a key with a tombstone, or set RETAIN first",
+            // MAXLEN counts offsets, so it would keep too few entries.
+            (CleanupPolicy::CompactDelete, TrimThreshold::Newest(_)) => "its length is not known; trim it with MINID",
+            _ => return Ok(()),
+        };
+        Err(RespError::invalid(format!("{} is compacted, so {advice}", topic.name)))
     }
 
     /// The new start offset of a stream with these offsets; `None` if nothing is to be removed.

@@ -67,8 +67,9 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
     let partition = match trim {
         None => key.partition_of(&topic)?,
         // A trim needs another right, and a single partition, as entries of several partitions have no order.
-        Some(_) => {
+        Some(trim) => {
             call.topic(Action::Declare, raw)?;
+            trim.check(&topic)?;
             Some(key.stream_of(&topic)?)
         }
     };
@@ -172,6 +173,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let Some(topic) = call.topic(Action::Declare, raw)? else {
         return Ok(Reply::Int(0));
     };
+    trim.check(&topic)?;
     let index = key.stream_of(&topic)?;
     let stream = StreamPartition { topic, index };
     stream.wait_for_leader(call.shared).await?;

@@ -6,6 +6,7 @@
 use super::super::error::ErrorKind;
 use super::super::json::{Document, TYPES_HEADER};
 use super::super::value::{Object, Value, prune};
+use super::compaction::message_key;
 use super::leader_retry::{LeaderRetry, with_commit_timeout};
 use super::outcome::{Outcome, ResultRecord};
 use super::{Engine, now_ms};
@@ -26,7 +27,7 @@ const LARGE: usize = 256 << 10;
 const MIN_BATCH_LIMIT: usize = 64 << 10;
 /// Maximum of the batch size limit. Consumers based on librdkafka can't get past a batch of 100 MB.
 const MAX_BATCH_LIMIT: usize = 16 << 20;
-/// Maximum overhead of a record besides its value and types: lengths, numbers, and the name of the types header.
+/// Maximum overhead of a record besides its key, value and types: lengths, numbers, and the name of the types header.
 const RECORD: usize = 64;
 
 impl Engine {
@@ -43,9 +44,11 @@ impl Engine {
         for value in &mut values {
             prune(value);
             let document = document(topic, limit, value, &[])?;
-            let partition = self.placement.partition(topic, value);
+            let key = message_key(topic, value)?;
+            let key = key.as_deref();
+            let partition = self.placement.partition(topic, key, value);
             let at = match open.get(&partition).copied() {
-                Some(at) if has_room(&builders[at].1, &document, limit) => at,
+                Some(at) if has_room(&builders[at].1, key, &document, limit) => at,
                 _ => {
                     builders.push((partition, documents()));
                     open.insert(partition, builders.len() - 1);
@@ -54,7 +57,7 @@ impl Engine {
             };
             let builder = &mut builders[at].1;
             places.push((at, i64::from(builder.count())));
-            push(builder, &document)?;
+            push(builder, key, &document)?;
         }
 
         let partitions: Vec<u32> = builders.iter().map(|(partition, _)| *partition).collect();
@@ -114,9 +117,10 @@ impl Engine {
 }
 
 /// True if the batch has room for another message.
-fn has_room(builder: &BatchBuilder, document: &Document, limit: usize) -> bool {
+fn has_room(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, limit: usize) -> bool {
     let types = document.types.as_ref().map_or(0, Vec::len);
-    builder.uncompressed_len() + document.json.len() + types + RECORD <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
+    let record = key.map_or(0, <[u8]>::len) + document.json.len() + types + RECORD;
+    builder.uncompressed_len() + record <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
 }
 
 /// The error of the statement, unless all batches were stored. `partitions` are those of the batches.
@@ -167,7 +171,7 @@ impl Engine {
     /// [`byte_name`]: crate::ql::json::byte_name
     ///
     /// # Errors
-    /// The message is too large, this node takes no writes, or the partition does not exist.
+    /// The message is too large or lacks its key, this node takes no writes, or the partition does not exist.
     pub async fn prepare(
         &self,
         topic: &Arc<Topic>,
@@ -179,11 +183,13 @@ impl Engine {
         prune(&mut value);
         let large = texts(&value) > LARGE;
         let limit = self.max_message_bytes(topic);
-        let partition = partition.unwrap_or_else(|| self.placement.partition(topic, &value));
+        let key = message_key(topic, &value)?;
+        let partition = partition.unwrap_or_else(|| self.placement.partition(topic, key.as_deref(), &value));
         let topic = topic.clone();
         let encode = move || {
             let mut builder = documents();
-            push(&mut builder, &document(&topic, limit, &value, &byte_names)?)?;
+            let document = document(&topic, limit, &value, &byte_names)?;
+            push(&mut builder, key.as_deref(), &document)?;
             batch(&topic, partition, builder, true)
         };
         let batch = match large {
@@ -250,9 +256,10 @@ fn documents() -> BatchBuilder {
         .append_time(now_ms())
 }
 
-fn push(builder: &mut BatchBuilder, document: &Document) -> Result<(), ErrorKind> {
+fn push(builder: &mut BatchBuilder, key: Option<&[u8]>, document: &Document) -> Result<(), ErrorKind> {
     let types = document.types.as_deref().map(|types| (TYPES_HEADER, Some(types)));
     let record = NewRecord {
+        key,
         value: Some(&document.json),
         headers: types.as_slice(),
         ..NewRecord::default()

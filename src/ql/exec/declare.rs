@@ -2,6 +2,7 @@
 
 use super::super::ast::{Administration, AlterUserClause, Credential, Declaration, Grant, SecretText};
 use super::super::error::ErrorKind;
+use super::compaction::topic_changes;
 use super::rights::Rights;
 use super::{Engine, now_ms};
 use crate::auth::{AccessTarget, Action, parse_hash};
@@ -125,10 +126,13 @@ impl Rights<'_> {
                     now_ms: now_ms(),
                 }
             }
-            Declaration::AlterTopic { name, change } => CatalogCommand::AlterTopic {
-                topic: self.topic(&name, Action::Declare)?.id,
-                changes: vec![change],
-            },
+            Declaration::AlterTopic { name, change } => {
+                let topic = self.topic(&name, Action::Declare)?;
+                CatalogCommand::AlterTopic {
+                    topic: topic.id,
+                    changes: topic_changes(topic, change),
+                }
+            }
             Declaration::DropTopic(name) => CatalogCommand::DropTopic {
                 topic: self.topic(&name, Action::Declare)?.id,
             },

@@ -12,7 +12,11 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    pub(super) fn partition(&self, topic: &Topic, value: &Object) -> u32 {
+    /// The partition of a message. `key` is the key that is stored with it, if any.
+    pub(super) fn partition(&self, topic: &Topic, key: Option<&[u8]>, value: &Object) -> u32 {
+        if key.is_some() {
+            return self.partition_of_key(topic, key);
+        }
         let field = topic.by.as_ref().and_then(|by| value.get(by));
         let text = field.and_then(Value::placement_text);
         self.partition_of_key(topic, text.as_deref().map(str::as_bytes))

@@ -4,8 +4,9 @@ use super::super::ast::Produce;
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::append::{batch, failure};
+use super::compaction::key_required;
 use super::leader_retry::with_commit_timeout;
-use super::message::record_value;
+use super::message::{key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
 use super::{Engine, now_ms, too_large};
@@ -27,7 +28,16 @@ impl Engine {
     /// Appends a record and returns it with its position.
     pub(super) async fn produce(&self, topic: &Topic, record: Produce) -> Result<Outcome, ErrorKind> {
         self.check_writable()?;
-        let (key, value) = (bytes(&record.key), bytes(&record.value));
+        let compacts = topic.cleanup.policy.compacts();
+        let key = match compacts && topic.by.is_some() {
+            // A tombstone must have the same key as the message of a CREATE.
+            true => key_bytes(&record.key),
+            false => bytes(&record.key),
+        };
+        if compacts && key.is_none() {
+            return Err(key_required(topic, "give the field key a value"));
+        }
+        let value = bytes(&record.value);
         let partition = match record.partition {
             Some(_) => partitions(topic, record.partition)?.start,
             None => self.placement.partition_of_key(topic, key.as_deref()),

@@ -3,6 +3,7 @@
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::Engine;
+use super::compaction::{describe, retention};
 use super::members::member_name;
 use super::readers::visible_namespaces;
 use super::rights::Rights;
@@ -42,8 +43,8 @@ impl RangeReplicas {
     }
 }
 
-fn retention(topic: &Topic) -> Value {
-    let retain = topic.retain_ms.map(|ms| Value::Duration(Duration::from_millis(ms)));
+fn retain(topic: &Topic) -> Value {
+    let retain = retention(topic).0.map(|ms| Value::Duration(Duration::from_millis(ms)));
     retain.into()
 }
 
@@ -75,6 +76,7 @@ impl Engine {
             let copies = replicas.iter().map(|range| range.all.len() as u64).max();
             Value::object([
                 ("bytes", bytes.into()),
+                ("compact", describe(&topic.cleanup)),
                 ("database", topic.database_name.as_str().into()),
                 ("leaderless", count(|range| range.leader.is_none()).into()),
                 ("messages", messages.into()),
@@ -82,8 +84,8 @@ impl Engine {
                 ("namespace", topic.namespace_name.as_str().into()),
                 ("partitions", (replicas.len() as u64).into()),
                 ("replication", copies.into()),
-                ("retain", retention(topic)),
-                ("retain_bytes", topic.retain_bytes.into()),
+                ("retain", retain(topic)),
+                ("retain_bytes", retention(topic).1.into()),
                 ("under_replicated", count(RangeReplicas::is_under_replicated).into()),
                 ("written", written.into()),
             ])
@@ -140,12 +142,13 @@ impl Engine {
         let max_bytes = topic.max_bytes.unwrap_or(self.settings.max_message_bytes);
         Ok(Value::object([
             ("by", topic.by.as_deref().into()),
+            ("compact", describe(&topic.cleanup)),
             ("each", Value::Array(each)),
             ("max_bytes", max_bytes.into()),
             ("name", topic.name.as_str().into()),
             ("partitions", count.into()),
-            ("retain", retention(topic)),
-            ("retain_bytes", topic.retain_bytes.into()),
+            ("retain", retain(topic)),
+            ("retain_bytes", retention(topic).1.into()),
         ]))
     }
 }

@@ -5,8 +5,8 @@ use super::super::json::Document;
 use super::super::value::Object;
 use super::super::*;
 use cluster::catalog::{
-    Acknowledge, MAX_PARTITIONS, MAX_REPLICAS, Privileges, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName,
-    TopicChange, TopicSpec,
+    Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, Privileges, ReplicaChange,
+    ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
 use cluster::ids::NodeId;
 use proptest::collection::{btree_map, vec};
@@ -111,7 +111,26 @@ fn declaration() -> impl Strategy<Value = Statement> {
         resumes: true,
         ..TopicSpec::default()
     });
+    let setting = prop_oneof![
+        of(0.0..=1.0).prop_map(CleanupChange::MinDirtyRatio),
+        of(0..1_000_000u64).prop_map(CleanupChange::MinLagMs),
+        of(retain.clone()).prop_map(CleanupChange::MaxLagMs),
+        of(0..1_000_000u64).prop_map(CleanupChange::TombstoneMs),
+        of(retain.clone()).prop_map(CleanupChange::SegmentMs),
+        of(u64::from(Cleanup::MIN_SEGMENT_BYTES)..1 << 31).prop_map(CleanupChange::SegmentBytes),
+    ]
+    .boxed();
+    let spec = (spec, of(vec(setting.clone(), 0..8))).prop_map(|(mut spec, settings)| {
+        spec.cleanup.policy = CleanupPolicy::new(settings.is_some(), spec.retain_ms.or(spec.retain_bytes).is_some());
+        for setting in settings.into_iter().flatten() {
+            spec.cleanup.apply(setting);
+        }
+        spec
+    });
+    let policy = any::<bool>().prop_map(|compacts| CleanupChange::Policy(CleanupPolicy::new(compacts, false)));
     let change = prop_oneof![
+        setting.prop_map(TopicChange::Cleanup),
+        policy.prop_map(TopicChange::Cleanup),
         (1..=MAX_PARTITIONS).prop_map(TopicChange::Partitions),
         of(retain).prop_map(TopicChange::RetainMs),
         of(count()).prop_map(TopicChange::RetainBytes),

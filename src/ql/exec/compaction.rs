@@ -1,0 +1,152 @@
+//! Compacted topics in TessariQL: the keys of messages, and how COMPACT and RETAIN map to the cleanup policy.
+
+use super::super::ast::Declaration;
+use super::super::error::ErrorKind;
+use super::super::value::{Object, Value};
+use super::Engine;
+use super::leader_retry::retry_without_leader;
+use super::message::key_bytes;
+use super::rights::Rights;
+use crate::auth::Action;
+use crate::broker::BatchQuery;
+use crate::log::Offset;
+use crate::record::{BatchDecodeError, BatchLimits, RecordReader};
+use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The key to store with a message: its BY field on a compacted topic, and none on other topics.
+pub(super) fn message_key(topic: &Topic, message: &Object) -> Result<Option<Vec<u8>>, ErrorKind> {
+    if !topic.cleanup.policy.compacts() {
+        return Ok(None);
+    }
+    let Some(by) = &topic.by else {
+        let advice = "the topic has no BY field to take it from, so write with PRODUCE or a Kafka client";
+        return Err(key_required(topic, advice));
+    };
+    match message.get(by).and_then(key_bytes) {
+        None => Err(key_required(topic, &format!("give the field {by} a value"))),
+        key => Ok(key),
+    }
+}
+
+/// The error for a message without a key.
+pub(super) fn key_required(topic: &Topic, advice: &str) -> ErrorKind {
+    let name = &topic.name;
+    ErrorKind::InvalidValue(format!("{name} is compacted, and each message needs a key; {advice}"))
+}
+
+/// The retention that is in effect, in milliseconds and bytes.
+pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
+    match topic.cleanup.policy.deletes() {
+        true => (topic.retain_ms, topic.retain_bytes),
+        false => (None, None),
+    }
+}
+
+/// The catalog's changes for a clause of ALTER TOPIC. In TessariQL, COMPACT and RETAIN are independent. The cleanup
+/// policy combines both.
+pub(super) fn topic_changes(topic: &Topic, change: TopicChange) -> Vec<TopicChange> {
+    let (mut ms, mut bytes) = retention(topic);
+    let mut compacts = topic.cleanup.policy.compacts();
+    match change {
+        TopicChange::RetainMs(to) if compacts => ms = to,
+        TopicChange::RetainBytes(to) if compacts => bytes = to,
+        TopicChange::Cleanup(CleanupChange::Policy(to)) => compacts = to.compacts(),
+        other => return vec![other],
+    }
+    // A Kafka client may have set limits that have no effect, and that INFO does not show. They must not start to
+    // delete messages now, so both limits are set.
+    let policy = CleanupPolicy::new(compacts, ms.or(bytes).is_some());
+    vec![
+        TopicChange::RetainMs(ms),
+        TopicChange::RetainBytes(bytes),
+        TopicChange::Cleanup(CleanupChange::Policy(policy)),
+    ]
+}
+
+/// The settings of compaction for INFO; NONE if the topic is not compacted.
+pub(super) fn describe(cleanup: &Cleanup) -> Value {
+    if !cleanup.policy.compacts() {
+        return Value::None;
+    }
+    let time = |ms| Value::Duration(Duration::from_millis(ms));
+    let ratio = cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO);
+    Value::object([
+        ("dirty_ratio", Value::Float(ratio)),
+        ("max_lag", cleanup.max_lag_ms.map(time).into()),
+        ("min_lag", time(cleanup.min_lag_ms.unwrap_or(0))),
+        ("segment", time(cleanup.segment_ms.unwrap_or(Cleanup::SEGMENT_MS))),
+        ("segment_bytes", cleanup.segment_bytes.into()),
+        (
+            "tombstones",
+            time(cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS)),
+        ),
+    ])
+}
+
+impl Engine {
+    /// Refuses ALTER TOPIC .. COMPACT if the topic holds messages without keys, because compaction would delete them.
+    /// Looks only at the first and the last batch of each partition.
+    pub(super) async fn check_stored_keys(
+        &self,
+        declaration: &Declaration,
+        rights: &Rights<'_>,
+    ) -> Result<(), ErrorKind> {
+        let Declaration::AlterTopic {
+            name,
+            change: TopicChange::Cleanup(CleanupChange::Policy(CleanupPolicy::Compact)),
+        } = declaration
+        else {
+            return Ok(());
+        };
+        let topic = rights.topic(name, Action::Declare)?;
+        // A topic that was declared since BEGIN has no partitions to read yet.
+        if topic.cleanup.policy.compacts() || self.broker.catalog().view().topic_by_id(topic.id).is_none() {
+            return Ok(());
+        }
+        for index in 0..topic.partitions.len() as u32 {
+            if !retry_without_leader(&self.broker, || self.ends_have_keys(topic, index)).await? {
+                return Err(ErrorKind::InvalidValue(format!(
+                    "partition {index} of {} holds messages without a key, which compaction would delete; declare a new \
+                     topic with COMPACT and copy the messages",
+                    topic.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn ends_have_keys(&self, topic: &Arc<Topic>, index: u32) -> Result<bool, ErrorKind> {
+        self.wait_for_leaders(topic, index..index + 1).await?;
+        let mut batches = Vec::new();
+        for (offset, backwards) in [(0, false), (Offset::MAX, true)] {
+            let query = BatchQuery {
+                topic: topic.clone(),
+                index,
+                offset,
+                max_bytes: 1,
+                backwards,
+            };
+            for run in self.broker.read_batch_runs(vec![query]).await {
+                batches.extend(run?.batches);
+            }
+        }
+        let check = move || {
+            for (_, batch) in &batches {
+                let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
+                while let Some(record) = records.next()? {
+                    if record.key.is_none() {
+                        return Ok(false);
+                    }
+                }
+            }
+            Ok::<_, BatchDecodeError>(true)
+        };
+        let failed = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
+        let checked = cluster::threads::blocking(check)
+            .await
+            .map_err(|error| failed(&error))?;
+        checked.map_err(|error| failed(&error))
+    }
+}

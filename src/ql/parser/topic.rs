@@ -1,0 +1,151 @@
+//! Parses DEFINE TOPIC and ALTER TOPIC.
+
+use super::super::ast::Declaration;
+use super::super::error::{Error, ErrorKind};
+use super::super::value::Value;
+use super::Parser;
+use super::literal::{ANY, wrong};
+use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, TopicChange, TopicSpec};
+
+/// Kafka clients count the bytes of a batch or a segment with 31 bits.
+const MAX_MAX_BYTES: u64 = i32::MAX as u64;
+
+impl Parser<'_> {
+    pub(super) fn define_topic(&mut self) -> Result<Declaration, Error> {
+        let if_not_exists = self.if_not_exists()?;
+        let name = self.topic()?;
+        let mut spec = TopicSpec {
+            partitions: 1,
+            resumes: true,
+            ..TopicSpec::default()
+        };
+        let (mut partitions, mut compact) = (None, None);
+        while self.clause(&mut partitions, "PARTITIONS", |parser| {
+            let count = parser.count(1, MAX_PARTITIONS.into())?;
+            let by = if parser.eat("BY")? { Some(parser.field()?) } else { None };
+            Ok((count, by))
+        })? || self.clause(&mut compact, "COMPACT", |_| Ok(()))?
+            || self.topic_setting(&mut spec)?
+        {}
+        if let Some((count, by)) = partitions {
+            (spec.partitions, spec.by) = (count, by);
+        }
+        if compact.is_none() && !spec.cleanup.is_default() {
+            let message = "the topic has settings of compaction, but is not compacted; add COMPACT";
+            return Err(ErrorKind::InvalidValue(message.to_owned()).at(self.last));
+        }
+        let has_retention = spec.retain_ms.or(spec.retain_bytes).is_some();
+        spec.cleanup.policy = CleanupPolicy::new(compact.is_some(), has_retention);
+        Ok(Declaration::DefineTopic {
+            if_not_exists,
+            name,
+            spec,
+        })
+    }
+
+    /// Parses one setting of a new topic. False if none is next.
+    fn topic_setting(&mut self, spec: &mut TopicSpec) -> Result<bool, Error> {
+        let cleanup = &mut spec.cleanup;
+        if self.eat("MAX")? {
+            match self.one_of(&["BYTES", "LAG"])? {
+                "BYTES" => self.once(&mut spec.max_bytes, "MAX BYTES", |parser| {
+                    parser.count(1, MAX_MAX_BYTES)
+                }),
+                _ => self.once(&mut cleanup.max_lag_ms, "MAX LAG", |parser| {
+                    parser.positive_ms("MAX LAG")
+                }),
+            }
+        } else if self.eat("RETAIN")? {
+            match self.eat("BYTES")? {
+                true => self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| parser.count(1, ANY)),
+                false => self.once(&mut spec.retain_ms, "RETAIN", |parser| parser.positive_ms("RETAIN")),
+            }
+        } else if self.eat("SEGMENT")? {
+            match self.eat("BYTES")? {
+                true => self.once(&mut cleanup.segment_bytes, "SEGMENT BYTES", Self::segment_bytes),
+                false => self.once(&mut cleanup.segment_ms, "SEGMENT", |parser| {
+                    parser.positive_ms("SEGMENT")
+                }),
+            }
+        } else {
+            Ok(self.clause(&mut cleanup.min_lag_ms, "MIN LAG", Self::ms)?
+                || self.clause(&mut cleanup.tombstone_ms, "TOMBSTONES", Self::ms)?
+                || self.clause(&mut cleanup.min_dirty_ratio, "DIRTY RATIO", Self::ratio)?)
+        }
+    }
+
+    pub(super) fn alter_topic(&mut self) -> Result<Declaration, Error> {
+        let name = self.topic()?;
+        let clauses = [
+            "PARTITIONS",
+            "RETAIN",
+            "MAX",
+            "COMPACT",
+            "MIN",
+            "TOMBSTONES",
+            "DIRTY",
+            "SEGMENT",
+        ];
+        let change = match self.one_of(&clauses)? {
+            "PARTITIONS" => TopicChange::Partitions(self.count(1, MAX_PARTITIONS.into())?),
+            "RETAIN" if self.eat("BYTES")? => TopicChange::RetainBytes(self.or_none(|parser| parser.count(1, ANY))?),
+            "RETAIN" => TopicChange::RetainMs(self.or_none(|parser| parser.positive_ms("RETAIN"))?),
+            "MAX" => match self.one_of(&["BYTES", "LAG"])? {
+                "BYTES" => TopicChange::MaxBytes(self.or_none(|parser| parser.count(1, MAX_MAX_BYTES))?),
+                _ => {
+                    let lag = self.or_none(|parser| parser.positive_ms("MAX LAG"))?;
+                    TopicChange::Cleanup(CleanupChange::MaxLagMs(lag))
+                }
+            },
+            keyword => TopicChange::Cleanup(self.cleanup_change(keyword)?),
+        };
+        Ok(Declaration::AlterTopic { name, change })
+    }
+
+    /// The rest of the clause that begins with `keyword`.
+    fn cleanup_change(&mut self, keyword: &str) -> Result<CleanupChange, Error> {
+        Ok(match keyword {
+            "COMPACT" if self.eat("NONE")? => CleanupChange::Policy(CleanupPolicy::Delete),
+            "COMPACT" => CleanupChange::Policy(CleanupPolicy::Compact),
+            "MIN" => {
+                self.expect("LAG")?;
+                CleanupChange::MinLagMs(self.or_none(Self::ms)?)
+            }
+            "TOMBSTONES" => CleanupChange::TombstoneMs(self.or_none(Self::ms)?),
+            "DIRTY" => {
+                self.expect("RATIO")?;
+                CleanupChange::MinDirtyRatio(self.or_none(Self::ratio)?)
+            }
+            _ if self.eat("BYTES")? => CleanupChange::SegmentBytes(self.or_none(Self::segment_bytes)?),
+            _ => CleanupChange::SegmentMs(self.or_none(|parser| parser.positive_ms("SEGMENT"))?),
+        })
+    }
+
+    /// A duration in milliseconds.
+    fn ms(&mut self) -> Result<u64, Error> {
+        Ok(u64::try_from(self.duration()?.as_millis()).unwrap_or(ANY))
+    }
+
+    fn positive_ms(&mut self, clause: &str) -> Result<u64, Error> {
+        match self.ms()? {
+            0 => Err(ErrorKind::InvalidValue(format!("{clause} must be at least 1ms")).at(self.last)),
+            ms => Ok(ms),
+        }
+    }
+
+    fn segment_bytes(&mut self) -> Result<u64, Error> {
+        self.count(Cleanup::MIN_SEGMENT_BYTES.into(), MAX_MAX_BYTES)
+    }
+
+    fn ratio(&mut self) -> Result<f64, Error> {
+        let (ratio, span) = match self.spanned()? {
+            (Value::Int(number), span) => (number as f64, span),
+            (Value::Float(number), span) => (number, span),
+            other => return Err(wrong("a number from 0 to 1", &other)),
+        };
+        match (0.0..=1.0).contains(&ratio) {
+            true => Ok(ratio),
+            false => Err(ErrorKind::InvalidValue(format!("{ratio} is not from 0 to 1")).at(span)),
+        }
+    }
+}
