@@ -107,6 +107,26 @@ async function topicAndMessage({ page, go, fine }) {
   fine();
 }
 
+/** Declares a compacted topic. The form's default retention must not apply to it. */
+async function compactedTopic({ page, go, fine }) {
+  await go("#/topics");
+  await page.getByRole("button", { name: "New topic" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel("Name").fill("balances");
+  await dialog.getByLabel("Database").fill("shop.orders");
+  await dialog.getByLabel("Store").selectOption("on");
+  await dialog.getByLabel("Key field").fill("account");
+  await dialog.getByLabel("Statement").filter({ hasText: /balances PARTITIONS 3 BY account COMPACT$/ }).waitFor();
+  await dialog.getByRole("button", { name: "Declare" }).click();
+  await heading(page, /^balances/);
+  await page.getByText("newest of each key", { exact: true }).waitFor();
+  await page.getByRole("button", { name: "Settings" }).click();
+  await dialog.getByLabel("Store").selectOption("");
+  await dialog.getByLabel("Statement").filter({ hasText: /balances COMPACT NONE$/ }).waitFor();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  fine();
+}
+
 /** Finds one message by its key, and runs the proposed code. */
 async function findAndCopy({ page, go, fine }) {
   await go("#/topics/shop/orders/checked-topic/messages");
@@ -372,7 +392,7 @@ async function closedStore(browser, url, [owner, password], open) {
 
 async function everyView(browser, url, lost, kill) {
   const one = await openPage(browser, url);
-  for (const check of [overview, topicAndMessage, findAndCopy, links, partsOfTopic, groups, script]) {
+  for (const check of [overview, topicAndMessage, findAndCopy, links, partsOfTopic, groups, script, compactedTopic]) {
     await check(one);
     console.log(`${check.name} is fine`);
   }

@@ -133,7 +133,7 @@ export class Mock {
         const under = this.away.size ? one.partitions : 0;
         const { namespace, database, name, partitions, retain, retain_bytes } = one;
         return { namespace, database, name, partitions, replication: 3, messages, bytes: messages * one.size, retain,
-          retain_bytes, leaderless: 0, under_replicated: under,
+          retain_bytes, compact: one.compact, leaderless: 0, under_replicated: under,
           written: Array.from({ length: partitions }, (_, at) => this.end(one, at)).reduce((a, b) => a + b) };
       }),
       GROUPS: () => this.groups().map(({ client, ...one }) => one),
@@ -171,7 +171,7 @@ export class Mock {
       group.topics.includes(`${one.namespace}.${one.database}.${one.name}`));
     return {
       by: "key", max_bytes: 1_048_588, name: one.name, partitions: one.partitions, retain: one.retain,
-      retain_bytes: one.retain_bytes,
+      retain_bytes: one.retain_bytes, compact: one.compact,
       each: Array.from({ length: one.partitions }, (_, partition) => {
         const first = this.first(one, partition), last = this.end(one, partition);
         const leader = this.leader(one, partition), lag = (group) => Math.floor(group.lag / one.partitions);
@@ -314,7 +314,8 @@ export class Mock {
     user = /^DEFINE USER (\S+).* ROLE (\w+) PASSWORD '(.*)'$/.exec(statement);
     const alter = /^ALTER TOPIC (\S+) PARTITIONS (\d+)/.exec(statement);
     if (define) this.topics.push(topic(define[1].replaceAll("`", "").split(".").slice(0, 2).join("."),
-      define[1].replaceAll("`", "").split(".")[2], Number(define[2] ?? 1), 0, 100));
+      define[1].replaceAll("`", "").split(".")[2], Number(define[2] ?? 1), 0, 100,
+      / COMPACT$/.test(statement) ? { compact: {}, retain: undefined } : {}));
     else if (drop) this.topics.splice(this.topics.indexOf(this.find(drop[1])), 1);
     else if (alter) this.find(alter[1]).partitions = Number(alter[2]);
     else if (user) this.users.push({ name: user[1], role: user[2], password: user[3] });

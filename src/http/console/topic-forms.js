@@ -7,6 +7,7 @@ import { me } from "./rights.js";
 import { name, topicName } from "./tessariql.js";
 
 const DURATION = "(\\d+(ms|s|m|h|d|w))+";
+const KEEP = [["", "Every message"], ["on", "The newest of each key (compacted)"]];
 const same = (a, b) => (a ? milliseconds(a) : 0) === (b ? milliseconds(b) : 0);
 
 /** `known`: the topics there are. Their databases are proposed. */
@@ -28,18 +29,23 @@ export function declareTopic(known) {
         hint: "As namespace.database. What is missing is declared, too." },
       { name: "partitions", label: "Partitions", type: "number", min: 1, value: "3", required: true,
         hint: "As many consumers of a group can share the work. Can grow later." },
-      { name: "by", label: "Partition by", placeholder: "no field", when: (values) => values.partitions > 1,
+      { name: "compact", label: "Store", options: KEEP },
+      { name: "key", label: "Key field", placeholder: "no field", when: (values) => values.compact,
+        hint: "TessariQL's CREATE and Redis clients need it. Kafka clients send their own keys." },
+      { name: "by", label: "Partition by", placeholder: "no field",
+        when: (values) => values.partitions > 1 && !values.compact,
         hint: "Optional. TessariQL puts messages with the same value of this field into the same partition. Kafka " +
           "clients use the key." },
       { name: "retain", label: "Keep messages for", placeholder: "for ever", pattern: DURATION, value: "7d",
-        hint: "Such as 12h or 7d." },
+        when: (values) => !values.compact, hint: "Such as 12h or 7d." },
     ],
-    script({ name: called, database, partitions, by, retain }) {
+    script({ name: called, database, partitions, compact, key, by, retain }) {
       const [namespace, inner, ...more] = database.split(".");
       if (!called || !inner || more.length) return null;
-      const spread = partitions > 1 ? ` PARTITIONS ${partitions}${by && ` BY ${name(by)}`}` : "";
+      const field = compact ? key : partitions > 1 && by;
+      const spread = partitions > 1 || field ? ` PARTITIONS ${partitions}${field ? ` BY ${name(field)}` : ""}` : "";
       const full = topicName({ namespace, database: inner, name: called });
-      const topic = `DEFINE TOPIC ${full}${spread}${retain && ` RETAIN ${retain}`}`;
+      const topic = `DEFINE TOPIC ${full}${spread}${compact ? " COMPACT" : retain && ` RETAIN ${retain}`}`;
       if (databases.includes(database) || database === scope) return topic;
       const outer = scope === namespace ? "" : `DEFINE NAMESPACE IF NOT EXISTS ${name(namespace)};\n`;
       return `${outer}USE NAMESPACE ${name(namespace)};\nDEFINE DATABASE IF NOT EXISTS ${name(inner)};\n${topic}`;
@@ -60,6 +66,8 @@ export function alterTopic(topic, info, done) {
     fields: [
       { name: "partitions", label: "Partitions", type: "number", min: info.partitions, value: String(info.partitions),
         hint: "Can only grow. Later messages of a key may then go to another partition." },
+      { name: "compact", label: "Store", options: KEEP, value: info.compact ? "on" : "",
+        hint: "Compaction deletes older messages of each key, and all messages without a key." },
       { name: "retain", label: "Keep messages for", value: info.retain ?? "", placeholder: "for ever",
         pattern: DURATION },
       { name: "retain_bytes", label: "Keep at most, in bytes for each partition", type: "number", min: 1,
@@ -67,9 +75,10 @@ export function alterTopic(topic, info, done) {
       { name: "max_bytes", label: "Largest message, in bytes", type: "number", min: 1,
         value: String(info.max_bytes ?? "") },
     ],
-    script({ partitions, retain, retain_bytes: bytes, max_bytes: most }) {
+    script({ partitions, compact, retain, retain_bytes: bytes, max_bytes: most }) {
       const changes = [
         Number(partitions) !== info.partitions && `PARTITIONS ${partitions}`,
+        Boolean(compact) !== Boolean(info.compact) && (compact ? "COMPACT" : "COMPACT NONE"),
         !same(retain, info.retain) && `RETAIN ${retain || "NONE"}`,
         bytes !== String(info.retain_bytes ?? "") && `RETAIN BYTES ${bytes || "NONE"}`,
         most !== String(info.max_bytes ?? "") && `MAX BYTES ${most || "NONE"}`,

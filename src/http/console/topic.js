@@ -3,14 +3,14 @@
 import * as api from "./api.js";
 import { clientCode } from "./client-code.js";
 import { h } from "./dom.js";
-import { bytes, count, duration, exact, rate } from "./format.js";
+import { bytes, count, exact, rate } from "./format.js";
 import { messages } from "./messages.js";
 import { address, button, dim, facts, link, note, status, table, title, topicPath } from "./parts.js";
 import { produce } from "./produce.js";
 import { mayTopic } from "./rights.js";
 import { Samples } from "./series.js";
 import { alterTopic, dropTopic } from "./topic-forms.js";
-import { health } from "./topics.js";
+import { health, kept, messageCount } from "./topics.js";
 
 /** What was last seen of each topic, so that its tabs open at once. */
 const known = new Map();
@@ -59,10 +59,10 @@ const held = (one) => (one.last === undefined ? 0 : Number(one.last) - Number(on
 function overall({ info, samples }) {
   const sum = (pick) => info.each.reduce((all, one) => all + Number(pick(one) ?? 0), 0);
   const grown = [...info.each].map((one) => samples.rate(one.partition, (then) => then.last));
-  return facts(["Messages", count(sum(held))],
+  return facts(["Messages", messageCount(info, sum(held))],
     ["Written", grown.some((one) => one !== undefined) ? `${rate(grown.reduce((a, b) => a + (b ?? 0), 0))}/s` : "–"],
     ["Size", bytes(sum((one) => one.bytes))], ["Partitions", info.partitions],
-    ["Kept", [duration(info.retain), info.retain_bytes && `, at most ${bytes(info.retain_bytes)} each`]],
+    ["Kept", [kept(info), info.retain_bytes && `, at most ${bytes(info.retain_bytes)} each`]],
     ["Largest message", bytes(info.max_bytes)]);
 }
 

@@ -22,12 +22,13 @@ export function topics(view) {
     { title: "Topic", by: (one) => fullName(one),
       cell: (one) => [link(topicPath(one), topicLabel(one)), health(one)] },
     { title: "Messages/s", class: "num", by: grows, cell: (one) => rate(grows(one)) },
-    { title: "Messages", class: "num wide", by: (one) => Number(one.messages), cell: (one) => count(one.messages) },
+    { title: "Messages", class: "num wide", by: (one) => Number(one.messages),
+      cell: (one) => messageCount(one, one.messages) },
     { title: "Size", class: "num", by: (one) => Number(one.bytes), cell: (one) => bytes(one.bytes) },
     { title: "Partitions", class: "num wide", by: (one) => one.partitions, cell: (one) => count(one.partitions) },
     { title: "Copies", class: "num wide", by: (one) => one.replication, cell: (one) => one.replication ?? "–" },
     { title: "Kept", class: "wide", cell: (one) =>
-      [duration(one.retain), one.retain_bytes && `, ${bytes(one.retain_bytes)} each`] },
+      [kept(one), one.retain_bytes && `, ${bytes(one.retain_bytes)} each`] },
   ];
   return () => {
     const all = api.last.topics;
@@ -54,6 +55,13 @@ export const filter = (view, label) => h("input", {
   value: view.query.find ?? "",
   oninput: (event) => view.change({ find: event.target.value }),
 });
+
+/** Which messages a topic keeps, and for how long. */
+export const kept = ({ compact, retain }) =>
+  (compact ? `newest of each key${retain ? `, ${duration(retain)}` : ""}` : duration(retain));
+
+/** The store counts offsets. Compaction may have removed the messages of some. */
+export const messageCount = ({ compact }, offsets) => `${compact && offsets > 0 ? "≤ " : ""}${count(offsets)}`;
 
 export function health(topic) {
   if (topic.leaderless) return status("critical", `${count(topic.leaderless)} without a leader`);
