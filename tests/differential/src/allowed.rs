@@ -164,7 +164,7 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          | SASL | PLAIN |\n\
          | transactions, share groups, the consumer protocol of KIP-848 | no |\n\
          | topics that are created by their first use | no: create them first |\n\
-         | log compaction, and what needs it: distributed Kafka Connect, Confluent's Schema Registry, stateful Kafka Streams | no |\n\n\
+         | [log compaction](compaction.md) | yes |\n\n\
          The list is complete for {exchanges} requests in {scenarios} scenarios. They cover each served request in each version, with good,\n\
          unusual and broken bodies. Both servers get the same bytes, and their answers are compared field by field. Not compared are\n\
          generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\n\

@@ -323,7 +323,21 @@ fn nullable(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
 
 /// Describes fetched batches: their header fields, whether the checksum is correct, and the size and checksum of the
 /// stored records. Like consumers, it ignores a last batch that the size limit truncated.
-pub fn describe(mut bytes: &[u8]) -> Value {
+pub fn describe(bytes: &[u8]) -> Value {
+    describe_with(bytes, |batch| {
+        let records = &batch[HEADER..];
+        format!("{} bytes, crc {:08x}", records.len(), crc_fast::crc32_iscsi(records)).into()
+    })
+}
+
+/// Like [`describe`], but with the decoded records.
+pub fn describe_records(bytes: &[u8]) -> Value {
+    describe_with(bytes, |batch| {
+        crate::records::decode(batch).map_or_else(|error| format!("undecodable: {error}").into(), Value::Array)
+    })
+}
+
+fn describe_with(mut bytes: &[u8], records: fn(&[u8]) -> Value) -> Value {
     let mut batches = Vec::new();
     while bytes.len() >= HEADER {
         let length = i32::from_be_bytes(field(bytes, 8));
@@ -334,7 +348,6 @@ pub fn describe(mut bytes: &[u8]) -> Value {
             return json!(format!("{BYTES}{}", hex(bytes)));
         }
         let stored = u32::from_be_bytes(field(batch, 17));
-        let records = &batch[HEADER..];
         batches.push(json!({
             "base_offset": i64::from_be_bytes(field(batch, 0)),
             "leader_epoch": i32::from_be_bytes(field(batch, 12)),
@@ -348,7 +361,7 @@ pub fn describe(mut bytes: &[u8]) -> Value {
             "producer_epoch": i16::from_be_bytes(field(batch, 51)),
             "base_sequence": i32::from_be_bytes(field(batch, 53)),
             "count": i32::from_be_bytes(field(batch, 57)),
-            "records": format!("{} bytes, crc {:08x}", records.len(), crc_fast::crc32_iscsi(records)),
+            "records": records(batch),
         }));
         bytes = &bytes[batch.len()..];
     }

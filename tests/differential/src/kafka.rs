@@ -142,7 +142,7 @@ fn jars() -> Result<PathBuf> {
     Ok(libs)
 }
 
-/// Kafka's default configuration, adapted to one small node, and without a delay before the first rebalance.
+/// Kafka's default configuration, adapted to one small node, and without delays before rebalances and compaction.
 fn server_properties(port: u16, controller: u16, data: &Path) -> String {
     format!(
         "process.roles=broker,controller\n\
@@ -161,6 +161,7 @@ fn server_properties(port: u16, controller: u16, data: &Path) -> String {
          share.coordinator.state.topic.replication.factor=1\n\
          share.coordinator.state.topic.min.isr=1\n\
          group.initial.rebalance.delay.ms=0\n\
+         log.cleaner.backoff.ms=200\n\
          auto.create.topics.enable=false\n",
         data.display()
     )

@@ -16,6 +16,7 @@ pub mod compare;
 pub mod kafka;
 pub mod normal;
 pub mod recording;
+mod records;
 pub mod run;
 pub mod scenarios;
 pub mod session;

@@ -17,6 +17,8 @@ pub struct Projection {
     /// Fields replaced by `-`, because the protocol does not define them at this step, or because they depend on
     /// timing.
     pub hidden: Vec<&'static str>,
+    /// Compare the decoded records of fetched batches instead of their bytes.
+    pub decoded: bool,
 }
 
 impl Projection {
@@ -68,7 +70,7 @@ impl Normaliser {
 
     /// Normalises a response.
     pub fn apply(&mut self, answer: Value, projection: &Projection) -> Value {
-        let unpacked = unpack_records(answer);
+        let unpacked = unpack_records(answer, projection.decoded);
         let kept = self.filter(unpacked, projection);
         let sorted = self.sort(kept);
         self.symbolise("", sorted)
@@ -262,18 +264,19 @@ fn blank(name: &str, value: &Value) -> Value {
     }
 }
 
-fn unpack_records(value: Value) -> Value {
+fn unpack_records(value: Value, decoded: bool) -> Value {
     match value {
         Value::Object(fields) => Value::Object(
             fields
                 .into_iter()
                 .map(|(name, value)| match bytes_of(&value) {
+                    Some(bytes) if name == "records" && decoded => (name, batch::describe_records(&bytes)),
                     Some(bytes) if name == "records" => (name, batch::describe(&bytes)),
-                    _ => (name, unpack_records(value)),
+                    _ => (name, unpack_records(value, decoded)),
                 })
                 .collect(),
         ),
-        Value::Array(items) => Value::Array(items.into_iter().map(unpack_records).collect()),
+        Value::Array(items) => Value::Array(items.into_iter().map(|item| unpack_records(item, decoded)).collect()),
         other => other,
     }
 }

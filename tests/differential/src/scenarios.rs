@@ -5,6 +5,8 @@ use anyhow::Result;
 
 mod batches;
 mod bodies;
+mod compaction;
+mod compaction_configs;
 mod configs;
 mod fetches;
 mod groups;
@@ -42,6 +44,8 @@ pub fn all() -> Vec<Scenario> {
         groups::SCENARIOS,
         offsets::SCENARIOS,
         bodies::SCENARIOS,
+        compaction_configs::SCENARIOS,
+        compaction::SCENARIOS,
     ]
     .concat()
 }

@@ -32,6 +32,8 @@ impl Tessari {
                 "--kafka",
                 &format!("127.0.0.1:{kafka}"),
             ])
+            // Compaction waits for both.
+            .args(["--checkpoint-seconds", "1", "--retention-check-seconds", "1"])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

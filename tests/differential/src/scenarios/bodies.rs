@@ -181,6 +181,7 @@ fn clusters(s: &mut Session) -> Result<()> {
     s.look(Projection {
         own_only: true,
         hidden: vec!["api_keys", "supported_features", "finalized_features"],
+        ..Projection::default()
     });
     broken(s, "api versions", 0..=4, |version| {
         let request = ApiVersionsRequest::default();

@@ -14,7 +14,7 @@ pub const SCENARIOS: &[Scenario] = &[
     scenario("incremental_configs", incremental),
 ];
 
-const TOPIC: i8 = 2;
+pub const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
 /// Topic configurations that tools read.
@@ -29,7 +29,7 @@ const KEYS: [&str; 8] = [
     "segment.bytes",
 ];
 
-fn wanted(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
+pub fn wanted(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
     DescribeConfigsResource::default()
         .with_resource_type(kind)
         .with_resource_name(text(name))
@@ -203,7 +203,7 @@ fn alter(s: &mut Session) -> Result<()> {
 }
 
 /// Waits until the broker has applied a change: the topic's own value of `key` is `value`; `None`: it has no own value.
-fn wait_for(s: &mut Session, topic: &TopicName, key: &str, value: Option<&str>) -> Result<()> {
+pub fn wait_for(s: &mut Session, topic: &TopicName, key: &str, value: Option<&str>) -> Result<()> {
     const OF_THE_TOPIC: i8 = 1;
     let request = DescribeConfigsRequest::default().with_resources(vec![wanted(TOPIC, topic, Some(&[key]))]);
     let (key, value) = (text(key), value.map(text));

@@ -195,7 +195,7 @@ fn leader_epochs(s: &mut Session) -> Result<()> {
     Ok(())
 }
 
-fn delete(name: &TopicName, wanted: &[(i32, i64)]) -> DeleteRecordsRequest {
+pub fn delete(name: &TopicName, wanted: &[(i32, i64)]) -> DeleteRecordsRequest {
     let partitions = wanted
         .iter()
         .map(|(index, offset)| {
