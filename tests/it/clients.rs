@@ -13,7 +13,7 @@ mod groups;
 pub(crate) mod install;
 mod pairs;
 mod placement;
-mod record;
+pub(crate) mod record;
 pub(crate) mod sign_in;
 pub(crate) mod stock;
 mod stored;

@@ -7,6 +7,7 @@
 //! * [`balancer`]: clients behind haproxy while members restart; [`deploy`]: the files in deploy/;
 //! * [`clients`]: unmodified client libraries;
 //! * [`cluster`]: several members, formed with TessariQL;
+//! * [`compaction`]: compacted topics, on every port;
 //! * [`connect`]: the connector, with this broker or another;
 //! * [`console`]: the web console, in a browser;
 //! * [`differential`]: compares responses with those recorded from Apache Kafka;
@@ -39,6 +40,7 @@ mod balancer;
 mod chaos;
 mod clients;
 mod cluster;
+mod compaction;
 mod connect;
 mod console;
 mod deploy;

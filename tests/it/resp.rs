@@ -11,12 +11,12 @@ pub(crate) mod python;
 mod streams;
 mod tls;
 mod users;
-mod wire;
+pub(crate) mod wire;
 
 use crate::process::{Process, TIMEOUT};
 use std::time::Instant;
 
-fn wait(what: &str, mut check: impl FnMut() -> bool) {
+pub(crate) fn wait(what: &str, mut check: impl FnMut() -> bool) {
     let start = Instant::now();
     while !check() {
         assert!(start.elapsed() < TIMEOUT, "{what} in time");

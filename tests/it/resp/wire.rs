@@ -4,12 +4,12 @@ use crate::process::TIMEOUT;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-pub(super) struct Wire<S> {
+pub(crate) struct Wire<S> {
     pub(super) stream: S,
 }
 
 impl Wire<TcpStream> {
-    pub(super) fn connect(port: u16) -> Self {
+    pub(crate) fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
@@ -63,7 +63,7 @@ impl<S: Read + Write> Wire<S> {
         }
     }
 
-    pub(super) fn ask(&mut self, arguments: &[&str]) -> String {
+    pub(crate) fn ask(&mut self, arguments: &[&str]) -> String {
         self.send(arguments).expect("the node takes it");
         self.next().expect("an answer")
     }
