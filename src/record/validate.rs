@@ -16,8 +16,6 @@ const LENGTH_END: usize = 12;
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
 const LEAST_LENGTH: i32 = 14;
-/// Attribute bit of the delete horizon (KIP-534). With it, a producer could make its tombstones expire at once.
-const DELETE_HORIZON_BIT: u8 = 6;
 /// An error names at most this many records, so that a small compressed batch cannot cause a large response.
 const MOST_NAMED: usize = 1000;
 
@@ -235,8 +233,9 @@ fn check_header(header: &BatchHeader) -> Result<Compression, RecordBatchError> {
             last_offset_delta: header.last_offset_delta,
         });
     }
-    if header.attributes & (1 << DELETE_HORIZON_BIT) != 0 {
-        return Err(RecordBatchError::Reserved(DELETE_HORIZON_BIT));
+    // A producer could otherwise make its tombstones expire at once.
+    if header.delete_horizon().is_some() {
+        return Err(RecordBatchError::Reserved(6));
     }
     if header.is_control() {
         return Err(RecordBatchError::Control);
