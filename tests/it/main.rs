@@ -11,6 +11,7 @@
 //! * [`console`]: the web console, in a browser;
 //! * [`differential`]: compares responses with those recorded from Apache Kafka;
 //! * [`docs`]: links between pages; [`jobs`]: executes all of docs/jobs.md;
+//! * [`ecosystem`]: Kafka Connect, Kafka Streams, MirrorMaker 2, and the topic of a Schema Registry;
 //! * [`failover`]: kill -9 of leaders under idempotent load;
 //! * [`groups`]: consumer groups with librdkafka;
 //! * [`full`]: a node with a full disk;
@@ -44,6 +45,7 @@ mod console;
 mod deploy;
 mod differential;
 mod docs;
+mod ecosystem;
 mod failover;
 mod full;
 mod groups;
