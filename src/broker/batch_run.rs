@@ -6,6 +6,7 @@ use crate::log::{Offset, ReadError};
 use crate::record::{BatchHeader, TimestampType, split_batches};
 use bytes::Bytes;
 use cluster::catalog::Topic;
+use cluster::ids::PartitionId;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -82,7 +83,12 @@ impl Broker {
                     batches: Vec::new(),
                 });
             }
-            let run = self.read_batches_local(&query)?;
+            let (topic, index) = (query.topic.id, query.index);
+            let run = match self.logs.get(PartitionId { topic, index }) {
+                // A batch that compaction removes after it was read has no append time any more.
+                Some(log) => log.between_rewrites(|| self.read_batches_local(&query))?,
+                None => self.read_batches_local(&query)?,
+            };
             let bytes: usize = run.batches.iter().map(|(_, batch)| batch.len()).sum();
             left = left.saturating_sub(bytes);
             Ok(run)

@@ -346,7 +346,7 @@ impl PartitionLog {
     }
 
     /// Runs a lookup in files, and repeats it if compaction has replaced segments meanwhile.
-    pub(super) fn between_rewrites<T>(&self, lookup: impl Fn() -> T) -> T {
+    pub fn between_rewrites<T>(&self, lookup: impl Fn() -> T) -> T {
         loop {
             let before = self.state.lock().rewrites;
             let found = lookup();

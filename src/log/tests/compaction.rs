@@ -75,11 +75,15 @@ fn compact(store: &Store, rules: &Compaction) -> u64 {
 fn rows(log: &PartitionLog) -> Vec<Row> {
     let (mut rows, mut at) = (Vec::new(), log.log_start());
     while at < log.log_end() {
-        let slice = log.read(at, 900, true).unwrap();
-        for batch in split_batches(slice.load().unwrap()) {
-            let (header, batch) = batch.unwrap();
+        let (slice, batches) = log.between_rewrites(|| {
+            let slice = log.read(at, 900, true).unwrap();
+            let batches = split_batches(slice.load().unwrap()).map(Result::unwrap);
+            let timed = batches.map(|(header, batch)| (header, batch, log.append_ms(at.max(header.base_offset))));
+            (slice, Vec::from_iter(timed))
+        });
+        for (header, batch, append_ms) in batches {
             assert!(header.record_count > 0 && header.crc == record::batch_crc(&batch));
-            assert_eq!(log.append_ms(at.max(header.base_offset)), Some(header.base_offset));
+            assert_eq!(append_ms, Some(header.base_offset));
             let mut reader = RecordReader::new(&batch, 1 << 20).unwrap();
             while let Some(record) = reader.next().unwrap() {
                 assert_eq!((record.timestamp, record.headers.len()), (record.offset, 1));

@@ -106,7 +106,7 @@ impl Beginning {
             logs: logs.clone(),
             meta,
             config: BrokerConfig {
-                retention_interval: Duration::from_secs(2),
+                retention_interval: Duration::from_millis(400),
                 ..BrokerConfig::default()
             },
         });

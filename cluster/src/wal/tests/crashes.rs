@@ -193,6 +193,7 @@ proptest! {
         let (history, _) = drive(&wal, empty(), &ops, 1);
         drop(wal);
         let mut names = files.list(dir).unwrap();
+        names.retain(|entry| !entry.is_dir);
         names.sort_by(|a, b| a.name.cmp(&b.name));
         let file = place.0.get(&names);
         files.flip_bit(&dir.join(&file.name), place.1 % (file.len * 8)).unwrap();

@@ -60,7 +60,8 @@ fn a_log_of_version_1_is_read_and_goes_on_with_a_salt() {
         let header = format::SegmentHeader::decode(&bytes).unwrap();
         header.map(|header| header.salt != format::Salt::NONE)
     };
-    let used: Vec<bool> = files.list(dir).unwrap().into_iter().filter_map(salted).collect();
+    let segments = files.list(dir).unwrap().into_iter().filter(|entry| !entry.is_dir);
+    let used: Vec<bool> = segments.filter_map(salted).collect();
     assert!(used.contains(&true), "{used:?}");
 }
 

@@ -65,7 +65,7 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
             policy: CleanupPolicy::Compact,
             min_dirty_ratio: Some(0.1),
             tombstone_ms: Some(0),
-            segment_ms: Some(1_000),
+            segment_ms: Some(200),
             ..Cleanup::default()
         },
         ..TopicSpec::default()

@@ -11,7 +11,7 @@ pub async fn run(clients: Clients) {
     let endpoints = &clients.endpoints;
     let (id, mut next) = (producer_id(&clients, || endpoints.some()).await, 0);
     while !clients.is_over() {
-        let end = next + 1 + endpoints.any(4) as i64;
+        let end = next + 1 + endpoints.any(6) as i64;
         let mut builder = BatchBuilder::new().producer(id, 0, next as i32);
         for (key, value) in (next..end).map(record) {
             let record = NewRecord {
@@ -33,7 +33,7 @@ pub async fn run(clients: Clients) {
                 Ok(Err(AppendError::Propose(_))) | Err(_) => {}
                 Ok(answer) => return clients.wrong("table", format!("the batch at {next}: {answer:?}")),
             }
-            endpoints.pause(300).await;
+            endpoints.pause(100).await;
         }
     }
 }
