@@ -274,18 +274,20 @@ impl CompactionPass<'_> {
         if header.base_offset >= self.end {
             return Some(batch.clone());
         }
-        let horizon_ms = header.delete_horizon().unwrap_or(self.rules.delete_horizon_ms);
         let mut tombstone = None;
-        let kept = filter_batch(batch, horizon_ms, |record| {
+        let kept = filter_batch(batch, self.rules.delete_horizon_ms, |record| {
             let stays = self.stays(record, header);
             if stays && record.value.is_none() {
-                tombstone.get_or_insert((horizon_ms, record.offset));
+                tombstone.get_or_insert(record.offset);
             }
             stays
         });
         match kept {
             Ok(kept) => {
-                marks.tombstone = marks.tombstone.into_iter().chain(tombstone).min();
+                let horizon_ms = kept
+                    .as_ref()
+                    .and_then(|kept| BatchHeader::parse(kept).ok()?.delete_horizon());
+                marks.tombstone = marks.tombstone.into_iter().chain(horizon_ms.zip(tombstone)).min();
                 kept
             }
             // Possible if the records were not validated. Such a batch must not stop compaction for good.

@@ -70,12 +70,13 @@ pub fn empty_batch(base_offset: i64, last_offset_delta: i32) -> Bytes {
 }
 
 /// The batch with only the records for which `keep` holds; `None` if there are none. Offsets, timestamps, producer and
-/// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`.
+/// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`, unless a
+/// timestamp is too far from that to be stored as a difference.
 ///
 /// `keep` is called up to twice for each record, and must answer the same.
 ///
 /// # Errors
-/// The records can't be decoded, or a timestamp is too far from the horizon.
+/// The records can't be decoded.
 pub fn filter_batch(
     batch: &Bytes,
     horizon_ms: i64,
@@ -89,15 +90,18 @@ pub fn filter_batch(
         max_timestamp: i64::MIN,
         ..original
     };
+    let (mut has_tombstone, mut horizon_fits) = (false, true);
     while let Some(record) = reader.next().map_err(io::Error::other)? {
         if keep(&record) {
             header.record_count += 1;
             header.max_timestamp = header.max_timestamp.max(record.timestamp);
-            if record.value.is_none() && header.delete_horizon().is_none() {
-                header.attributes |= DELETE_HORIZON;
-                header.base_timestamp = horizon_ms;
-            }
+            has_tombstone |= record.value.is_none();
+            horizon_fits &= record.timestamp.checked_sub(horizon_ms).is_some();
         }
+    }
+    if has_tombstone && horizon_fits && header.delete_horizon().is_none() {
+        header.attributes |= DELETE_HORIZON;
+        header.base_timestamp = horizon_ms;
     }
     if header.record_count == 0 || header == original {
         return Ok((header.record_count > 0).then(|| batch.clone()));
@@ -106,7 +110,7 @@ pub fn filter_batch(
     reader = read()?;
     while let Some(record) = reader.next().map_err(io::Error::other)? {
         if keep(&record) {
-            put_fields(&mut fields, &record, &header)?;
+            put_fields(&mut fields, &record, &header);
             varint::put(&mut records, fields.len() as i64);
             records.append(&mut fields);
         }
@@ -122,13 +126,10 @@ pub fn filter_batch(
 }
 
 /// Encodes a record without its length.
-fn put_fields(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) -> io::Result<()> {
-    let delta = record.timestamp.checked_sub(batch.base_timestamp);
+fn put_fields(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
     out.push(0); // attributes
-    varint::put(
-        out,
-        delta.ok_or_else(|| io::Error::other("a timestamp is out of range"))?,
-    );
+    // Only an append time can be too far away, and readers take that from the header.
+    varint::put(out, record.timestamp.checked_sub(batch.base_timestamp).unwrap_or(0));
     varint::put(out, record.offset - batch.base_offset);
     put_nullable(out, record.key);
     put_nullable(out, record.value);
@@ -137,5 +138,4 @@ fn put_fields(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) -
         put_nullable(out, Some(header.key));
         put_nullable(out, header.value);
     }
-    Ok(())
 }

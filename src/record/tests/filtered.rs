@@ -32,3 +32,18 @@ fn records_that_stay_are_unchanged_in_every_codec() {
         }
     }
 }
+
+#[test]
+fn no_timestamp_keeps_a_record_from_being_removed() {
+    for timestamp in [i64::MIN, i64::MAX] {
+        let mut builder = BatchBuilder::new();
+        let tombstone = NewRecord {
+            timestamp,
+            ..NewRecord::default()
+        };
+        (0..2).for_each(|_| builder.push(tombstone).unwrap());
+        let batch = builder.build().unwrap();
+        let kept = filter_batch(&batch, 99, |record| record.offset == 1).unwrap().unwrap();
+        assert_eq!(records(&kept), records(&batch)[1..]);
+    }
+}
