@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before a partition whose compaction failed is tried again.
 const BACKOFF: Duration = Duration::from_secs(30);
 
-/// Keys in one pass. Their table takes 25 MiB.
+/// Keys in one pass. Their table takes 25 MiB, and 38 MiB while it grows.
 const MAX_KEYS: usize = 900_000;
 
 /// Most bytes read per second, so that clients keep most of the disk.
@@ -42,6 +42,15 @@ pub(super) async fn run(broker: Weak<Broker>, stop: CancellationToken) {
             stop.run_until_cancelled(broker.compact_range(*range, held, &mut failed))
                 .await;
         }
+    }
+}
+
+/// The disk space that a pass must leave free, in bytes. A pass never makes the node refuse records. If the node already
+/// does, the pass may use some of the headroom, because it may end that state.
+fn reserve(free: u64, headroom: u64) -> u64 {
+    match free < headroom {
+        true => headroom / 2,
+        false => headroom + headroom / 8,
     }
 }
 
@@ -81,16 +90,19 @@ impl Broker {
     }
 
     async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: Arc<LocalRange>) -> io::Result<u64> {
-        let stop = self.stop.clone();
-        let pace = move |bytes: usize| {
-            threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
-            match held.range.has_space_for_cleanup() {
-                _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
-                false => Err(io::ErrorKind::StorageFull.into()),
-                true => Ok(()),
-            }
+        let (stop, logs) = (self.stop.clone(), self.logs.clone());
+        let compact = move || {
+            let reserve = reserve(logs.free_bytes()?, held.range.headroom());
+            log.compact(&rules, &|bytes| {
+                threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
+                match logs.free_bytes()? {
+                    _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
+                    free if free < reserve => Err(io::ErrorKind::StorageFull.into()),
+                    _ => Ok(()),
+                }
+            })
         };
-        threads::blocking(move || log.compact(&rules, &pace)).await?
+        threads::blocking(compact).await?
     }
 
     fn compaction_rules(&self, topic: &Topic, compacted_everywhere: Offset) -> Compaction {

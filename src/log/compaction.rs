@@ -45,7 +45,8 @@ pub struct Compaction {
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size, and at most up to the size of a segment.
     pub merge_bytes: Option<u64>,
-    /// Segments are merged only if their newest records are at most this far apart.
+    /// Segments are merged only if their newest records are in the same period of this length. So a segment
+    /// can't stay young by one merge after the other.
     pub merge_ms: Option<u64>,
     /// Most keys in the table, at least 1.
     pub max_keys: usize,
@@ -150,8 +151,8 @@ impl PartitionLog {
     /// size of each read. It may wait, and its error ends the pass.
     ///
     /// # Errors
-    /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. Segments that were
-    /// rewritten before the error stay so.
+    /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. A batch that can't be
+    /// decoded is an error, too: its keys would outlive their tombstones. Segments rewritten before the error stay so.
     pub fn compact(self: &Arc<Self>, rules: &Compaction, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<u64> {
         let mut segments = self.state.lock().candidates(rules);
         let mut pass = CompactionPass {
@@ -211,9 +212,9 @@ impl CompactionPass<'_> {
     fn read_keys(&mut self, to: Offset) -> io::Result<()> {
         let (mut keys, mut end) = (KeyTable::default(), to);
         self.each_batch(self.end..to, |_, batch| {
-            // `rewrite` reports a batch that can't be decoded.
-            let mut reader = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).ok();
-            while let Some(record) = reader.as_mut().and_then(|reader| reader.next().ok()?) {
+            let reader = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
+            let mut reader = reader.map_err(io::Error::other)?;
+            while let Some(record) = reader.next().map_err(io::Error::other)? {
                 if let Some(key) = record.key.filter(|_| record.offset >= self.end)
                     && !keys.insert(key, record.offset, self.rules.max_keys)
                 {
@@ -235,9 +236,10 @@ impl CompactionPass<'_> {
             .config
             .segment_bytes
             .min(self.rules.merge_bytes.unwrap_or(u64::MAX));
-        let is_near = |segment: &Candidate, ms| {
+        let is_near = |segment: &Candidate, ms: u64| {
+            let period = ms.clamp(1, i64::MAX as u64) as i64;
             let times = log.last_append_ms(first.id).zip(log.last_append_ms(segment.id));
-            times.is_some_and(|(first, last)| first.abs_diff(last) <= ms)
+            times.is_some_and(|(first, last)| first / period == last / period)
         };
         let mut bytes = first.bytes;
         let more = segments.windows(2).take_while(|pair| {
@@ -260,7 +262,7 @@ impl CompactionPass<'_> {
             tombstone: None,
         };
         self.each_batch(ids[0].base.max(self.log.log_start())..end, |header, batch| {
-            if let Some(kept) = self.filter(header, batch, &mut marks) {
+            if let Some(kept) = self.filter(header, batch, &mut marks)? {
                 let header = BatchHeader::parse(&kept).map_err(io::Error::other)?;
                 draft.push(&StampedBatch::stored(&header, &kept, times.at(header.base_offset)))?;
             }
@@ -270,9 +272,9 @@ impl CompactionPass<'_> {
     }
 
     /// What stays of a batch. Notes its tombstones in `marks`.
-    fn filter(&self, header: &BatchHeader, batch: &Bytes, marks: &mut CompactionMarks) -> Option<Bytes> {
+    fn filter(&self, header: &BatchHeader, batch: &Bytes, marks: &mut CompactionMarks) -> io::Result<Option<Bytes>> {
         if header.base_offset >= self.end {
-            return Some(batch.clone());
+            return Ok(Some(batch.clone()));
         }
         let mut tombstone = None;
         let kept = filter_batch(batch, self.rules.delete_horizon_ms, |record| {
@@ -281,21 +283,12 @@ impl CompactionPass<'_> {
                 tombstone.get_or_insert(record.offset);
             }
             stays
-        });
-        match kept {
-            Ok(kept) => {
-                let horizon_ms = kept
-                    .as_ref()
-                    .and_then(|kept| BatchHeader::parse(kept).ok()?.delete_horizon());
-                marks.tombstone = marks.tombstone.into_iter().chain(horizon_ms.zip(tombstone)).min();
-                kept
-            }
-            // Possible if the records were not validated. Such a batch must not stop compaction for good.
-            Err(error) => {
-                tracing::warn!(partition = %self.log.id, offset = header.base_offset, %error, "compaction keeps a batch that it can't rewrite");
-                Some(batch.clone())
-            }
-        }
+        })?;
+        let horizon_ms = kept
+            .as_ref()
+            .and_then(|kept| BatchHeader::parse(kept).ok()?.delete_horizon());
+        marks.tombstone = marks.tombstone.into_iter().chain(horizon_ms.zip(tombstone)).min();
+        Ok(kept)
     }
 
     fn stays(&self, record: &RecordView<'_>, batch: &BatchHeader) -> bool {

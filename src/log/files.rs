@@ -38,6 +38,10 @@ impl FileCache {
         self.fs.list(&self.dir)
     }
 
+    pub fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.fs.volume_space(&self.dir)?.free)
+    }
+
     pub fn path(&self, id: FileId) -> PathBuf {
         self.dir.join(id.name())
     }

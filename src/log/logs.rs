@@ -138,6 +138,11 @@ impl Logs {
         (self.shared.unwritten(), self.shared.config.tail_bytes)
     }
 
+    /// Free space of the disk with the partition logs.
+    pub fn free_bytes(&self) -> io::Result<u64> {
+        self.shared.files.free_bytes()
+    }
+
     /// Watches whether logs can be written. While [`LogHealth::Full`], the broker refuses appends.
     pub fn health(&self) -> watch::Receiver<LogHealth> {
         self.shared.health.subscribe()

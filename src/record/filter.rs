@@ -3,7 +3,7 @@
 use super::build::put_nullable;
 use super::compress::compress;
 use super::decode::{RecordReader, RecordView};
-use super::header::{BatchHeader, Compression, HEADER_LEN};
+use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::validate::{BatchLimits, batch_crc};
 use super::varint;
 use bytes::{BufMut, Bytes};
@@ -11,6 +11,9 @@ use std::io;
 
 /// Attribute bit 6: the base timestamp is the time from which the batch's tombstones may be removed (KIP-534).
 const DELETE_HORIZON: i16 = 0x40;
+
+/// Readers refuse a batch with more bytes of records.
+const MAX_RECORDS: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
 
 impl BatchHeader {
     /// The time from which compaction may remove the batch's tombstones, in milliseconds since the epoch (KIP-534).
@@ -70,10 +73,10 @@ pub fn empty_batch(base_offset: i64, last_offset_delta: i32) -> Bytes {
 }
 
 /// The batch with only the records for which `keep` holds; `None` if there are none. Offsets, timestamps, producer and
-/// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`, unless a
-/// timestamp is too far from that to be stored as a difference.
+/// codec stay. If a tombstone stays and the batch has no delete horizon yet, it gets `horizon_ms`, unless
+/// the records would be unreadable with their timestamps relative to that.
 ///
-/// `keep` is called up to twice for each record, and must answer the same.
+/// `keep` is called several times for each record, and must answer the same.
 ///
 /// # Errors
 /// The records can't be decoded.
@@ -82,23 +85,29 @@ pub fn filter_batch(
     horizon_ms: i64,
     mut keep: impl FnMut(&RecordView<'_>) -> bool,
 ) -> io::Result<Option<Bytes>> {
-    let read = || RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(io::Error::other);
-    let mut reader = read()?;
-    let original = *reader.header();
-    let mut header = BatchHeader {
+    let original = BatchHeader::parse(batch).map_err(io::Error::other)?;
+    let mut each_kept = |visit: &mut dyn FnMut(&RecordView<'_>)| {
+        let mut reader = RecordReader::new(batch, MAX_RECORDS).map_err(io::Error::other)?;
+        while let Some(record) = reader.next().map_err(io::Error::other)? {
+            if keep(&record) {
+                visit(&record);
+            }
+        }
+        io::Result::Ok(())
+    };
+    let mut plain = BatchHeader {
         record_count: 0,
         max_timestamp: i64::MIN,
         ..original
     };
     let (mut has_tombstone, mut horizon_fits) = (false, true);
-    while let Some(record) = reader.next().map_err(io::Error::other)? {
-        if keep(&record) {
-            header.record_count += 1;
-            header.max_timestamp = header.max_timestamp.max(record.timestamp);
-            has_tombstone |= record.value.is_none();
-            horizon_fits &= record.timestamp.checked_sub(horizon_ms).is_some();
-        }
-    }
+    each_kept(&mut |record| {
+        plain.record_count += 1;
+        plain.max_timestamp = plain.max_timestamp.max(record.timestamp);
+        has_tombstone |= record.value.is_none();
+        horizon_fits &= record.timestamp.checked_sub(horizon_ms).is_some();
+    })?;
+    let mut header = plain;
     if has_tombstone && horizon_fits && header.delete_horizon().is_none() {
         header.attributes |= DELETE_HORIZON;
         header.base_timestamp = horizon_ms;
@@ -106,14 +115,12 @@ pub fn filter_batch(
     if header.record_count == 0 || header == original {
         return Ok((header.record_count > 0).then(|| batch.clone()));
     }
-    let (mut records, mut fields) = (Vec::new(), Vec::new());
-    reader = read()?;
-    while let Some(record) = reader.next().map_err(io::Error::other)? {
-        if keep(&record) {
-            put_fields(&mut fields, &record, &header);
-            varint::put(&mut records, fields.len() as i64);
-            records.append(&mut fields);
-        }
+    let mut records = Vec::new();
+    each_kept(&mut |record| put_record(&mut records, record, &header))?;
+    if records.len() as u64 > MAX_RECORDS {
+        header = plain;
+        records.clear();
+        each_kept(&mut |record| put_record(&mut records, record, &header))?;
     }
     let mut filtered = vec![0; HEADER_LEN];
     compress(
@@ -125,11 +132,14 @@ pub fn filter_batch(
     Ok(Some(filtered.into()))
 }
 
-/// Encodes a record without its length.
-fn put_fields(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
+fn put_record(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
+    let begin = out.len();
     out.push(0); // attributes
-    // Only an append time can be too far away, and readers take that from the header.
-    varint::put(out, record.timestamp.checked_sub(batch.base_timestamp).unwrap_or(0));
+    match batch.timestamp_type() {
+        TimestampType::CreateTime => varint::put(out, record.timestamp - batch.base_timestamp),
+        // Readers take the time from the header.
+        TimestampType::LogAppendTime => varint::put(out, 0),
+    }
     varint::put(out, record.offset - batch.base_offset);
     put_nullable(out, record.key);
     put_nullable(out, record.value);
@@ -138,4 +148,8 @@ fn put_fields(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
         put_nullable(out, Some(header.key));
         put_nullable(out, header.value);
     }
+    // The length comes first.
+    let len = out.len() - begin;
+    varint::put(out, len as i64);
+    out[begin..].rotate_left(len);
 }

@@ -178,10 +178,9 @@ impl Range {
         Ok(self.submit(command).await?.await?.answer)
     }
 
-    /// Whether work that frees disk space may write. It may use half of the headroom of the write-ahead log.
-    pub fn has_space_for_cleanup(&self) -> bool {
-        let space = self.inner.wal.space();
-        space.free >= space.headroom / 2
+    /// Free disk space below which records are refused, in bytes.
+    pub fn headroom(&self) -> u64 {
+        self.inner.wal.space().headroom
     }
 
     /// The range's voters and learners, as far as this node knows.

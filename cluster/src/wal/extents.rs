@@ -104,18 +104,20 @@ impl Extents {
         segments.for_each(|(seq, segment)| extents.add_segment(seq, segment));
         let entries = extents.fs.list(&extents.dir)?;
         let numbers = |extension: &'static str| {
-            let names = entries.iter().filter_map(|entry| entry.name.split_once('.'));
-            names.filter_map(move |(seq, found)| seq.parse::<u64>().ok().filter(|_| found == extension))
+            entries.iter().filter_map(move |entry| {
+                let (seq, _) = entry.name.split_once('.').filter(|(_, found)| *found == extension)?;
+                Some((seq.parse::<u64>().ok()?, entry.len))
+            })
         };
         let mut files = std::mem::take(&mut extents.state.lock().files);
-        for seq in numbers(DATA) {
+        for (seq, _) in numbers(DATA) {
             files.entry(seq).or_default();
         }
-        for seq in numbers(LIST) {
+        for (seq, len) in numbers(LIST) {
             match files.get_mut(&seq) {
-                Some(file) => file.claimed = true,
-                // A crash interrupted the deletion.
-                None => extents.fs.remove(&extents.path(seq, LIST))?,
+                Some(file) if len > 0 => file.claimed = true,
+                // A crash interrupted its creation or its deletion.
+                _ => extents.fs.remove(&extents.path(seq, LIST))?,
             }
         }
         extents.state.lock().files = files;

@@ -75,7 +75,7 @@ pub(super) struct Writer {
     done: Vec<OnDurable>,
     /// Whether segments may be unneeded once the batch is durable.
     may_release: bool,
-    /// Bytes of large parts in this segment.
+    /// Bytes of large parts in this segment. All bytes from before a restart count.
     large_bytes: u64,
     /// When this segment was begun.
     segment_begun: Instant,
@@ -92,7 +92,7 @@ impl Writer {
             written: Vec::new(),
             done: Vec::new(),
             may_release: false,
-            large_bytes: 0,
+            large_bytes: tail.synced.into(),
             segment_begun: Instant::now(),
             last_copy: tail.seq,
             shared,

@@ -285,3 +285,20 @@ fn a_pass_that_fails_leaves_the_log_as_it_was() {
     assert!(pass().unwrap_err().to_string().contains("checksum"));
     assert_eq!(store.files("logs", ""), files);
 }
+
+#[test]
+fn merges_do_not_keep_old_records_from_expiring() {
+    let (_, mut store) = Store::in_memory(1, 1 << 20);
+    for key in 0..30 {
+        append(&store, &[(key, Some(9))]);
+        close(&mut store);
+        compact(
+            &store,
+            &Compaction {
+                merge_ms: Some(5),
+                ..rules()
+            },
+        );
+    }
+    assert_eq!(store.log(0).retention_point(30, Some(10), None), 20);
+}

@@ -165,3 +165,11 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
         assert_eq!(slice.map(|slice| slice.next), Some(from + 10));
     }
 }
+
+#[test]
+fn a_list_that_a_crash_left_empty_keeps_no_file() {
+    let (memory, store) = Store::in_memory(7, 16 << 20);
+    memory.create(Path::new("/wal/extents/000000000001.list")).unwrap();
+    memory.sync_dir(Path::new("/wal/extents")).unwrap();
+    assert!(store.crash(&memory).files(EXTENTS, "").is_empty());
+}

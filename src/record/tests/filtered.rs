@@ -47,3 +47,21 @@ fn no_timestamp_keeps_a_record_from_being_removed() {
         assert_eq!(records(&kept), records(&batch)[1..]);
     }
 }
+
+#[test]
+fn a_delete_horizon_never_makes_a_batch_too_large_to_read() {
+    let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES as usize;
+    let mut builder = BatchBuilder::new();
+    for value in [None, Some(&vec![0; limit - 20][..])] {
+        builder
+            .push(NewRecord {
+                value,
+                ..NewRecord::default()
+            })
+            .unwrap();
+    }
+    let batch = builder.build().unwrap();
+    assert_eq!(batch.len(), HEADER_LEN + limit);
+    let kept = filter_batch(&batch, 1 << 40, |_| true).unwrap().unwrap();
+    assert_eq!(kept.len(), batch.len());
+}
