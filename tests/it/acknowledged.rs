@@ -12,6 +12,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+/// The offset that librdkafka reports for a batch whose outcome was unknown, if a later batch is acknowledged before its
+/// retry. The later sequence proves that it was stored.
+const IMPLICIT: i64 = -1001;
+
 /// A producer context that stores the acknowledgements. Values begin with a little-endian number that grows within a
 /// partition.
 #[derive(Clone, Default)]
@@ -132,7 +136,9 @@ impl Acknowledged {
                     previous.is_none_or(|p| p < number),
                     "{number} after {previous:?} at {partition}/{offset}"
                 );
-                assert_eq!(acknowledged.get(&number), Some(&(partition, offset)), "record {number}");
+                if acknowledged.get(&number) != Some(&(partition, IMPLICIT)) {
+                    assert_eq!(acknowledged.get(&number), Some(&(partition, offset)), "record {number}");
+                }
                 previous = Some(number);
             }
             let reported = acknowledged.values().filter(|(p, _)| *p == partition).count() as i64;
