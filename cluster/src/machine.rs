@@ -100,6 +100,13 @@ pub trait Machine: Send + 'static {
     /// can continue from it.
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion>;
 
+    /// Whether a command may delete data that the last checkpoint refers to. The log then first notes on disk that the
+    /// command is committed. So a restart repeats it without other members, which may be waiting for this node's data.
+    fn deletes(&self, command: &Payload) -> bool {
+        let _ = command;
+        false
+    }
+
     /// Called after a run of `apply` calls, before the task waits for more entries. Publishes watermarks and wakes
     /// readers.
     fn applied(&mut self) {}

@@ -148,6 +148,10 @@ impl RangeCommand {
         matches!(head, [kind, version, ..] if *kind > DROP_TOPIC || *version > newest(*kind))
     }
 
+    pub(super) fn is_trim(head: &[u8]) -> bool {
+        head.first() == Some(&TRIM_LOG_START)
+    }
+
     pub(super) fn decode(mut input: &[u8]) -> Result<Self, Malformed> {
         let input = &mut input;
         let (kind, version) = BinaryValue::get(input)?;

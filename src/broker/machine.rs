@@ -388,6 +388,10 @@ impl Machine for PartitionMachine {
         Ok(answer.encode())
     }
 
+    fn deletes(&self, command: &Payload) -> bool {
+        RangeCommand::is_trim(&command.head)
+    }
+
     fn applied(&mut self) {
         if !self.to_wake.is_empty() {
             self.parts.wakeups.wake(&self.to_wake);

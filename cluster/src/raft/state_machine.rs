@@ -2,7 +2,7 @@
 
 use super::checkpoint::ReplicaState;
 use super::net::Fetcher;
-use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
+use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
 use crate::machine::{CheckpointJob, EntryPosition, Machine};
 use crate::wal::GroupLog;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// `Machine::applied` is called at least once per this many entries.
 const RUN: usize = 1024;
@@ -98,6 +98,15 @@ impl StateMachine {
         self.position = position;
     }
 
+    /// Waits until the log has on disk which entries are committed.
+    async fn sync_committed(&self) -> io::Result<()> {
+        store::durable(|done| {
+            self.group.sync_committed(done);
+            Ok(())
+        })
+        .await
+    }
+
     /// Applies an entry and returns the proposer's answer.
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Bytes> {
         let at = EntryPosition {
@@ -167,11 +176,16 @@ impl RaftStateMachine<Types> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         let (mut answers, mut run, mut bytes) = (Vec::new(), 0, 0);
-        let mut deadline = None;
+        let (mut deadline, mut commit_is_synced) = (None, false);
         while let Some(item) = entries.next().await {
             let (mut entry, responder) = item?;
             if let EntryPayload::Normal(command) = &mut entry.payload {
                 bytes += command.size() as u64;
+                if !commit_is_synced && self.machine.get_mut().deletes(command) {
+                    // Applied in any case: the log may be waiting for the space that the command frees.
+                    let _ = timeout(DISK_WAIT, self.sync_committed()).await;
+                    commit_is_synced = true;
+                }
                 if self.group.has_large_parts(command) {
                     let deadline = *deadline.get_or_insert_with(|| Instant::now() + DISK_WAIT);
                     let stored = timeout_at(deadline, self.group.locate(entry.log_id.index, command)).await;
@@ -227,6 +241,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 snapshot: Bytes::new(),
             }));
         }
+        // The receiver takes no entries until it has fetched the snapshot's records. After a restart, this node must
+        // therefore reach the same state without it.
+        self.sync_committed().await?;
         Ok(Some(Snapshot {
             snapshot: self.catch_panic(|machine| machine.snapshot()).flatten()?,
             meta: self.position.clone(),
@@ -268,5 +285,43 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
             meta: durable.clone().unwrap_or_default(),
             snapshot: Bytes::new(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::MachineHistory;
+    use super::super::{HostConfig, RangeHost, Start};
+    use crate::fs::MemoryFs;
+    use crate::ids::{NodeId, RangeId};
+    use crate::machine::Payload;
+    use crate::wal::{Wal, WalConfig};
+    use std::path::Path;
+    use std::sync::Arc;
+
+    /// Whether the log knows after a crash that the last command is committed.
+    async fn commit_survives(command: &'static str, sends_snapshot: bool) -> bool {
+        let (files, dir) = (Arc::new(MemoryFs::new(1)), Path::new("/wal"));
+        let host = RangeHost::open(files.clone(), dir, NodeId(1), HostConfig::default());
+        let (host, machine) = (host.await.unwrap(), MachineHistory::default().machine());
+        let range = host.start(RangeId(1), machine, Start::Bootstrap).await.unwrap();
+        range.propose(Payload::head(command)).await.unwrap();
+        if sends_snapshot {
+            range.raft().get_snapshot().await.unwrap();
+        }
+        files.crash();
+        host.shutdown().await;
+        let wal = Wal::open(files, dir, WalConfig::default()).unwrap();
+        let state = wal.group(RangeId(1)).state();
+        state.committed == state.last
+    }
+
+    /// Regression test: with the third member away, a restarted leader waited for a follower to commit its entries, and
+    /// the follower waited for the records of the leader's snapshot.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_restart_needs_no_other_member_to_serve_the_records_of_a_snapshot() {
+        assert!(commit_survives("delete", false).await);
+        assert!(commit_survives("append", true).await);
+        assert!(!commit_survives("append", false).await, "appends need no second sync");
     }
 }

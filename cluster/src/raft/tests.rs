@@ -87,6 +87,10 @@ impl Machine for Journal {
         Ok(Bytes::from(self.commands.len().to_string()))
     }
 
+    fn deletes(&self, command: &Payload) -> bool {
+        command.head == "delete"
+    }
+
     fn applied(&mut self) {
         let mut seen = self.seen.lock();
         let known = seen.len();

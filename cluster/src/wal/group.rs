@@ -106,6 +106,12 @@ impl GroupLog {
         self.log.lock().state.committed = committed;
     }
 
+    /// Writes the last committed entry. `done` is called when it is durable, and so are all entries.
+    pub fn sync_committed(&self, done: OnDurable) {
+        self.queue(&self.log.lock(), LogOperation::SaveState, Some(done));
+        self.shared.wake.notify_one();
+    }
+
     /// Drops entries from index `from` on. `done` is called when that is durable.
     pub fn truncate(&self, from: u64, done: OnDurable) {
         let mut log = self.log.lock();
