@@ -424,7 +424,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 10 + 8 + 8 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 10 + 8 + 9 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
     }
 
     #[test]
