@@ -147,9 +147,9 @@ impl Broker {
             members.remove(&self.node);
             members
         };
-        let asked = members();
+        let queried = members();
         let mut least: Vec<Offset> = partitions.iter().map(|id| self.compacted_end(*id)).collect();
-        for node in &asked {
+        for node in &queried {
             let Some(ends) = self.compacted_ends_remote(*node, &partitions).await else {
                 return HashMap::new();
             };
@@ -158,7 +158,7 @@ impl Broker {
                 .zip(ends)
                 .for_each(|(least, end)| *least = end.min(*least));
         }
-        match members() == asked {
+        match members() == queried {
             true => partitions.into_iter().zip(least).collect(),
             false => HashMap::new(),
         }

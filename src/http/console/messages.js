@@ -10,7 +10,7 @@ import { brief, record, whole } from "./record.js";
 import { mayTopic } from "./rights.js";
 import { rest, visible } from "./view.js";
 
-/** Messages of one request, the most that stay on the page, and the most of the newest that can be asked for. */
+/** Messages of one request, the most that stay on the page, and the most of the newest that can be requested. */
 const [STEP, MOST, OLDEST] = [50, 500, 5000];
 
 const FROM = [["", "Newest"], ["5m", "Last 5 minutes"], ["1h", "Last hour"], ["1d", "Last day"],
@@ -18,7 +18,7 @@ const FROM = [["", "Newest"], ["5m", "Last 5 minutes"], ["1h", "Last hour"], ["1
   ["offset", "From an offset"], ["0", "From the oldest"]];
 
 export function messages(view, topic, state) {
-  const seen = { rows: [], waiting: [], opened: new Set(), next: null, asked: STEP, busy: true, searched: 0,
+  const seen = { rows: [], waiting: [], opened: new Set(), next: null, requested: STEP, busy: true, searched: 0,
     more: false, problem: null };
   let reading = new AbortController();
   /** Reads with `work`, instead of what is being read. */
@@ -81,8 +81,8 @@ export function messages(view, topic, state) {
       seen.rows = [];
       return onwards(beginning(), signal);
     }
-    const { messages, unfinished } = await ask({ last: seen.asked }, signal);
-    Object.assign(seen, { rows: messages.reverse(), more: messages.length >= seen.asked && seen.asked < OLDEST,
+    const { messages, unfinished } = await ask({ last: seen.requested }, signal);
+    Object.assign(seen, { rows: messages.reverse(), more: messages.length >= seen.requested && seen.requested < OLDEST,
       unfinished, busy: false });
     view.draw();
     return follow(signal);
@@ -127,17 +127,17 @@ export function messages(view, topic, state) {
   function add(messages) {
     const known = new Set(messages.map((one) => one.id));
     seen.rows = [...messages, ...seen.rows.filter((one) => !known.has(one.id))]
-      .slice(0, Math.max(MOST, seen.asked));
+      .slice(0, Math.max(MOST, seen.requested));
   }
 
   const set = (change) => {
     view.change(change);
-    seen.asked = STEP;
+    seen.requested = STEP;
     load();
   };
   const more = () => {
     if (!newest()) return begin((signal) => onwards({ after: seen.next }, signal));
-    seen.asked = Math.min(seen.asked * 4, OLDEST);
+    seen.requested = Math.min(seen.requested * 4, OLDEST);
     return load();
   };
   const flip = (id) => {

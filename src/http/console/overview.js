@@ -21,23 +21,23 @@ class Answer {
   value = [];
   /** When it arrived, and since when the page waits for a newer one. */
   #read = null;
-  #asked = null;
+  #requested = null;
 
   async refresh(ask, signal) {
-    this.#asked ??= Date.now();
+    this.#requested ??= Date.now();
     try {
       this.value = await ask();
       this.#read = Date.now();
-      this.#asked = null;
+      this.#requested = null;
     } catch {
       // Other requests report that the member does not answer. A topic may be dropped between two requests.
-      if (signal.aborted) this.#asked = null;
+      if (signal.aborted) this.#requested = null;
     }
   }
 
   /** What to write beside an old answer. */
   get age() {
-    if (!this.#asked || Date.now() - this.#asked < SLOW) return null;
+    if (!this.#requested || Date.now() - this.#requested < SLOW) return null;
     return this.#read ? `as of ${clock(this.#read, 0)}` : "not known yet";
   }
 }

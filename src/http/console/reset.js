@@ -18,7 +18,7 @@ export function reset(group, info, done) {
   const topics = info.topics.filter((topic) => mayTopic("declare", topic));
   const select = group.namespace ? `USE NAMESPACE ${name(group.namespace)}; ` : "";
   const most = topics.reduce((a, b) => (b.each.length > a.each.length ? b : a));
-  let preview = null, problem = null, timer, asked = 0;
+  let preview = null, problem = null, timer, requested = 0;
 
   const script = ({ topic, partition, target, time, offset }) => {
     const of = partition && ` PARTITION ${partition}`;
@@ -33,13 +33,13 @@ export function reset(group, info, done) {
   /** Asks for a preview shortly after the last change. */
   function changed(values, dialog) {
     clearTimeout(timer);
-    const number = ++asked;
+    const number = ++requested;
     const statement = script(values);
     if (!statement) preview = null;
     else timer = setTimeout(async () => {
       const answer = await run(`${select}${statement} PREVIEW`)
         .then((results) => results.at(-1).value, (error) => error);
-      if (number !== asked) return;
+      if (number !== requested) return;
       [preview, problem] = answer instanceof Error ? [null, answer.message] : [answer, null];
       dialog.draw();
     }, 200);

@@ -388,8 +388,8 @@ async fn clients_of_a_leaving_member_are_sent_to_the_leader() {
     let fetched = client.call(12, &fetch).await.responses.remove(0);
     assert_eq!(fetched.partitions[0].error_code, 0);
     assert!(!fetched.partitions[0].records.as_ref().unwrap().is_empty());
-    let beat = client.call(4, &heartbeat).await.error_code;
-    assert!([0, 27].contains(&beat), "{beat}");
+    let code = client.call(4, &heartbeat).await.error_code;
+    assert!([0, 27].contains(&code), "{code}");
 
     let leaving = MemberCommand::Drop { name: "three".into() };
     let catalog = cluster.many.member(3).broker.catalog();
