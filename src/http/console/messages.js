@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { bytes, clock, exact, plural } from "./format.js";
 import { button, copy } from "./parts.js";
 import { produce } from "./produce.js";
-import { brief, record, whole } from "./record.js";
+import { brief, record, whole, withKey } from "./record.js";
 import { mayTopic } from "./rights.js";
 import { rest, visible } from "./view.js";
 
@@ -154,7 +154,7 @@ export function messages(view, topic, state) {
       seen.waiting = [];
       view.draw();
     }, { class: "new" }),
-    seen.rows.length > 0 && list(topic, seen, flip, state.info.partitions),
+    seen.rows.length > 0 && list(topic, seen, flip, state.info),
     h("p", { class: "note", role: "status" }, progress()),
     seen.more && !seen.busy && button(newest() ? "Older" : "More", more),
   ];
@@ -202,7 +202,8 @@ function controls(query, partitions, set, flipLive) {
     query.from === "" && button("Live", flipLive, { class: "live", "aria-pressed": String(query.live === "on") }));
 }
 
-function list(topic, seen, flip, partitions) {
+function list(topic, seen, flip, info) {
+  const { partitions } = info;
   // A phone has room for the time, the key and the value.
   const wide = !matchMedia("(max-width: 760px)").matches, several = wide && partitions > 1;
   const titles = ["Time", several && "Partition", wide && "Offset", "Key", "Value"].filter(Boolean);
@@ -211,7 +212,7 @@ function list(topic, seen, flip, partitions) {
     h("thead", null,
       h("tr", null,
         titles.map((title) => h("th", { scope: "col", class: /Offset|Partition/.test(title) ? "num" : null }, title)))),
-    h("tbody", null, seen.rows.map((one) => {
+    h("tbody", null, seen.rows.map((one) => withKey(one, info)).map((one) => {
       const open = seen.opened.has(one.id);
       return [
         h("tr", { key: one.id, class: open ? "open" : null,

@@ -66,7 +66,16 @@ export function record({ value }) {
     return { key: decode(value.key), value: decode(value.value), headers, timestamp: value.timestamp };
   }
   const text = json(value);
-  return { key: decode(null), value: { kind: "json", text, bytes: new TextEncoder().encode(text) }, headers: [] };
+  return { key: decode(null), value: { kind: "json", text, bytes: new TextEncoder().encode(text) }, headers: [],
+    fields: value };
+}
+
+/** A record with the key that it has in its topic. On a compacted one, that of a TessariQL message is its BY field. */
+export function withKey(one, { compact, by }) {
+  const field = compact && by ? one.fields?.[by] : undefined;
+  if (field === undefined) return one;
+  const text = typeof field === "string" ? field : json(field);
+  return { ...one, key: { kind: "text", text, bytes: new TextEncoder().encode(text) } };
 }
 
 const JSON_TOKEN = /("(?:\\.|[^"\\])*")(\s*:)?|([{[]\s*[}\]])|([{[])|([}\]])|(,)|([^\s{}[\],:"]+)/g;
