@@ -87,6 +87,10 @@ fn parse(frontier: i64, mut body: &[u8]) -> Option<Progress> {
     for _ in 0..get(&mut body)? {
         let first = from.checked_add_unsigned(get(&mut body)?)?;
         let last = first.checked_add_unsigned(get(&mut body)?)?;
+        // A ledger never writes ranges that overlap.
+        if first == from && !done.is_empty() {
+            return None;
+        }
         done.insert(first, last);
         from = last;
     }
@@ -111,4 +115,13 @@ fn put(into: &mut Vec<u8>, number: u64) {
 
 fn get(from: &mut &[u8]) -> Option<u64> {
     prost::encoding::decode_varint(from).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn ranges_that_overlap_are_refused() {
+        assert!(super::parse(0, &[2, 0, 3, 1, 1, 0]).is_some());
+        assert!(super::parse(0, &[2, 0, 3, 0, 1, 0]).is_none());
+    }
 }
