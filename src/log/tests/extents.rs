@@ -152,6 +152,8 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
     let (memory, mut store) = Store::in_memory(6, 16 << 20);
     fill(&mut store);
     release(&store);
+    // Ends the sweeper, which may close a file at any time.
+    store.logs.close();
     let log = store.log(0);
     for (from, also_cold) in [(0, "/logs"), (0, "/"), (15, "/"), (15, "/logs")] {
         memory.forget_pages(Path::new(also_cold));
@@ -159,8 +161,6 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
         assert!(log.read_warm(from, 11 * SIZE, true).unwrap().is_none());
         assert!(!memory.waited().contains(&std::thread::current().id()));
         log.warm(from, 11 * SIZE);
-        // The sweeper may close a file at any time.
-        let _open = log.read(from, 11 * SIZE, true).unwrap();
         let slice = log.read_warm(from, 11 * SIZE, true).unwrap();
         assert_eq!(slice.map(|slice| slice.next), Some(from + 10));
     }
