@@ -16,6 +16,7 @@ use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -36,18 +37,15 @@ impl ElectionOrder {
     /// The order of a single candidate.
     pub const ALONE: Self = Self { place: 0, count: 1 };
 
-    /// `None` if this node does not vote. Each range starts with another member, so that leadership is spread over the
-    /// members.
-    fn of(range: RangeId, voters: impl Iterator<Item = NodeId>, ended: NodeId, me: NodeId) -> Option<Self> {
-        let mut candidates: Vec<NodeId> = voters.filter(|voter| *voter != ended).collect();
-        candidates.sort_unstable();
-        candidates.dedup();
-        let at = candidates.iter().position(|candidate| *candidate == me)? as u32;
-        let count = candidates.len() as u32;
-        Some(Self {
+    /// Each range starts with another member, so that leadership is spread over the members. This node counts even if
+    /// it is not among `voters`: its promotion may be on the way. Raft lets only voters stand.
+    fn of(range: RangeId, voters: impl Iterator<Item = NodeId>, ended: NodeId, me: NodeId) -> Self {
+        let candidates: BTreeSet<NodeId> = voters.filter(|voter| *voter != ended).chain([me]).collect();
+        let (at, count) = (candidates.range(..me).count() as u32, candidates.len() as u32);
+        Self {
             place: (at + range.0 % count) % count,
             count,
-        })
+        }
     }
 
     /// When this node's turns begin, counted from the leader's end.
@@ -81,19 +79,21 @@ impl RangeHost {
 
     async fn replace_leader(&self, range: &Range, ended: NodeId) -> Result<(), Fatal<Types>> {
         let now = range.raft().server_metrics().borrow_watched().clone();
-        let order = ElectionOrder::of(range.id(), now.membership_config.voter_ids(), ended, now.id);
-        let Some(order) = order.filter(|_| now.current_leader == Some(ended)) else {
+        if now.current_leader != Some(ended) {
             return Ok(());
-        };
+        }
         tracing::info!(range = %range.id(), leader = %ended, "the leader's process has ended");
-        // Handled like a leader transfer without a target: it ends the leader's lease on this node. A later heartbeat
-        // renews it.
+        // Handled like a leader transfer without a target: it ends the leader's lease on this node, for this term.
+        // Learners do so, too, because the other members may already count on their votes.
         let end_lease = TransferLeaderRequest::new(now.vote, ended, None);
         let _ = range.raft().handle_transfer_leader(end_lease).await?;
+        let order = ElectionOrder::of(range.id(), now.membership_config.voter_ids(), ended, now.id);
         self.campaign(range, order).await
     }
 
-    /// Stands for election in each turn until some node is elected, or until the ordinary elections begin.
+    /// Stands for election in each turn until a new leader has committed an entry, or until the ordinary elections
+    /// begin. A won election is not enough: a candidate with a higher term may still depose the winner, and then lose
+    /// because its log is shorter.
     pub(super) async fn campaign(&self, range: &Range, order: ElectionOrder) -> Result<(), Fatal<Types>> {
         let metrics = range.raft().server_metrics();
         let vote = || metrics.borrow_watched().vote;
@@ -104,10 +104,12 @@ impl RangeHost {
                 sleep_until(start + turn).await;
                 let now = vote();
                 if now.committed && now != first {
-                    break;
-                }
-                // If another candidate has stood since the last turn, it gets the time until the next one.
-                if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
+                    let applied = range.raft().data_metrics().borrow_watched().last_applied;
+                    if applied.is_some_and(|last| last.leader_id.term == now.leader_id.term) {
+                        break;
+                    }
+                } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
+                    // Otherwise another candidate has stood since the last turn. It gets the time until the next one.
                     range.raft().trigger().elect(true).await?;
                 }
                 seen = now;
@@ -128,7 +130,12 @@ mod tests {
     /// A cluster whose ordinary elections begin after minutes.
     async fn slow_cluster() -> RaftCluster {
         let election = (Duration::from_secs(100), Duration::from_secs(200));
-        RaftCluster::formed(3, HostConfig { election, ..config() }, None).await
+        let cluster = RaftCluster::formed(3, HostConfig { election, ..config() }, None).await;
+        // A majority formed the cluster. The third member may still be behind.
+        takes(&cluster, 1).await;
+        let has_all = |id| !cluster.history(id).seen.lock().is_empty();
+        until("both followers have caught up", || has_all(2) && has_all(3)).await;
+        cluster
     }
 
     async fn takes(cluster: &RaftCluster, id: u128) {
@@ -146,6 +153,48 @@ mod tests {
         let (leader, term) = cluster.led().await;
         assert!(leader != 1 && term > 1, "{leader} in {term}");
         takes(&cluster, leader).await;
+    }
+
+    /// Regression test: such a follower kept the leader's lease, and refused the vote that the other one needed.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_follower_that_has_not_heard_of_its_promotion_votes_at_once() {
+        let mut cluster = slow_cluster().await;
+        let voters = |count| (1..=count).map(NodeId).collect();
+        cluster.host(1).change_voters(RANGE, voters(2)).await.unwrap();
+        takes(&cluster, 1).await;
+        until("member 3 is a learner", || cluster.history(3).seen.lock().len() == 2).await;
+        cluster.relays[&(NodeId(1), NodeId(3))].way.send_replace(Way::Cut);
+        cluster.host(1).change_voters(RANGE, voters(3)).await.unwrap();
+        cluster.kill(1).await;
+        join_all([2, 3].map(|id| cluster.host(id).member_ended(NodeId(1)))).await;
+        takes(&cluster, cluster.led().await.0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_winner_that_is_deposed_before_its_first_commit_campaigns_again() {
+        let mut cluster = slow_cluster().await;
+        // Member 3 can vote, but its log stays behind.
+        cluster.around(3, Way::Narrow);
+        let large = Payload::new(vec![0; 8], [vec![0; 1 << 20].into()]);
+        cluster.range(1).propose(large).await.unwrap();
+        cluster.kill(1).await;
+        cluster.relays[&(NodeId(1), NodeId(3))].way.send_replace(Way::Cut);
+        let leader = || cluster.range(2).leadership().borrow().leader;
+        let depose = async {
+            until("member 2 is elected", || leader() == Some(NodeId(2))).await;
+            // Some of its turns pass.
+            tokio::time::sleep(TURN * 10).await;
+            let term = || cluster.range(2).leadership().borrow().term;
+            let won = term();
+            cluster.range(3).raft().trigger().elect(false).await.unwrap();
+            until("member 2 is deposed", || term() > won).await;
+            cluster.relays[&(NodeId(2), NodeId(3))].way.send_replace(Way::Open);
+        };
+        tokio::join!(
+            join_all([2, 3].map(|id| cluster.host(id).member_ended(NodeId(1)))),
+            depose
+        );
+        takes(&cluster, cluster.led().await.0).await;
     }
 
     /// Regression test: after a split vote, all followers waited for the election timeout.
@@ -207,14 +256,12 @@ mod tests {
         let voters = || [5, 3, 9].map(NodeId).into_iter();
         let order = |range, me| ElectionOrder::of(RangeId(range), voters(), NodeId(3), NodeId(me));
         for range in 0..4 {
-            let first = [5, 9].map(|me| order(range, me).unwrap().turns().next());
+            let first = [5, 9].map(|me| order(range, me).turns().next());
             assert_ne!(first[0], first[1], "range {range}");
         }
-        assert_ne!(order(0, 5).unwrap().place, order(1, 5).unwrap().place);
-        assert_eq!(order(0, 3), None, "who has ended");
-        assert_eq!(order(0, 4), None, "who has no vote");
+        assert_ne!(order(0, 5).place, order(1, 5).place);
         // One after the other in each round, with growing distance.
-        let turns = [5, 9].map(|me| order(0, me).unwrap().turns());
+        let turns = [5, 9].map(|me| order(0, me).turns());
         let [mut one, mut other] = turns;
         let rounds: Vec<_> = std::iter::from_fn(|| Some([one.next()?, other.next()?])).collect();
         assert!(rounds.iter().flatten().is_sorted());
