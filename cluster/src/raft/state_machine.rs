@@ -216,7 +216,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
         let (marker, size) = (encode_marker(meta)?, snapshot.len());
-        let fetch = self.fetcher.of(meta.last_membership.nodes().map(|(node, _)| *node));
+        let fetch = self.fetcher.of(meta);
         let state = self.state.clone();
         let mut durable = state.durable.lock().await;
         if state.stop.is_cancelled() {

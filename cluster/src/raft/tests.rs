@@ -7,7 +7,7 @@ use super::store::{self, LogStore};
 use super::*;
 use crate::fs::{Disk, FileSystem, MemoryFs};
 use crate::ids::{NodeId, RangeId};
-use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion};
+use crate::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion};
 use crate::wal::{self, Wal, WalConfig};
 use cluster::until;
 use futures::{Stream, StreamExt};
@@ -35,6 +35,10 @@ pub(crate) struct Saved {
     fail: bool,
     /// Number of snapshots installed from other members.
     pub installed: usize,
+    /// Whether an installation waits for a member that serves the snapshot's commands, as if they were records.
+    pub fetches: bool,
+    /// Whether it serves the commands that it has applied.
+    pub serves: bool,
     /// Whether it can read commands that begin with [`NEWER`].
     upgraded: bool,
 }
@@ -75,6 +79,17 @@ impl MachineHistory {
     }
 }
 
+/// A chunk names a number of commands.
+impl BulkSource for MachineHistory {
+    fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
+        let applied = self.seen.lock().len();
+        match self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
+            true => Ok(Bytes::new()),
+            false => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+}
+
 impl Machine for Journal {
     fn apply(&mut self, _at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         assert_ne!(&command.head[..], b"panic");
@@ -105,11 +120,28 @@ impl Machine for Journal {
         Ok(serde_json::to_vec(&self.commands)?.into())
     }
 
-    fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, _fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
+    fn install(
+        &mut self,
+        snapshot: Bytes,
+        marker: Vec<u8>,
+        mut fetch: Box<dyn BulkFetcher>,
+    ) -> io::Result<CheckpointJob> {
         self.commands = serde_json::from_slice(&snapshot)?;
         *self.seen.lock() = self.commands.clone();
         self.saved.lock().installed += 1;
-        Ok(self.checkpoint(marker))
+        let (count, fetches) = (self.commands.len(), self.saved.lock().fetches);
+        let checkpoint = self.checkpoint(marker);
+        Ok(Box::new(move || {
+            if fetches {
+                fetch.fetch(count.to_string().into())?;
+            }
+            checkpoint()
+        }))
+    }
+
+    fn bulk(&self) -> Option<Arc<dyn BulkSource>> {
+        let (seen, saved) = (self.seen.clone(), self.saved.clone());
+        Some(Arc::new(MachineHistory { seen, saved }))
     }
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {

@@ -1,6 +1,7 @@
 //! Fetches the record data that snapshots leave out from any member that has it, at a limited rate.
 
-use super::MAX_MESSAGE;
+use super::super::{LogId, SnapshotMeta};
+use super::{MAX_MESSAGE, convert};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::BulkFetcher;
 use crate::peer::proto::FetchRequest;
@@ -54,6 +55,8 @@ pub(in crate::raft) struct Fetcher {
     pace: Arc<FetchRateLimit>,
     stop: CancellationToken,
     runtime: Handle,
+    /// The last entry of the snapshot.
+    committed: Option<LogId>,
     /// The first one gets the next request.
     members: VecDeque<NodeId>,
     /// Consecutive failures.
@@ -69,15 +72,17 @@ impl Fetcher {
             pace,
             stop,
             runtime: Handle::current(),
+            committed: None,
             members: VecDeque::new(),
             failures: 0,
         }
     }
 
-    /// A fetcher that asks `members` first. Use it on a thread that may block.
-    pub fn of(&self, members: impl Iterator<Item = NodeId>) -> Box<dyn BulkFetcher> {
+    /// A fetcher for a snapshot. It tries the snapshot's members first. Use it on a thread that may block.
+    pub fn of(&self, snapshot: &SnapshotMeta) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
-        fetcher.add(members);
+        fetcher.committed = snapshot.last_log_id;
+        fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
         Box::new(fetcher)
     }
 
@@ -95,8 +100,12 @@ impl Fetcher {
         let peers = self.peers.as_ref().ok_or(PeerError::NoAddress(node))?;
         let channel = peers.channel(node, Class::Bulk)?;
         let mut client = RaftClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        let range = self.range.0;
-        let answer = timeout(ANSWER_TIMEOUT, client.fetch(FetchRequest { range, chunk })).await;
+        let request = FetchRequest {
+            range: self.range.0,
+            chunk,
+            committed: convert::log_id_to(self.committed),
+        };
+        let answer = timeout(ANSWER_TIMEOUT, client.fetch(request)).await;
         let answer = answer.map_err(|_| PeerError::Unreachable(format!("no answer in {ANSWER_TIMEOUT:?}")))??;
         Ok(answer.into_inner().data)
     }

@@ -1,7 +1,7 @@
 //! The gRPC service through which peers reach this node's ranges.
 
 use super::super::host::RangeHost;
-use super::super::{Raft, Types, Vote};
+use super::super::{LogId, Raft, Types, Vote};
 use super::{MAX_MESSAGE, convert};
 use crate::ids::RangeId;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
@@ -9,6 +9,7 @@ use crate::peer::{CallingNode, PeerServer, proto};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::alias::SnapshotOf;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use std::future::ready;
@@ -143,9 +144,17 @@ impl RaftRpc for Service {
     }
 
     async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchReply>, Status> {
-        let proto::FetchRequest { range, chunk } = request.into_inner();
+        let proto::FetchRequest {
+            range,
+            chunk,
+            committed,
+        } = request.into_inner();
         let missing = || Status::not_found(format!("this node has no data of range {range}"));
         let bulk = self.host.bulk(RangeId(range)).ok_or_else(missing)?;
+        if let (Some(committed), Ok(raft)) = (convert::log_id_from(committed), replica(&self.host, range)) {
+            // Not awaited: the chunk may be here already, and the caller tries again if not.
+            tokio::spawn(learn_commit(raft, committed));
+        }
         let _turn = self.turns.acquire().await.map_err(stopped)?;
         let read = crate::threads::blocking(move || bulk.read(&chunk));
         let data = read.await.map_err(stopped)?.map_err(stopped)?;
@@ -170,6 +179,31 @@ impl RaftRpc for Service {
     }
 }
 
+/// Lets a follower apply its log up to an entry that another member knows to be committed.
+///
+/// A member that installs a snapshot does not vote until it has fetched the records. If the snapshot's sender has
+/// ended, there may thus be no leader to report the commit to the only member that has them.
+async fn learn_commit(raft: Raft, committed: LogId) {
+    let now = raft.metrics().borrow_watched().clone();
+    // The message below must be one that the leader could have sent. Leaders of the entry's term or later have it.
+    let leader = now.vote.leader_id;
+    let follows = now.vote.committed && leader.voted_for != now.id && leader.term >= committed.leader_id.term;
+    if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
+        // Fails if the range is stopping.
+        let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
+    }
+}
+
+/// A heartbeat that commits the log up to `last`, if the log has that entry.
+fn commit_notice(vote: Vote, last: Option<LogId>) -> AppendEntriesRequest<Types> {
+    AppendEntriesRequest {
+        vote,
+        prev_log_id: last,
+        entries: Vec::new(),
+        leader_commit: last,
+    }
+}
+
 /// Installs a snapshot of a leader with `vote`, unless the log already holds the snapshot's last entry. In that case
 /// only the commit index moves. Returns the vote that this node holds.
 ///
@@ -180,14 +214,10 @@ pub(in crate::raft) async fn install_snapshot_from(
     vote: Vote,
     snapshot: SnapshotOf<Types, Bytes>,
 ) -> Result<Vote, RaftError<Types>> {
-    let last = snapshot.meta.last_log_id;
-    let committed = AppendEntriesRequest {
-        vote,
-        prev_log_id: last,
-        entries: Vec::new(),
-        leader_commit: last,
-    };
-    match raft.append_entries(committed).await? {
+    match raft
+        .append_entries(commit_notice(vote, snapshot.meta.last_log_id))
+        .await?
+    {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(vote),
         AppendEntriesResponse::HigherVote(higher) => Ok(higher),
         AppendEntriesResponse::Conflict => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),

@@ -111,6 +111,33 @@ async fn a_follower_further_behind_than_the_log_begins_from_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit() {
+    let config = HostConfig {
+        keep_bytes: 64 << 10,
+        ..config()
+    };
+    let mut cluster = RaftCluster::formed(3, config, None).await;
+    cluster.write(10, 10).await;
+    cluster.agree().await;
+    cluster.kill(3).await;
+    cluster.write(60, 8000).await;
+    cluster.dropped(3, 50).await;
+    cluster.write(1, 10).await;
+    let (sender, _) = cluster.led().await;
+    let other = 3 - sender;
+    // It keeps the last entry, but forgets that the entry is committed.
+    cluster.kill(other).await;
+    cluster.history(other).saved.lock().serves = true;
+    cluster.history(3).saved.lock().fetches = true;
+    cluster.start(3, Start::Restart).await;
+    until("member 3 fetches", || cluster.history(3).saved.lock().installed > 0).await;
+    cluster.kill(sender).await;
+    cluster.start(other, Start::Restart).await;
+    cluster.write(1, 10).await;
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_purges_the_log_kept_for_a_lagging_follower() {
     let mut cluster = RaftCluster::formed(3, config(), None).await;
     cluster.write(10, 10).await;
