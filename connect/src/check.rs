@@ -74,13 +74,13 @@ pub async fn check(config: &ConnectorConfig, mut show: impl FnMut(&Probe)) -> Ve
     permissions.probes.iter().for_each(&mut show);
     if let Some(registry) = &config.registry {
         let finding = reach::registry(registry).await.into();
-        show(&Probe::new(format!("registry {}", registry.url), finding));
+        show(&Probe::new(
+            format!("registry {}", crate::http_client::origin(&registry.url)),
+            finding,
+        ));
     }
     if let Some(deliver) = &config.deliver {
-        let run = match (&deliver.url, &deliver.exec) {
-            (Some(url), _) => url.split('?').next().unwrap_or_default(),
-            (None, command) => command.iter().flatten().next().map_or("", String::as_str),
-        };
+        let run = deliver.name();
         show(&Probe::new(format!("run {run}"), reach::run(deliver).await.into()));
     }
     permissions.commands

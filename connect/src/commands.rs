@@ -46,6 +46,13 @@ pub async fn produce(config: &ConnectorConfig, topic: String, quiet: bool) -> Re
             tracing::info!("{text}");
             Ok(())
         }
+        (false, _) if summary.denied => {
+            let mut needs = Needs::default();
+            needs.writes(&topic);
+            Err(check::explain(&config.kafka, needs, EngineError::Denied(text))
+                .await
+                .into())
+        }
         (false, _) => Err(ConnectError::Incomplete(text)),
     }
 }

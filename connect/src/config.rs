@@ -364,6 +364,14 @@ impl Source {
 }
 
 impl Deliver {
+    /// The run's name in messages. It leaves out paths and arguments, which may hold secrets.
+    pub fn name(&self) -> String {
+        match &self.url {
+            Some(url) => crate::http_client::origin(url),
+            None => self.exec.iter().flatten().next().cloned().unwrap_or_default(),
+        }
+    }
+
     fn check(&self, source: &Source) -> Result<(), ConfigError> {
         match (&self.url, &self.exec) {
             (Some(url), None) => {

@@ -10,7 +10,7 @@ use crate::event::EventOrigin;
 use crate::observe::{self, Observer, Progress, Terminal, Trace};
 use crate::produce::{PublishEndpoint, Publisher};
 use crate::registry::Registry;
-use std::hash::RandomState;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
     let observer = Arc::new(Observer::new(Trace::new(&config.observe)?));
     let mut helpers = tokio::task::JoinSet::new();
     if let Some(address) = config.observe.listen {
-        let listener = listen(address, "observe.listen").await?;
+        let (listener, address) = listen(address, "observe.listen").await?;
         tracing::info!("metrics, readiness and state at http://{address}");
         helpers.spawn(observe::serve(listener, observer.clone()));
     }
@@ -97,10 +97,10 @@ async fn publish(
     produce: &Produce,
     observer: &Arc<Observer>,
 ) -> Result<Serving, ConnectError> {
-    let listener = listen(produce.listen, "produce.listen").await?;
+    let (listener, address) = listen(produce.listen, "produce.listen").await?;
     let endpoint = PublishEndpoint::new(produce, Publisher::new(&config.kafka)?, observer.clone())?;
     let topics = produce.topics.join(", ");
-    tracing::info!("publishing to {topics} by POST http://{}/topics/TOPIC", produce.listen);
+    tracing::info!("publishing to {topics} by POST http://{address}/topics/TOPIC");
     Ok(tokio::spawn(endpoint.serve(listener, stop_signal())))
 }
 
@@ -152,7 +152,6 @@ async fn start(
         buffer: usize::try_from(source.buffer.as_u64()).unwrap_or(usize::MAX),
         drain: source.drain,
         retry: deliver.retry.clone(),
-        keys: RandomState::new(),
     };
     tracing::info!("{}", title(config));
     Ok(RunningEngine::start(
@@ -179,23 +178,16 @@ async fn cluster_id(config: &ConnectorConfig) -> Result<String, EngineError> {
 /// The connector in one line: `payments -> http://127.0.0.1:8080, group tessel-orders`.
 fn title(config: &ConnectorConfig) -> String {
     let topics = config.source.as_ref().map_or_else(String::new, |s| s.topics.join(", "));
-    let run = config
-        .deliver
-        .as_ref()
-        .map_or_else(String::new, |d| match (&d.url, &d.exec) {
-            // Paths and arguments may hold secrets.
-            (Some(url), _) => {
-                reqwest::Url::parse(url).map_or_else(|_| String::new(), |u| u.origin().ascii_serialization())
-            }
-            (None, Some(command)) => command.first().cloned().unwrap_or_default(),
-            (None, None) => String::new(),
-        });
+    let run = config.deliver.as_ref().map_or_else(String::new, Deliver::name);
     format!("{topics} -> {run}, group {}", config.group())
 }
 
-async fn listen(address: std::net::SocketAddr, setting: &str) -> Result<TcpListener, ConfigError> {
+/// Also returns the address with the port that the system chose for port 0.
+async fn listen(address: SocketAddr, setting: &str) -> Result<(TcpListener, SocketAddr), ConfigError> {
     let listener = TcpListener::bind(address).await;
-    listener.map_err(|e| ConfigError::Invalid(format!("{setting} {address}: {e}")))
+    listener
+        .and_then(|listener| listener.local_addr().map(|bound| (listener, bound)))
+        .map_err(|e| ConfigError::Invalid(format!("{setting} {address}: {e}")))
 }
 
 /// Stops the engine at a signal. Returns only if that takes too long, or a second signal comes.

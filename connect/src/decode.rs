@@ -67,6 +67,14 @@ impl Decoder {
         Self { key, value, registry }
     }
 
+    /// The format of keys or values.
+    pub fn format(&self, part: Part) -> Format {
+        match part {
+            Part::Key => self.key,
+            Part::Value => self.value,
+        }
+    }
+
     /// Decodes `bytes`. `headers` may hold the schema's identifier.
     pub async fn decode(
         &self,
@@ -74,11 +82,7 @@ impl Decoder {
         bytes: &[u8],
         headers: &[(String, Option<Vec<u8>>)],
     ) -> Result<Decoded, DecodeError> {
-        let format = match part {
-            Part::Key => self.key,
-            Part::Value => self.value,
-        };
-        let json = match format {
+        let json = match self.format(part) {
             Format::Registry => {
                 let registry = self.registry.as_ref();
                 let registry = registry.ok_or_else(|| DecodeError::Registry("the connector file has none".into()))?;

@@ -35,6 +35,13 @@ impl Run {
         }
     }
 
+    /// Closes the standard input of a command, and gives it some seconds to end.
+    pub async fn close(&self) {
+        if let Self::Exec(run) = self {
+            run.close().await;
+        }
+    }
+
     /// Delivers an event once, and says what became of it. `attempt` counts from 1.
     pub async fn deliver(&self, event: &Event, attempt: u32) -> Verdict {
         match self {

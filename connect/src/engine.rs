@@ -27,7 +27,6 @@ use group::{Callbacks, ConnectorConsumer};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::hash::RandomState;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -90,14 +89,13 @@ pub struct EngineSettings {
     pub drain: Duration,
     /// `deliver.retry`
     pub retry: Retry,
-    /// Hashes record keys.
-    pub keys: RandomState,
 }
 
 /// A running engine.
 #[derive(Debug)]
 pub struct RunningEngine {
     signals: mpsc::Sender<Signal>,
+    work: Arc<Work>,
     ended: tokio::sync::oneshot::Receiver<Result<(), EngineError>>,
 }
 
@@ -133,7 +131,7 @@ impl RunningEngine {
             breaker: Breaker::new(settings.retry.base, settings.retry.max),
             settings,
             group: Arc::new(group),
-            work,
+            work: work.clone(),
             observer,
             runtime: tokio::runtime::Handle::current(),
             sender: sender.clone(),
@@ -160,7 +158,11 @@ impl RunningEngine {
             .name("engine".into())
             .spawn(move || drop(end.send(driver.run())))
             .map_err(|e| EngineError::Client(format!("no thread for the engine: {e}")))?;
-        Ok(Self { signals: sender, ended })
+        Ok(Self {
+            signals: sender,
+            work,
+            ended,
+        })
     }
 
     /// A handle that ends the engine.
@@ -168,10 +170,10 @@ impl RunningEngine {
         Stop(self.signals.clone())
     }
 
-    /// Waits until the engine has left the group.
+    /// Waits until the engine has left the group, and the run has ended.
     pub async fn ended(self) -> Result<(), EngineError> {
-        self.ended
-            .await
-            .unwrap_or_else(|_| Err(EngineError::Client("the engine failed".into())))
+        let result = self.ended.await;
+        self.work.close().await;
+        result.unwrap_or_else(|_| Err(EngineError::Client("the engine failed".into())))
     }
 }

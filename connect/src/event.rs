@@ -2,6 +2,7 @@
 //!
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>
 
+use crate::config::Format;
 use crate::decode::{DecodeError, Decoded, Decoder, Part, SchemaInfo};
 use crate::record::Record;
 use base64::Engine;
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use serde::ser::{SerializeSeq, SerializeTuple};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use std::sync::Arc;
 
 /// Where events come from. The same for all records of a connector.
@@ -67,8 +69,8 @@ impl Event {
             kafkaoffset: record.offset.to_string(),
             datacontenttype: "application/json",
             data: Data {
-                key: key.as_ref().map(|key| &key.json),
-                value: value.as_ref().map(|value| &value.json),
+                key: Content::of(decoder.format(Part::Key), record.key.as_deref(), key.as_ref()),
+                value: Content::of(decoder.format(Part::Value), record.value.as_deref(), value.as_ref()),
                 headers: HeaderList(&record.headers),
                 schema: schema.as_deref(),
             },
@@ -145,11 +147,29 @@ struct Body<'a> {
 
 #[derive(Serialize)]
 struct Data<'a> {
-    key: Option<&'a Value>,
-    value: Option<&'a Value>,
+    key: Option<Content<'a>>,
+    value: Option<Content<'a>>,
     headers: HeaderList<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     schema: Option<&'a SchemaInfo>,
+}
+
+/// A key or value within an event.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content<'a> {
+    Decoded(&'a Value),
+    /// Plain JSON as its producer wrote it, so that numbers keep all their digits.
+    Verbatim(Box<RawValue>),
+}
+
+impl<'a> Content<'a> {
+    fn of(format: Format, bytes: Option<&[u8]>, decoded: Option<&'a Decoded>) -> Option<Self> {
+        let json = bytes.filter(|_| format == Format::Json).map(String::from_utf8_lossy);
+        // An event is one line. Valid JSON has line breaks only between its tokens.
+        let verbatim = json.and_then(|json| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok());
+        Some(verbatim.map_or(Self::Decoded(&decoded?.json), Self::Verbatim))
+    }
 }
 
 /// Headers as pairs: Kafka allows names to repeat, and values that are no text.
@@ -234,6 +254,14 @@ mod tests {
                 },
             })
         );
+    }
+
+    #[tokio::test]
+    async fn plain_json_keeps_all_digits_and_stays_on_one_line() {
+        let value = Some(Bytes::from_static(b"[12345678901234567.89,\n1.10]\n"));
+        let body = event(&Record { value, ..record() }).await.unwrap().body;
+        let body = String::from_utf8_lossy(&body);
+        assert!(body.contains(r#""value":[12345678901234567.89, 1.10],"#), "{body}");
     }
 
     #[tokio::test]

@@ -1,9 +1,14 @@
 //! The HTTP client of deliveries and of the registry.
 
 use crate::config::ConfigError;
-use reqwest::{Certificate, Client, redirect};
+use reqwest::{Certificate, Client, Url, redirect};
 use std::path::Path;
 use std::time::Duration;
+
+/// Scheme, host and port of an address, for messages. Its other parts may hold secrets.
+pub fn origin(url: &str) -> String {
+    Url::parse(url).map_or_else(|_| "(invalid URL)".into(), |url| url.origin().ascii_serialization())
+}
 
 /// A client that follows no redirects. `ca` replaces the system's certificate authorities; `setting` names it in
 /// errors. At most `connections` idle connections are kept per address.

@@ -1,8 +1,15 @@
 //! What of one partition is finished, and which offset may therefore be committed.
 //!
-//! Records of one partition finish in any order. Kafka stores one offset per partition, so the ledger commits the
-//! lowest unfinished offset, and writes what is finished beyond it into the commit's metadata. After a restart or a
-//! rebalance those records are not delivered again, and failed records keep their count of attempts.
+//! Kafka stores one offset per partition, so the ledger commits the lowest unfinished one. The commit's metadata says
+//! what is finished beyond it. Records of one key finish in order, so it is enough to store how far the partition was
+//! read, and the first unfinished record of each key. After a restart or a rebalance, finished records are not
+//! delivered again, and failed records keep their count of attempts.
+//!
+//! ```text
+//!   offset  10  11  12  13  14  15        committed: 11
+//!   key      a   b   a   b   c   a        metadata:  read up to 16; b waits from 11, c from 14
+//!   done     x       x           x
+//! ```
 //!
 //! The ledger is pure: no clock, no I/O. Offsets have gaps (compaction, transaction markers), so it never assumes that
 //! the next record has the next offset.
@@ -11,19 +18,26 @@ mod metadata;
 
 pub use metadata::{LIMIT, MetadataError};
 
-use std::collections::BTreeMap;
+use crate::config::Order;
+use crate::scheduler::OrderingKey;
+use metadata::{Head, Position};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// At this many separate finished ranges, no more records are taken: the metadata has 4,096 bytes.
-const MAX_RANGES: usize = 600;
+/// At this many keys with unfinished records, no more records are taken: the metadata has room for no more.
+pub const MAX_KEYS: usize = 400;
 
 /// Progress of one partition, from its assignment to its revocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// Offsets that were taken and are not finished, with the times of their records.
-    open: BTreeMap<i64, i64>,
-    /// Finished offsets beyond the lowest open one, and those that a former owner finished: first -> last.
-    /// No range touches another, and none reaches below [`Ledger::frontier`].
-    done: BTreeMap<i64, i64>,
+    order: Order,
+    /// Offsets that were taken and are not finished, with the keys and times of their records.
+    open: BTreeMap<i64, (OrderingKey, i64)>,
+    /// The same offsets, by key.
+    by_key: HashMap<OrderingKey, BTreeSet<i64>>,
+    /// A former owner has finished the records below this offset, except the `inherited` ones.
+    inherited_end: i64,
+    /// The offset from which the former owner left each key unfinished.
+    inherited: HashMap<OrderingKey, i64>,
     /// Failed attempts by open offset, or by offsets that a former owner tried.
     attempts: BTreeMap<i64, u32>,
     /// All records below this offset were taken.
@@ -32,38 +46,45 @@ pub struct Ledger {
 
 impl Ledger {
     /// A ledger that begins at `offset`, with nothing known beyond it.
-    pub fn new(offset: i64) -> Self {
+    pub fn new(offset: i64, order: Order) -> Self {
         Self {
+            order,
             next: offset,
             ..Self::default()
         }
     }
 
-    /// A ledger that goes on from a commit. Fails if the metadata was not written by a ledger for this very offset.
-    pub fn restore(offset: i64, metadata: &str) -> Result<Self, MetadataError> {
-        let (done, attempts) = metadata::decode(offset, metadata)?;
+    /// A ledger that goes on from a commit. Fails unless a ledger wrote the metadata for this offset and order.
+    pub fn restore(offset: i64, order: Order, metadata: &str) -> Result<Self, MetadataError> {
+        let Position { end, heads } = metadata::decode(offset, order, metadata)?;
+        let failed = heads.iter().filter(|head| head.attempts > 0);
         Ok(Self {
-            open: BTreeMap::new(),
-            done,
-            attempts,
-            next: offset,
+            inherited_end: end,
+            inherited: heads.iter().map(|head| (head.key, head.offset)).collect(),
+            attempts: failed.map(|head| (head.offset, head.attempts)).collect(),
+            ..Self::new(offset, order)
         })
     }
 
-    /// Takes the record at `offset`, written at `time` (milliseconds since 1970). Returns false if it is finished
-    /// already, or was taken before: skip it then. Records must come in the order of their offsets.
-    pub fn take(&mut self, offset: i64, time: i64) -> bool {
+    /// Takes the record at `offset`, written at `time` (milliseconds since 1970), and returns its ordering key. Returns
+    /// `None` if it is finished already, or was taken before. Records must come in the order of their offsets.
+    pub fn take(&mut self, offset: i64, key: Option<&[u8]>, time: i64) -> Option<OrderingKey> {
         if offset < self.next {
-            return false;
+            return None;
         }
         self.next = offset + 1;
-        let is_new = !self.is_done(offset);
+        let key = OrderingKey::of(self.order, offset, key.map(crc_fast::crc32_iscsi));
+        let is_new = offset >= self.inherited_end || self.inherited.get(&key).is_some_and(|from| offset >= *from);
         if is_new {
-            self.open.insert(offset, time);
+            self.open.insert(offset, (key, time));
+            self.by_key.entry(key).or_default().insert(offset);
         }
-        // Records that a former owner finished or tried may be gone from the log, so any record can move the frontier.
-        self.forget_below_frontier();
-        is_new
+        if self.next >= self.inherited_end && !self.inherited.is_empty() {
+            self.inherited.clear();
+            // Records that the former owner tried may be gone from the log.
+            self.attempts.retain(|offset, _| self.open.contains_key(offset));
+        }
+        is_new.then_some(key)
     }
 
     /// Where to read from if the record at `offset` comes next, and records from there on were taken before. None: it
@@ -74,27 +95,16 @@ impl Ledger {
 
     /// Finishes the record at `offset`. An offset that is not open is ignored.
     pub fn finish(&mut self, offset: i64) {
-        if self.open.remove(&offset).is_none() {
+        let Some((key, _)) = self.open.remove(&offset) else {
             return;
-        }
+        };
         self.attempts.remove(&offset);
-        let (mut first, mut last) = (offset, offset);
-        // Neighbours become one range if every record between them was taken and is finished.
-        if let Some((&start, &end)) = self.done.range(..offset).next_back()
-            && self.open.range(end..offset).next().is_none()
+        if let Some(offsets) = self.by_key.get_mut(&key)
+            && offsets.remove(&offset)
+            && offsets.is_empty()
         {
-            self.done.remove(&start);
-            first = start;
+            self.by_key.remove(&key);
         }
-        if let Some((&start, &end)) = self.done.range(offset..).next()
-            && start <= self.next
-            && self.open.range(offset..start).next().is_none()
-        {
-            self.done.remove(&start);
-            last = end;
-        }
-        self.done.insert(first, last);
-        self.forget_below_frontier();
     }
 
     /// Counts a failed attempt, and returns how many there were. Former owners' attempts count, too.
@@ -125,19 +135,36 @@ impl Ledger {
     /// The text to commit beside [`Ledger::frontier`]: at most [`LIMIT`] ASCII characters, empty if there is nothing to
     /// say.
     pub fn metadata(&self) -> String {
-        metadata::encode(self.frontier(), &self.done, &self.attempts)
+        let open = self
+            .by_key
+            .iter()
+            .filter_map(|(key, offsets)| Some((*offsets.first()?, *key)));
+        // An inherited key may have more records among those that were not read again yet.
+        let unread = self.inherited.iter().filter_map(|(key, from)| match key {
+            _ if self.by_key.contains_key(key) => None,
+            OrderingKey::Single(offset) if *offset < self.next => None,
+            _ => Some((self.next.max(*from), *key)),
+        });
+        let head = |(offset, key)| Head {
+            offset,
+            key,
+            attempts: self.attempts(offset),
+        };
+        let position = Position {
+            end: self.next.max(self.inherited_end),
+            heads: open.chain(unread).map(head).collect(),
+        };
+        metadata::encode(self.frontier(), self.order, &position)
     }
 
-    /// Whether the partition must not be read on until records finish, because their offsets would not fit a commit.
+    /// Whether the partition must not be read on until records finish, because more keys would not fit a commit.
     pub fn is_full(&self) -> bool {
-        // What a former owner finished is read up to its end, however much it is: only that makes it less.
-        let beyond = || self.done.last_key_value().is_none_or(|(_, last)| *last < self.next);
-        self.done.len() >= MAX_RANGES && beyond()
+        self.by_key.len() >= MAX_KEYS
     }
 
     /// When the record at the frontier was written, in milliseconds since 1970.
     pub fn oldest(&self) -> Option<i64> {
-        self.open.first_key_value().map(|(_, time)| *time)
+        self.open.first_key_value().map(|(_, (_, time))| *time)
     }
 
     /// How many records were taken and are not finished.
@@ -148,27 +175,6 @@ impl Ledger {
     /// How far taken records reach beyond the frontier, in offsets.
     pub fn gap(&self) -> i64 {
         self.next - self.frontier()
-    }
-
-    fn is_done(&self, offset: i64) -> bool {
-        self.done
-            .range(..=offset)
-            .next_back()
-            .is_some_and(|(_, &last)| offset <= last)
-    }
-
-    fn forget_below_frontier(&mut self) {
-        let frontier = self.frontier();
-        while let Some(range) = self.done.first_entry()
-            && *range.get() < frontier
-        {
-            range.remove();
-        }
-        while let Some(failed) = self.attempts.first_entry()
-            && *failed.key() < frontier
-        {
-            failed.remove();
-        }
     }
 }
 

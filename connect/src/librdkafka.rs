@@ -58,6 +58,12 @@ pub fn headers(message: &BorrowedMessage<'_>) -> Vec<(String, Option<Vec<u8>>)> 
     found
 }
 
+/// Whether the cluster has refused the credentials. A connection that breaks during the sign-in has the same code, but
+/// a local reason.
+pub fn is_refused_sign_in(code: RDKafkaErrorCode, reason: &str) -> bool {
+    code == RDKafkaErrorCode::Authentication && !reason.contains("Local: ")
+}
+
 /// The sentence of an error, such as "unknown topic or partition".
 pub fn sentence(code: RDKafkaErrorCode) -> String {
     // As librdkafka writes it: NAME (Broker: SENTENCE), or Local for errors of its own.

@@ -4,6 +4,7 @@
 //! queue is delivered at a time. Queues that are ready take turns, first by partition, then by queue, so that a busy
 //! partition or key does not delay others. The scheduler reads no clock: callers pass the time.
 
+use crate::config::Order;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::time::Instant;
@@ -16,12 +17,23 @@ pub struct Assignment(pub u64);
 /// Records of one partition that are delivered in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum OrderingKey {
-    /// Records whose key has this hash. Keys that share one are ordered needlessly, which harms nothing.
-    Key(u64),
+    /// Records whose key has this CRC-32C. Keys that share one are ordered needlessly.
+    Key(u32),
     /// The record at this offset, which waits for none.
     Single(i64),
     /// All records of the partition.
     Partition,
+}
+
+impl OrderingKey {
+    /// The ordering key of the record at `offset`, whose key has `hash`.
+    pub fn of(order: Order, offset: i64, hash: Option<u32>) -> Self {
+        match (order, hash) {
+            (Order::Partition, _) => Self::Partition,
+            (Order::Key, Some(hash)) => Self::Key(hash),
+            (Order::Key, None) | (Order::None, _) => Self::Single(offset),
+        }
+    }
 }
 
 /// The scheduler. `T` is a record with whatever the caller keeps beside it.
@@ -150,6 +162,13 @@ impl<T> Scheduler<T> {
     /// Whether a record could be taken now.
     pub fn is_ready(&self) -> bool {
         !self.turns.is_empty()
+    }
+
+    /// Whether a record of this partition waits only for its turn.
+    pub fn has_ready(&self, of: Assignment) -> bool {
+        self.partitions
+            .get(&of)
+            .is_some_and(|partition| !partition.ready.is_empty())
     }
 
     fn make_ready(&mut self, of: Assignment, queue_key: OrderingKey) {

@@ -65,8 +65,7 @@ impl ClusterInspector {
             };
             let trouble = client.context().0.lock().clone();
             match trouble {
-                // A connection that breaks during the sign-in is reported alike, with a local reason.
-                Some((RDKafkaErrorCode::Authentication, reason)) if !reason.contains("Local: ") => {
+                Some((code, reason)) if crate::librdkafka::is_refused_sign_in(code, &reason) => {
                     return Err(EngineError::Denied(reason));
                 }
                 _ if start.elapsed() < TIMEOUT => {}

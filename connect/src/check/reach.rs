@@ -49,6 +49,9 @@ async fn answer(request: RequestBuilder) -> Result<String, String> {
                 Err(format!("answers {status}: check deliver.headers"))
             }
             status if matches!(status.as_u16(), 502..=504) => Err(format!("answers {status}")),
+            status if status.is_redirection() || matches!(status.as_u16(), 404 | 410) => Ok(format!(
+                "answers {status} to OPTIONS; if it does so to POST, deliver.url is wrong"
+            )),
             status => Ok(format!("answers {status}")),
         },
         Err(e) if e.is_timeout() => Err(format!("no answer within {TIMEOUT:?}")),

@@ -2,6 +2,8 @@
 
 use super::{ConfigError, Secret, SecretError, invalid, nearest, not_literal};
 use rdkafka::ClientConfig;
+use rdkafka::error::KafkaError;
+use rdkafka::types::RDKafkaConfRes;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -35,13 +37,14 @@ const FIXED: [(&str, &str); 6] = [
 ];
 
 /// Properties whose value must come from a file or a variable.
-const SECRET: [&str; 6] = [
+const SECRET: [&str; 7] = [
     "sasl.password",
     "sasl.oauthbearer.client.secret",
     "ssl.key.password",
     "ssl.key.pem",
     "ssl.keystore.password",
     "sasl.oauthbearer.assertion.private.key.passphrase",
+    "sasl.oauthbearer.assertion.private.key.pem",
 ];
 
 /// Consumer properties that a producer would warn about, by prefix.
@@ -145,7 +148,8 @@ impl KafkaProperties {
                     .set("fetch.queue.backoff.ms", "20")
                     .set("queued.min.messages", "1000")
                     .set("queued.max.messages.kbytes", "1024")
-                    .set("fetch.message.max.bytes", "1048576")
+                    // Counts compressed bytes, and librdkafka decompresses all that it fetches.
+                    .set("fetch.message.max.bytes", "131072")
                     .set("statistics.interval.ms", "1000");
                 // The group protocol of KIP-848 assigns on the cluster, and refuses the property.
                 if self.get("group.protocol") != Some("consumer") {
@@ -157,6 +161,8 @@ impl KafkaProperties {
                 config
                     .set("queue.buffering.max.kbytes", "65536")
                     .set("linger.ms", "5")
+                    // As in Java clients and TessariQL, so that all writers put a key into the same partition.
+                    .set("partitioner", "murmur2_random")
                     // A dead letter must fit where its record did, which may have come compressed.
                     .set("compression.type", "lz4");
                 &CONSUMER_ONLY
@@ -190,11 +196,11 @@ impl KafkaProperties {
                 let hint = nearest(name, COMMON.iter().copied())
                     .filter(|near| near != name)
                     .map_or_else(String::new, |near| format!(" (did you mean {near}?)"));
-                let reason = e.to_string();
-                let shown = if SECRET.contains(&name.as_str()) {
-                    "a wrong value"
-                } else {
-                    reason.as_str()
+                // The error's own text has the value, which may be a secret under a wrong name.
+                let shown = match (&e, &self.given[name]) {
+                    (KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, ..), _) => "no such property",
+                    (KafkaError::ClientConfig(_, reason, ..), Secret::Literal(_)) => reason,
+                    _ => "a wrong value, or a property that this client does not support",
                 };
                 return Err(invalid(format!("kafka.{name}: {shown}{hint}")));
             }

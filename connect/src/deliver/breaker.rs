@@ -88,7 +88,7 @@ impl Breaker {
         true
     }
 
-    /// The probe ended without a result, because its partition was revoked.
+    /// The probe ended without news of the run. The next one may start at once.
     pub fn abandoned(&mut self) {
         if let Some(open) = &mut self.open {
             open.probing = false;

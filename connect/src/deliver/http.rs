@@ -3,7 +3,7 @@
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/http-webhook.md>
 
 use super::Verdict;
-use super::verdict::retry_after;
+use super::verdict::{any_text, retry_after};
 use crate::config::{ConfigError, Deliver, Secret};
 use crate::event::Event;
 use crate::http_client;
@@ -18,8 +18,6 @@ use std::time::Duration;
 
 /// Bytes of an answer that are read. The rest is not needed.
 const LONGEST_ANSWER: usize = 64 * 1024;
-/// Characters of an answer that an error shows.
-const LONGEST_REASON: usize = 300;
 
 /// An HTTP endpoint that gets one POST per event.
 #[derive(Debug)]
@@ -35,7 +33,9 @@ pub struct HttpRun {
 /// What a run may say in the body of its answer.
 #[derive(Debug, Default, Deserialize)]
 struct Answer {
+    #[serde(default, deserialize_with = "any_text")]
     run: Option<String>,
+    #[serde(default, deserialize_with = "any_text")]
     error: Option<String>,
 }
 
@@ -58,17 +58,19 @@ impl HttpRun {
     }
 
     pub(super) async fn deliver(&self, event: &Event, attempt: u32) -> Verdict {
+        let headers = self.headers.read().clone();
         let request = self
             .client
             .post(self.url.clone())
             .timeout(self.timeout)
-            .headers(self.headers.read().clone())
+            .headers(headers.clone())
             .header(CONTENT_TYPE, "application/cloudevents+json")
             .header("idempotency-key", format!("{}#{}", event.source, event.id))
             .header("traceparent", &event.traceparent)
             .header("tessari-attempt", attempt);
         let verdict = match request.body(event.body.clone()).send().await {
-            Ok(response) => judge(response).await,
+            Ok(response) => judge(response, &headers).await,
+            Err(e) if e.is_connect() => Verdict::unavailable(root_cause(&e)),
             Err(e) if e.is_timeout() => Verdict::no_answer(format!("no answer within {:?}", self.timeout)),
             Err(e) => Verdict::no_answer(root_cause(&e)),
         };
@@ -93,13 +95,13 @@ fn read(secrets: &BTreeMap<String, Secret>) -> Result<HeaderMap, ConfigError> {
     let header = |(name, secret): (&String, &Secret)| {
         let invalid = |e: &dyn std::fmt::Display| ConfigError::Invalid(format!("deliver.headers.{name}: {e}"));
         let mut value = HeaderValue::from_str(&secret.read()?).map_err(|e| invalid(&e))?;
-        value.set_sensitive(true);
+        value.set_sensitive(!matches!(secret, Secret::Literal(_)));
         Ok((HeaderName::from_bytes(name.as_bytes()).map_err(|e| invalid(&e))?, value))
     };
     secrets.iter().map(header).collect()
 }
 
-async fn judge(mut response: Response) -> Verdict {
+async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
     let status = response.status();
     let pause = response
         .headers()
@@ -119,17 +121,17 @@ async fn judge(mut response: Response) -> Verdict {
     let said = answer
         .error
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
-    let said: String = said
-        .chars()
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .take(LONGEST_REASON)
-        .collect();
-    let reason = if said.trim().is_empty() {
-        status.to_string()
-    } else {
-        format!("{status}: {}", said.trim())
-    };
-    Verdict::of_status(status.as_u16(), reason, answer.run, pause)
+    let run = answer.run.map(|run| redact(run, sent));
+    Verdict::of_status(status.as_u16(), &redact(said, sent), run, pause)
+}
+
+/// Removes the request's secrets from an answer that repeats them, with or without a scheme such as `Bearer`.
+fn redact(text: String, sent: &HeaderMap) -> String {
+    let secrets = sent.values().filter(|value| value.is_sensitive());
+    let words = secrets
+        .filter_map(|value| str::from_utf8(value.as_bytes()).ok())
+        .flat_map(str::split_whitespace);
+    words.fold(text, |text, word| text.replace(word, "[redacted]"))
 }
 
 /// The innermost reason, such as "connection refused": the outer ones only repeat the address.
@@ -139,4 +141,22 @@ fn root_cause(error: &dyn Error) -> String {
         innermost = source;
     }
     innermost.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_answer_that_repeats_a_secret_is_shown_without_it() {
+        let token = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&token, "Bearer s3cret").unwrap();
+        let file = token.path().into();
+        let sent = read(&[("authorization".into(), Secret::File { file })].into()).unwrap();
+        let answer = axum::http::Response::builder().status(401).body("s3cret has expired");
+        let Verdict::Misconfigured(failure) = judge(answer.unwrap().into(), &sent).await else {
+            panic!("another verdict")
+        };
+        assert_eq!(failure.reason, "401 Unauthorized: [redacted] has expired");
+    }
 }

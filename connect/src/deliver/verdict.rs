@@ -1,9 +1,14 @@
 //! Whose fault a failed delivery is. Everything else follows from that: see `docs/connect.md`.
 
+use reqwest::StatusCode;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use std::time::{Duration, SystemTime};
 
 /// Longest pause that a run may ask for with `Retry-After`.
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// Characters of an answer that an error shows.
+const LONGEST_REASON: usize = 300;
 
 /// What became of a delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +22,9 @@ pub enum Verdict {
     Refused(Failure),
     /// The run cannot take this record now, but may take others.
     Busy(Failure),
-    /// The run is down or overloaded.
+    /// The run failed while it had the record. The record may be the cause.
+    Failed(Failure),
+    /// The run is down or overloaded. The record is not the cause.
     Unavailable(Failure),
     /// The address or the credentials are wrong. No record gets through until a person has changed something.
     Misconfigured(Failure),
@@ -45,8 +52,14 @@ impl Failure {
 }
 
 impl Verdict {
-    /// The verdict of an HTTP status. `reason` is what the run said of it.
-    pub fn of_status(status: u16, reason: String, run: Option<String>, retry_after: Option<Duration>) -> Self {
+    /// The verdict of an HTTP status. `said` is what the run said of it.
+    pub fn of_status(status: u16, said: &str, run: Option<String>, retry_after: Option<Duration>) -> Self {
+        let name = StatusCode::from_u16(status).map_or_else(|_| status.to_string(), |code| code.to_string());
+        let printable = said.chars().map(|c| if c.is_control() { ' ' } else { c });
+        let reason = match printable.take(LONGEST_REASON).collect::<String>().trim() {
+            "" => name,
+            said => format!("{name}: {said}"),
+        };
         let failure = Failure {
             status: Some(status),
             reason,
@@ -55,17 +68,23 @@ impl Verdict {
         match status {
             200..=299 => Self::Accepted { run },
             409 | 425 => Self::Busy(failure),
-            408 | 429 => Self::Unavailable(failure),
+            408 | 429 | 502..=504 => Self::Unavailable(failure),
             401 | 403 | 404 | 405 | 407 | 410 | 421 => Self::Misconfigured(failure),
             400..=499 => Self::Refused(failure),
-            500..=599 => Self::Unavailable(failure),
+            500..=599 if retry_after.is_some() => Self::Unavailable(failure),
+            500..=599 => Self::Failed(failure),
             // Redirects are not followed: a webhook must not move silently.
             _ => Self::Misconfigured(failure),
         }
     }
 
-    /// The run did not answer.
+    /// The run got the record and did not answer.
     pub fn no_answer(reason: impl Into<String>) -> Self {
+        Self::Failed(Failure::because(reason))
+    }
+
+    /// The run did not get to the record.
+    pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::Unavailable(Failure::because(reason))
     }
 
@@ -78,9 +97,20 @@ impl Verdict {
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Accepted { .. } => None,
-            Self::Refused(f) | Self::Busy(f) | Self::Unavailable(f) | Self::Misconfigured(f) => f.status,
+            Self::Refused(f) | Self::Busy(f) | Self::Failed(f) | Self::Unavailable(f) | Self::Misconfigured(f) => {
+                f.status
+            }
         }
     }
+}
+
+/// Reads `run` or `error` of an answer. Any JSON will do: these fields are only shown to people.
+pub(super) fn any_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(match Value::deserialize(deserializer)? {
+        Value::Null => None,
+        Value::String(text) => Some(text),
+        other => Some(other.to_string()),
+    })
 }
 
 /// Reads `Retry-After`: seconds, or an HTTP date (RFC 9110, section 10.2.3).
@@ -98,10 +128,11 @@ mod tests {
     use super::*;
 
     fn class(status: u16) -> &'static str {
-        match Verdict::of_status(status, String::new(), None, None) {
+        match Verdict::of_status(status, "", None, None) {
             Verdict::Accepted { .. } => "accepted",
             Verdict::Refused(_) => "refused",
             Verdict::Busy(_) => "busy",
+            Verdict::Failed(_) => "failed",
             Verdict::Unavailable(_) => "unavailable",
             Verdict::Misconfigured(_) => "misconfigured",
         }
@@ -109,11 +140,12 @@ mod tests {
 
     #[test]
     fn only_an_answer_about_the_record_blames_the_record() {
-        let table: [(&[u16], &str); 5] = [
+        let table: [(&[u16], &str); 6] = [
             (&[200, 201, 202, 204], "accepted"),
             (&[400, 402, 406, 411, 413, 415, 418, 422, 451], "refused"),
             (&[409, 425], "busy"),
-            (&[408, 429, 500, 502, 503, 504, 599], "unavailable"),
+            (&[500, 501, 599], "failed"),
+            (&[408, 429, 502, 503, 504], "unavailable"),
             (
                 &[301, 302, 307, 308, 401, 403, 404, 405, 407, 410, 421],
                 "misconfigured",

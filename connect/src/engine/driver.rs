@@ -277,6 +277,6 @@ pub(super) fn item(record: crate::record::Record) -> Item {
         record,
         step: ItemStep::Deliver,
         failures: None,
-        answers: 0,
+        answers: None,
     }
 }

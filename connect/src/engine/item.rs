@@ -23,9 +23,9 @@ pub struct Item {
     pub step: ItemStep,
     /// Why it was not accepted so far.
     pub failures: Option<Failures>,
-    /// Answers of the run when it last had trouble with this record; see
+    /// Answers of the run when it last failed on this record; see
     /// [`Breaker::answers`](crate::deliver::Breaker::answers).
-    pub answers: u64,
+    pub answers: Option<u64>,
 }
 
 /// What is to be done next for a record.
@@ -74,6 +74,11 @@ impl Work {
             origin,
             large: Semaphore::new(LARGE_EVENTS),
         }
+    }
+
+    /// Lets the run end, once no step is under way.
+    pub async fn close(&self) {
+        self.run.close().await;
     }
 
     /// Does one step. `attempt` counts from 1.

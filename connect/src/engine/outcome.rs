@@ -64,7 +64,12 @@ impl Driver {
             StepOutcome::NotBuried(reason) => {
                 self.breaker.abandoned();
                 self.observer.cluster_trouble(&reason);
-                self.again(assignment, ordering_key, item, Failure::because(reason), Counts::No);
+                // The dead letter must still say why the record was given up.
+                let cause = item.failures.as_ref().map(|f| Failure {
+                    status: f.status,
+                    ..Failure::because(&f.reason)
+                });
+                self.again(assignment, ordering_key, item, cause.unwrap_or_default(), Counts::No);
             }
         }
     }
@@ -84,17 +89,24 @@ impl Driver {
                 self.answered();
                 self.again(assignment, ordering_key, item, failure, Counts::Yes);
             }
-            Verdict::Unavailable(failure) => {
-                // The record is to blame only if the run answered others since it last failed.
+            Verdict::Failed(failure) => {
                 let answers = self.breaker.answers();
-                let counts = if answers > item.answers {
-                    Counts::Yes
-                } else {
-                    Counts::No
+                let before = item.answers.replace(answers);
+                // A record that fails again says nothing new about the run, and must not hold up other keys.
+                match before {
+                    Some(_) => self.breaker.abandoned(),
+                    None => self.failed(now, &failure, false),
+                }
+                // The record is to blame only if the run answered others since it last failed.
+                let counts = match answers > before.unwrap_or(0) {
+                    true => Counts::Yes,
+                    false => Counts::No,
                 };
-                item.answers = answers;
-                self.failed(now, &failure, false);
                 self.again(assignment, ordering_key, item, failure, counts);
+            }
+            Verdict::Unavailable(failure) => {
+                self.failed(now, &failure, false);
+                self.again(assignment, ordering_key, item, failure, Counts::No);
             }
             Verdict::Misconfigured(failure) => {
                 self.failed(now, &failure, true);

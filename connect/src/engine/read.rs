@@ -1,16 +1,14 @@
 //! Reading records from the partitions that have room, and committing what is finished.
 
-use super::driver::{Committed, Driver, item};
+use super::driver::{Committed, Driver, Signal, item};
 use super::partition::Partition;
 use super::{EngineError, group};
-use crate::config::Order;
 use crate::ledger::Ledger;
 use crate::record::Record;
-use crate::scheduler::{Assignment, OrderingKey};
+use crate::scheduler::Assignment;
 use rdkafka::consumer::Consumer;
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
-use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
 /// Records that are read from one partition before the next has its turn.
@@ -69,14 +67,16 @@ impl Driver {
                 self.read_again(assignment, from);
                 return;
             }
-            if partition.ledger.take(record.offset, record.timestamp.unwrap_or(0)) {
+            let (key, time) = (record.key.as_deref(), record.timestamp.unwrap_or(0));
+            if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
                 partition.bytes += record.size();
-                let ordering_key = ordering_key(self.settings.order, &self.settings.keys, &record);
                 self.scheduler.push(assignment, ordering_key, item(record));
             } else {
                 self.observer.metrics.skipped.inc();
             }
         }
+        // More records may be there. If these were all skipped, no delivery wakes the driver.
+        let _ = self.sender.send(Signal::Readable(assignment));
     }
 
     /// Whether another record of the partition may be read. Each partition has an equal share of the buffer.
@@ -98,7 +98,7 @@ impl Driver {
         );
         self.seek(&old.topic, old.number, from);
         self.own(Partition {
-            ledger: Ledger::new(from),
+            ledger: Ledger::new(from, self.settings.order),
             bytes: 0,
             committed: None,
             ..old
@@ -181,12 +181,4 @@ impl Driver {
 /// What is committed of a partition: the offset and its metadata.
 fn progress(ledger: &Ledger) -> (i64, String) {
     (ledger.frontier(), ledger.metadata())
-}
-
-fn ordering_key(order: Order, keys: &impl BuildHasher, record: &Record) -> OrderingKey {
-    match (order, &record.key) {
-        (Order::Partition, _) => OrderingKey::Partition,
-        (Order::Key, Some(key)) => OrderingKey::Key(keys.hash_one(key)),
-        (Order::Key, None) | (Order::None, _) => OrderingKey::Single(record.offset),
-    }
 }

@@ -20,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Partitions that are given up as soon as their deliveries have ended.
 pub(super) struct Leaving {
     assignments: Vec<Assignment>,
-    partitions: TopicPartitionList,
+    /// The revocation to answer, which may be empty. `None` if the connector stops: the consumer then leaves by itself.
+    partitions: Option<TopicPartitionList>,
     /// All deliveries have ended.
     drained: bool,
     /// Deliveries that run longer are cut off.
@@ -71,8 +72,7 @@ impl Driver {
             }
         }
         if self.stopping && self.leaving.is_none() && !self.partitions.is_empty() {
-            // No partitions to give up: the consumer does that when it closes.
-            self.leave_later(self.partitions.keys().copied().collect(), TopicPartitionList::new());
+            self.leave_later(self.partitions.keys().copied().collect(), None);
         }
     }
 
@@ -97,14 +97,15 @@ impl Driver {
                 return;
             }
         };
+        let order = self.settings.order;
         for found in committed.elements() {
             let (topic, number) = (found.topic(), found.partition());
             let ledger = match group::offset(found.offset()) {
-                Some(offset) => Ledger::restore(offset, found.metadata()).unwrap_or_else(|e| {
+                Some(offset) => Ledger::restore(offset, order, found.metadata()).unwrap_or_else(|e| {
                     tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
-                    Ledger::new(offset)
+                    Ledger::new(offset, order)
                 }),
-                None => Ledger::new(starts.get(&(topic.to_owned(), number)).copied().unwrap_or(0)),
+                None => Ledger::new(starts.get(&(topic.to_owned(), number)).copied().unwrap_or(0), order),
             };
             let start = Offset::Offset(ledger.frontier());
             let set = partitions.set_partition_offset(topic, number, start);
@@ -222,11 +223,11 @@ impl Driver {
             );
             assignments.iter().for_each(|a| drop(self.forget(*a)));
         }
-        self.leave_later(assignments, partitions);
+        self.leave_later(assignments, Some(partitions));
     }
 
     /// Stops reading these partitions, and gives them up once their deliveries have ended.
-    fn leave_later(&mut self, assignments: Vec<Assignment>, partitions: TopicPartitionList) {
+    fn leave_later(&mut self, assignments: Vec<Assignment>, partitions: Option<TopicPartitionList>) {
         for assignment in &assignments {
             // Records that wait are delivered by the next owner.
             self.scheduler.revoke(*assignment);
@@ -247,8 +248,8 @@ impl Driver {
         for assignment in &leaving.assignments {
             self.forget(*assignment);
         }
-        if leaving.partitions.count() > 0
-            && let Err(e) = group::give_up(&self.group, &leaving.partitions)
+        if let Some(partitions) = &leaving.partitions
+            && let Err(e) = group::give_up(&self.group, partitions)
         {
             tracing::warn!("partitions could not be given up: {e}");
         }
@@ -256,8 +257,7 @@ impl Driver {
 
     /// Answers the rebalances that are left, with no partitions: librdkafka waits for that before it closes.
     pub fn answer_all(&mut self) {
-        let leaving = self.leaving.take().map(|leaving| leaving.partitions);
-        let given = leaving.filter(|partitions| partitions.count() > 0);
+        let given = self.leaving.take().and_then(|leaving| leaving.partitions);
         let answers = given
             .into_iter()
             .map(|partitions| group::give_up(&self.group, &partitions));

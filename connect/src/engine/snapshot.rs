@@ -15,8 +15,8 @@ impl Driver {
     pub fn snapshot(&self) -> Snapshot {
         let mut partitions: Vec<PartitionState> = self
             .partitions
-            .values()
-            .map(|p| PartitionState {
+            .iter()
+            .map(|(assignment, p)| PartitionState {
                 topic: p.topic.clone(),
                 partition: p.number,
                 committed: p.ledger.frontier(),
@@ -26,7 +26,7 @@ impl Driver {
                 unfinished: p.ledger.open(),
                 gap: p.ledger.gap(),
                 metadata_bytes: p.committed.as_ref().map_or(0, |(_, metadata)| metadata.len()),
-                full: !self.has_room(p) && p.in_flight.is_empty(),
+                full: !self.has_room(p) && p.in_flight.is_empty() && !self.scheduler.has_ready(*assignment),
                 stuck: p.lag().is_some_and(|lag| lag > 0) && p.progress.elapsed() > STUCK,
             })
             .collect();

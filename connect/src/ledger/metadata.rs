@@ -1,22 +1,26 @@
 //! The text form of what is finished beyond a committed offset.
 //!
-//! `t1:` + base64url of: CRC-32 over the committed offset and the rest; the number of finished ranges, and for each the
-//! offsets since the last one ended and its length; the number of failed records, and for each the offsets since the
-//! last one and its attempts. All numbers but the checksum are LEB128. The checksum binds the text to its offset: where
-//! an operator moves the group to another offset, the text is void.
+//! `t2:` + base64url of these fields. Checksum and hash have four bytes; the other numbers are LEB128.
+//!
+//! ```text
+//!   checksum | end - committed offset | for each key: offset - previous offset, attempts * 2 + has hash, hash
+//! ```
+//!
+//! The checksum also covers the committed offset and `source.order`. If an operator changes either, the text is void.
 
+use crate::config::Order;
+use crate::scheduler::OrderingKey;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use std::collections::BTreeMap;
+use bytes::Buf;
+use std::collections::BTreeSet;
 
 /// Longest metadata that Kafka stores by default (`offset.metadata.max.bytes`).
 pub const LIMIT: usize = 4096;
 
-const TAG: &str = "t1:";
-/// Failed records whose attempts are kept.
-const MAX_ATTEMPTS: usize = 32;
-/// Bytes that [`LIMIT`] leaves for the content, less what the attempts take at most.
-const RANGE_BYTES: usize = (LIMIT - TAG.len()) / 4 * 3 - 4 - 8 - MAX_ATTEMPTS * 15;
+const TAG: &str = "t2:";
+/// Bytes that [`LIMIT`] leaves for the keys, after the checksum and the end.
+const KEY_BYTES: usize = (LIMIT - TAG.len()) / 4 * 3 - 4 - 10;
 
 /// Why the metadata of a commit is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -24,87 +28,96 @@ pub enum MetadataError {
     /// Another program wrote it.
     #[error("another program wrote it")]
     Foreign,
-    /// It is damaged, or belongs to another offset.
-    #[error("it is damaged or belongs to another offset")]
+    /// It is damaged, or belongs to another offset or order.
+    #[error("it is damaged, or belongs to another offset or source.order")]
     Damaged,
 }
 
-/// Finished ranges (first -> last) and failed attempts (offset -> count).
-type Progress = (BTreeMap<i64, i64>, BTreeMap<i64, u32>);
+/// Every record below `end` is finished, unless its key has a head at or before it.
+pub(super) struct Position {
+    pub end: i64,
+    pub heads: BTreeSet<Head>,
+}
 
-/// Ranges that do not fit are left out, the last ones first: their records would be delivered again.
-pub(super) fn encode(frontier: i64, done: &BTreeMap<i64, i64>, attempts: &BTreeMap<i64, u32>) -> String {
-    if done.is_empty() && attempts.is_empty() {
-        return String::new();
-    }
-    let mut ranges = Vec::new();
-    let mut count = 0;
-    let mut from = frontier;
-    for (&first, &last) in done {
-        let mut one = Vec::with_capacity(20);
-        // The frontier may lie within a range that a former owner finished.
-        let first = first.max(from);
-        put(&mut one, (first - from) as u64);
-        put(&mut one, (last - first) as u64);
-        if ranges.len() + one.len() > RANGE_BYTES {
+/// The first unfinished record of a key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Head {
+    pub offset: i64,
+    pub key: OrderingKey,
+    pub attempts: u32,
+}
+
+/// If a head does not fit, the position ends there. Records beyond it would be delivered again.
+pub(super) fn encode(frontier: i64, order: Order, position: &Position) -> String {
+    let (mut heads, mut from, mut end) = (Vec::new(), frontier, position.end);
+    for head in &position.heads {
+        let before = heads.len();
+        let hash = match head.key {
+            OrderingKey::Key(hash) => Some(hash),
+            OrderingKey::Single(_) | OrderingKey::Partition => None,
+        };
+        put(&mut heads, (head.offset - from) as u64);
+        put(&mut heads, u64::from(head.attempts) * 2 + u64::from(hash.is_some()));
+        heads.extend(hash.into_iter().flat_map(u32::to_be_bytes));
+        if heads.len() > KEY_BYTES {
+            heads.truncate(before);
+            end = head.offset;
             break;
         }
-        ranges.extend(one);
-        count += 1;
-        from = last;
+        from = head.offset;
     }
-    let mut body = Vec::with_capacity(ranges.len() + 16);
-    put(&mut body, count);
-    body.extend(ranges);
-    put(&mut body, attempts.len().min(MAX_ATTEMPTS) as u64);
-    let mut from = frontier;
-    for (&offset, &count) in attempts.iter().take(MAX_ATTEMPTS) {
-        put(&mut body, (offset - from) as u64);
-        put(&mut body, u64::from(count));
-        from = offset;
+    if end == frontier {
+        return String::new();
     }
-    let mut content = checksum(frontier, &body).to_be_bytes().to_vec();
-    content.extend(body);
+    let mut body = Vec::new();
+    put(&mut body, (end - frontier) as u64);
+    body.extend(heads);
+    let content = [&checksum(frontier, order, &body).to_be_bytes(), &body[..]].concat();
     format!("{TAG}{}", URL_SAFE_NO_PAD.encode(content))
 }
 
-pub(super) fn decode(frontier: i64, text: &str) -> Result<Progress, MetadataError> {
+pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Position, MetadataError> {
     if text.is_empty() {
-        return Ok(Progress::default());
+        return Ok(Position {
+            end: frontier,
+            heads: BTreeSet::new(),
+        });
     }
     let content = text.strip_prefix(TAG).ok_or(MetadataError::Foreign)?;
     let content = URL_SAFE_NO_PAD.decode(content).map_err(|_| MetadataError::Damaged)?;
     let (sum, body) = content.split_first_chunk::<4>().ok_or(MetadataError::Damaged)?;
-    if u32::from_be_bytes(*sum) != checksum(frontier, body) {
+    if u32::from_be_bytes(*sum) != checksum(frontier, order, body) {
         return Err(MetadataError::Damaged);
     }
-    parse(frontier, body).ok_or(MetadataError::Damaged)
+    parse(frontier, order, body).ok_or(MetadataError::Damaged)
 }
 
-fn parse(frontier: i64, mut body: &[u8]) -> Option<Progress> {
-    let (mut done, mut attempts) = Progress::default();
-    let mut from = frontier;
-    for _ in 0..get(&mut body)? {
-        let first = from.checked_add_unsigned(get(&mut body)?)?;
-        let last = first.checked_add_unsigned(get(&mut body)?)?;
-        // A ledger never writes ranges that overlap.
-        if first == from && !done.is_empty() {
-            return None;
-        }
-        done.insert(first, last);
-        from = last;
+fn parse(frontier: i64, order: Order, mut body: &[u8]) -> Option<Position> {
+    let end = frontier.checked_add_unsigned(get(&mut body)?)?;
+    let (mut heads, mut offset) = (BTreeSet::new(), frontier);
+    while !body.is_empty() {
+        offset = offset
+            .checked_add_unsigned(get(&mut body)?)
+            .filter(|offset| *offset <= end)?;
+        let number = get(&mut body)?;
+        let hash = (number % 2 == 1).then(|| body.try_get_u32()).transpose().ok()?;
+        heads.insert(Head {
+            offset,
+            key: OrderingKey::of(order, offset, hash),
+            attempts: u32::try_from(number / 2).ok()?,
+        });
     }
-    let mut from = frontier;
-    for _ in 0..get(&mut body)? {
-        from = from.checked_add_unsigned(get(&mut body)?)?;
-        attempts.insert(from, u32::try_from(get(&mut body)?).ok()?);
-    }
-    body.is_empty().then_some((done, attempts))
+    Some(Position { end, heads })
 }
 
-fn checksum(frontier: i64, body: &[u8]) -> u32 {
+fn checksum(frontier: i64, order: Order, body: &[u8]) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     digest.update(&frontier.to_be_bytes());
+    digest.update(match order {
+        Order::Key => b"k",
+        Order::Partition => b"p",
+        Order::None => b"n",
+    });
     digest.update(body);
     digest.finalize() as u32
 }
@@ -115,13 +128,4 @@ fn put(into: &mut Vec<u8>, number: u64) {
 
 fn get(from: &mut &[u8]) -> Option<u64> {
     prost::encoding::decode_varint(from).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn ranges_that_overlap_are_refused() {
-        assert!(super::parse(0, &[2, 0, 3, 1, 1, 0]).is_some());
-        assert!(super::parse(0, &[2, 0, 3, 0, 1, 0]).is_none());
-    }
 }

@@ -1,11 +1,26 @@
 use super::*;
 use proptest::prelude::*;
-use std::collections::BTreeSet;
+
+/// Takes a record whose key is its offset modulo `keys`.
+fn take(ledger: &mut Ledger, offset: i64, keys: i64) -> bool {
+    ledger.take(offset, Some(&(offset % keys).to_be_bytes()), 0).is_some()
+}
+
+fn taken(offsets: impl IntoIterator<Item = i64>, keys: i64) -> Ledger {
+    let mut ledger = Ledger::new(0, Order::Key);
+    assert!(offsets.into_iter().all(|offset| take(&mut ledger, offset, keys)));
+    ledger
+}
+
+fn restarted(ledger: &Ledger) -> Ledger {
+    let metadata = ledger.metadata();
+    assert!(metadata.len() <= LIMIT, "{}", metadata.len());
+    Ledger::restore(ledger.frontier(), ledger.order, &metadata).unwrap()
+}
 
 #[test]
 fn the_lowest_unfinished_offset_is_committed() {
-    let mut ledger = Ledger::new(10);
-    assert!([10, 11, 15, 16].into_iter().all(|o| ledger.take(o, 0)));
+    let mut ledger = taken([10, 11, 15, 16], 100);
     ledger.finish(11);
     ledger.finish(16);
     assert_eq!(ledger.frontier(), 10);
@@ -16,27 +31,21 @@ fn the_lowest_unfinished_offset_is_committed() {
 }
 
 #[test]
-fn work_finished_beyond_a_stuck_record_survives_a_restart() {
-    let mut ledger = Ledger::new(0);
-    for offset in 0..100_000 {
-        ledger.take(offset, 0);
-    }
-    (1..100_000).for_each(|offset| ledger.finish(offset));
+fn a_stuck_key_takes_a_few_bytes_however_many_records_it_has() {
+    let mut ledger = taken(0..100_000, 10);
+    (0..100_000).filter(|o| o % 10 != 0).for_each(|o| ledger.finish(o));
     assert_eq!(ledger.fail(0), 1);
-    let (frontier, metadata) = (ledger.frontier(), ledger.metadata());
-    assert!(frontier == 0 && metadata.len() < 40, "{metadata}");
+    assert!(!ledger.is_full() && ledger.metadata().len() < 30);
 
-    let mut next = Ledger::restore(frontier, &metadata).unwrap();
-    assert!(next.take(0, 0));
-    assert!((1..100_000).all(|offset| !next.take(offset, 0)));
-    assert!(next.take(100_000, 0));
+    let mut next = restarted(&ledger);
+    assert!((0..100_000).all(|offset| take(&mut next, offset, 10) == (offset % 10 == 0)));
+    assert!(take(&mut next, 100_001, 10));
     assert_eq!(next.fail(0), 2);
 }
 
 #[test]
 fn a_log_that_is_read_again_is_read_from_the_lowest_unfinished_record() {
-    let mut ledger = Ledger::new(500);
-    (500..1_000).for_each(|o| assert!(ledger.take(o, 0)));
+    let mut ledger = taken(500..1_000, 1_000);
     (501..1_000).for_each(|o| ledger.finish(o));
     assert_eq!(ledger.rewound(1_000), None);
     assert_eq!(ledger.rewound(990), Some(500), "500 was not accepted");
@@ -44,129 +53,105 @@ fn a_log_that_is_read_again_is_read_from_the_lowest_unfinished_record() {
 }
 
 #[test]
-fn metadata_of_another_offset_or_program_is_void() {
-    let mut ledger = Ledger::new(0);
-    (0..3).for_each(|o| assert!(ledger.take(o, 0)));
-    ledger.finish(1);
-    let metadata = ledger.metadata();
-    assert!(Ledger::restore(0, &metadata).is_ok());
-    assert_eq!(Ledger::restore(1, &metadata), Err(MetadataError::Damaged));
-    assert_eq!(
-        Ledger::restore(0, &metadata[..metadata.len() - 1]),
-        Err(MetadataError::Damaged)
-    );
-    assert_eq!(Ledger::restore(0, "made by hand"), Err(MetadataError::Foreign));
+fn metadata_of_another_offset_order_or_program_is_void() {
+    let metadata = taken(0..3, 3).metadata();
+    let error = |offset, order, text: &str| Ledger::restore(offset, order, text).err();
+    let damaged = Some(MetadataError::Damaged);
+    assert_eq!(error(0, Order::Key, &metadata), None);
+    assert_eq!(error(1, Order::Key, &metadata), damaged);
+    assert_eq!(error(0, Order::None, &metadata), damaged);
+    assert_eq!(error(0, Order::Key, &metadata[..metadata.len() - 1]), damaged);
+    assert_eq!(error(0, Order::Key, "made by hand"), Some(MetadataError::Foreign));
+}
+
+/// With another hash, the records that a stored commit leaves unfinished would be skipped.
+#[test]
+fn the_hash_of_a_key_never_changes() {
+    let key = Ledger::new(0, Order::Key).take(0, Some(b"123456789"), 0);
+    assert_eq!(key, Some(OrderingKey::Key(0xe306_9283)));
 }
 
 #[test]
-fn progress_on_records_that_left_the_log_is_forgotten() {
-    let mut ledger = Ledger::new(0);
-    (0..4).for_each(|o| assert!(ledger.take(o, 0)));
-    ledger.finish(2);
-    ledger.fail(1);
-    // Retention deletes the records up to 9 before the next owner reads.
-    let mut next = Ledger::restore(0, &ledger.metadata()).unwrap();
-    assert!(next.take(10, 0));
-    assert_eq!((next.frontier(), next.metadata().as_str()), (10, ""));
-}
-
-#[test]
-fn metadata_never_exceeds_what_kafka_stores() {
-    let mut ledger = Ledger::new(0);
-    let far = |n: i64| n * 4_000_000_000;
-    (0..2_000).for_each(|n| assert!(ledger.take(far(n), 0)));
-    (0..2_000).filter(|n| n % 2 == 1).for_each(|n| ledger.finish(far(n)));
-    (0..2_000)
-        .filter(|n| n % 2 == 0)
-        .for_each(|n| assert_eq!(ledger.fail(far(n)), 1));
+fn a_full_ledger_fits_a_commit() {
+    let mut ledger = taken((0..MAX_KEYS as i64).map(|n| n * 10_000), i64::MAX);
     assert!(ledger.is_full());
-    let metadata = ledger.metadata();
-    assert!(metadata.len() <= LIMIT, "{}", metadata.len());
-    assert!(Ledger::restore(0, &metadata).is_ok());
+    assert_eq!(restarted(&ledger).inherited_end, ledger.next());
+    ledger.finish(0);
+    assert!(!ledger.is_full());
 }
 
 #[test]
-fn a_partition_that_was_given_up_full_is_read_on() {
-    let mut ledger = Ledger::new(0);
-    (0..2_000).for_each(|o| assert!(ledger.take(o, 0)));
-    (0..2_000).filter(|o| o % 2 == 1).for_each(|o| ledger.finish(o));
-    assert!(ledger.is_full());
-    let mut next = Ledger::restore(0, &ledger.metadata()).unwrap();
-    for offset in 0..2_000 {
-        assert!(!next.is_full(), "nothing is read at {offset}");
-        if next.take(offset, 0) {
-            next.finish(offset);
-        }
-    }
-    assert_eq!(next.frontier(), 2_000);
+fn keys_that_do_not_fit_a_commit_are_not_skipped() {
+    let offsets = || (0..2_000).map(|n| n * 4_000_000_000);
+    let mut next = restarted(&taken(offsets(), i64::MAX));
+    assert!(offsets().all(|offset| take(&mut next, offset, i64::MAX)));
 }
 
 #[derive(Debug, Clone)]
 enum Step {
-    Take { gap: i64 },
-    Finish { which: usize },
-    Fail { which: usize },
+    Read,
+    Finish(usize),
+    Fail(usize),
+    /// Compaction or retention removes a record that this owner has not read.
+    Delete(usize),
     Restart,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
-        4 => prop_oneof![3 => Just(0), 1 => 1..5_i64].prop_map(|gap| Step::Take { gap }),
-        4 => any::<usize>().prop_map(|which| Step::Finish { which }),
-        1 => any::<usize>().prop_map(|which| Step::Fail { which }),
-        1 => Just(Step::Restart),
+        12 => Just(Step::Read),
+        6 => any::<usize>().prop_map(Step::Finish),
+        2 => any::<usize>().prop_map(Step::Fail),
+        1 => (0..4_usize).prop_map(Step::Delete),
+        2 => Just(Step::Restart),
     ];
-    prop::collection::vec(step, 0..120)
+    prop::collection::vec(step, 0..300)
 }
 
 proptest! {
-    /// Against a model that remembers every record: nothing unfinished lies below the frontier, nothing finished is
-    /// delivered again after a restart, and the commit's text holds the whole state.
+    /// Compares with a model that remembers every record. A restart may come before the last one has caught up.
     #[test]
-    fn nothing_unfinished_is_skipped_and_nothing_finished_repeats(steps in steps()) {
-        let mut log: Vec<i64> = Vec::new();
-        let mut finished = BTreeSet::new();
-        let mut open: Vec<i64> = Vec::new();
-        let mut ledger = Ledger::new(0);
+    fn nothing_unfinished_is_skipped_and_nothing_finished_repeats(
+        order in prop_oneof![3 => Just(Order::Key), 1 => Just(Order::Partition), 1 => Just(Order::None)],
+        mut log in prop::collection::btree_map(0..150_i64, prop::option::weighted(0.8, [0..5_u8]), 0..100),
+        steps in steps(),
+    ) {
+        let (mut finished, mut attempts) = (BTreeSet::new(), HashMap::new());
+        let mut open = BTreeMap::<OrderingKey, BTreeSet<i64>>::new();
+        let mut ledger = Ledger::new(0, order);
         for step in steps {
+            let heads: Vec<i64> = open.values().filter_map(|offsets| offsets.first().copied()).collect();
             match step {
-                Step::Take { gap } => {
-                    let offset = log.last().map_or(0, |last| last + 1) + gap;
-                    log.push(offset);
-                    prop_assert!(ledger.take(offset, 0));
-                    open.push(offset);
+                Step::Read => if let Some((&offset, key)) = log.range(ledger.next()..).next() {
+                    let taken = ledger.take(offset, key.as_ref().map(|key| &key[..]), 0);
+                    prop_assert_eq!(taken.is_some(), !finished.contains(&offset));
+                    if let Some(key) = taken {
+                        prop_assert_eq!(ledger.attempts(offset), attempts.get(&offset).copied().unwrap_or(0));
+                        open.entry(key).or_default().insert(offset);
+                    }
                 }
-                Step::Finish { which } if !open.is_empty() => {
-                    let offset = open.remove(which % open.len());
+                Step::Finish(which) if !heads.is_empty() => {
+                    let offset = heads[which % heads.len()];
                     ledger.finish(offset);
                     finished.insert(offset);
+                    open.values_mut().for_each(|offsets| offsets.retain(|o| *o != offset));
                 }
-                Step::Fail { which } if !open.is_empty() => {
-                    ledger.fail(open[which % open.len()]);
+                Step::Fail(which) if !heads.is_empty() => {
+                    let offset = heads[which % heads.len()];
+                    ledger.fail(offset);
+                    *attempts.entry(offset).or_default() += 1;
                 }
-                Step::Finish { .. } | Step::Fail { .. } => {}
+                Step::Finish(_) | Step::Fail(_) => {}
+                Step::Delete(which) => if let Some((&offset, _)) = log.range(ledger.next()..).nth(which) {
+                    log.remove(&offset);
+                }
                 Step::Restart => {
-                    let from = ledger.frontier();
-                    let mut next = Ledger::restore(from, &ledger.metadata()).unwrap();
+                    ledger = restarted(&ledger);
                     open.clear();
-                    for &offset in log.iter().filter(|o| **o >= from) {
-                        let again = next.take(offset, 0);
-                        prop_assert_eq!(again, !finished.contains(&offset));
-                        prop_assert_eq!(next.attempts(offset), ledger.attempts(offset));
-                        if again {
-                            open.push(offset);
-                        }
-                    }
-                    ledger = next;
                 }
             }
-            prop_assert!(log.iter().all(|o| *o >= ledger.frontier() || finished.contains(o)));
-            prop_assert_eq!(ledger.open(), open.len());
+            prop_assert!(log.range(..ledger.frontier()).all(|(offset, _)| finished.contains(offset)));
+            prop_assert_eq!(ledger.open(), open.values().flatten().count());
         }
-    }
-
-    #[test]
-    fn any_text_is_refused_or_read(offset in any::<i64>(), text in "(t1:)?[A-Za-z0-9_-]{0,80}") {
-        let _ = Ledger::restore(offset, &text);
     }
 }

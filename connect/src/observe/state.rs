@@ -1,5 +1,6 @@
 //! The engine's state, as `/state` shows it.
 
+use crate::ledger::MAX_KEYS;
 use crate::record::Failures;
 use serde::Serialize;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ pub struct PartitionState {
     pub gap: i64,
     /// Length of the commit's metadata: 4,096 bytes at most.
     pub metadata_bytes: usize,
-    /// It is read no further, because its buffer is full of records that wait behind failed ones.
+    /// It is read no further, because too many records or keys wait behind failed records.
     pub full: bool,
     /// It has records, and none was finished for a minute.
     pub stuck: bool,
@@ -93,7 +94,7 @@ impl Snapshot {
             let first = self.waiting.iter().find(|w| w.id.starts_with(&prefix));
             let first = first.map_or("failed records", |w| &w.id);
             obstacles.push(format!(
-                "{} {}: its buffer is full behind {first}",
+                "{} {}: reading stopped behind {first}: source.buffer is full, or {MAX_KEYS} keys wait",
                 p.topic, p.partition
             ));
         }

@@ -2,6 +2,7 @@
 
 use super::Attempt;
 use crate::config::{ConfigError, KeyTrace, Observe};
+use crate::deliver::Verdict;
 use crate::engine::StepOutcome;
 use crate::event::HeaderList;
 use parking_lot::Mutex;
@@ -80,13 +81,14 @@ impl Trace {
                     set("schema", schema.id.clone());
                 }
                 match verdict {
-                    crate::deliver::Verdict::Accepted { run } => {
+                    Verdict::Accepted { run } => {
                         run.iter().for_each(|run| set("run", run.as_str().into()));
                     }
-                    crate::deliver::Verdict::Refused(f)
-                    | crate::deliver::Verdict::Busy(f)
-                    | crate::deliver::Verdict::Unavailable(f)
-                    | crate::deliver::Verdict::Misconfigured(f) => {
+                    Verdict::Refused(f)
+                    | Verdict::Busy(f)
+                    | Verdict::Failed(f)
+                    | Verdict::Unavailable(f)
+                    | Verdict::Misconfigured(f) => {
                         f.status.iter().for_each(|status| set("status", (*status).into()));
                         set("error", f.reason.as_str().into());
                     }

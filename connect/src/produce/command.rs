@@ -16,6 +16,8 @@ pub struct PublishSummary {
     pub published: u64,
     /// Records that are not, or may not be.
     pub failed: u64,
+    /// The cluster refused the user, or its right to write.
+    pub denied: bool,
     /// The input was not read to its end.
     pub interrupted: bool,
 }
@@ -52,6 +54,7 @@ pub async fn publish_input(
             Answer::Stored { .. } => summary.published += 1,
             Answer::Failed { .. } => summary.failed += 1,
         }
+        summary.denied |= answer.status() == 403;
         if !quiet || answer.status() != 200 {
             // Who reads the answers may have seen enough. The records are published all the same.
             let _ = io::stdout().write_all(answer.line().as_bytes());

@@ -2,7 +2,8 @@
 
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
-use crate::librdkafka::{self, sentence};
+use crate::engine::EngineError;
+use crate::librdkafka::{self, is_refused_sign_in, sentence};
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rdkafka::bindings::{rd_kafka_message_status, rd_kafka_msg_status_t};
@@ -184,8 +185,8 @@ fn headers(record: &OutgoingRecord) -> OwnedHeaders {
 /// Receives librdkafka's callbacks, on the producer's own thread.
 #[derive(Debug, Default)]
 struct Callbacks {
-    /// What the client reported last of its connections. It explains why records time out.
-    trouble: Mutex<Option<String>>,
+    /// What the client reported last of its connections. It explains why records time out or are purged.
+    trouble: Mutex<Option<(RDKafkaErrorCode, String)>>,
 }
 
 impl ClientContext for Callbacks {
@@ -193,8 +194,14 @@ impl ClientContext for Callbacks {
         librdkafka::write(level, facility, message);
     }
 
-    fn error(&self, _: KafkaError, reason: &str) {
-        *self.trouble.lock() = Some(reason.to_owned());
+    fn error(&self, error: KafkaError, reason: &str) {
+        // "All brokers are down" follows other errors, and would hide them.
+        if let Some(code) = error
+            .rdkafka_error_code()
+            .filter(|code| *code != RDKafkaErrorCode::AllBrokersDown)
+        {
+            *self.trouble.lock() = Some((code, reason.to_owned()));
+        }
     }
 }
 
@@ -214,12 +221,17 @@ impl ProducerContext for Callbacks {
                 // SAFETY: the message lives as long as this callback.
                 let status = unsafe { rd_kafka_message_status(message.ptr()) };
                 let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
-                let reason = match (code, &*self.trouble.lock()) {
-                    (RDKafkaErrorCode::MessageTimedOut, Some(trouble)) => format!("{}: {trouble}", sentence(code)),
-                    _ => sentence(code),
-                };
                 let possibly = status != rd_kafka_msg_status_t::RD_KAFKA_MSG_STATUS_NOT_PERSISTED;
-                Err(PublishError::of(code, possibly, reason))
+                let has_cause = matches!(code, RDKafkaErrorCode::MessageTimedOut | RDKafkaErrorCode::PurgeQueue);
+                Err(match self.trouble.lock().clone().filter(|_| has_cause) {
+                    Some((cause, why))
+                        if !possibly && (EngineError::is_denial(cause) || is_refused_sign_in(cause, &why)) =>
+                    {
+                        PublishError::Denied(why)
+                    }
+                    Some((_, why)) => PublishError::of(code, possibly, format!("{}: {why}", sentence(code))),
+                    None => PublishError::of(code, possibly, sentence(code)),
+                })
             }
         };
         // The caller no longer waits for it.

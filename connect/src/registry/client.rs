@@ -54,7 +54,7 @@ impl RegistryClient {
         let invalid = |what: String| ConfigError::Invalid(format!("registry.{what}"));
         let base = Url::parse(&config.url).map_err(|e| invalid(format!("url: {e}")))?;
         if !matches!(base.scheme(), "http" | "https") {
-            return Err(invalid(format!("url {:?}: use http:// or https://", config.url)));
+            return Err(invalid("url: use http:// or https://".into()));
         }
         if !base.username().is_empty() || base.password().is_some() {
             return Err(invalid("url holds a user name or password: use registry.auth".into()));

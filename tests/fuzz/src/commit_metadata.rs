@@ -1,8 +1,9 @@
 //! Metadata of an offset commit, which any member of the group can write. The first eight bytes are the committed
-//! offset.
+//! offset, which also selects the order.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tessaridb_connect::config::Order;
 use tessaridb_connect::ledger::{LIMIT, Ledger};
 
 /// If a ledger accepts the metadata, it must continue from there, and its state can be committed again.
@@ -11,14 +12,16 @@ pub(crate) fn run(data: &[u8]) {
         return;
     };
     let offset = i64::from_be_bytes(*offset) & (i64::MAX >> 1);
-    let _ = Ledger::restore(offset, &String::from_utf8_lossy(content));
-    let Ok(mut ledger) = Ledger::restore(offset, &sealed(offset, content)) else {
+    let (order, letter) = [(Order::Key, b"k"), (Order::Partition, b"p"), (Order::None, b"n")][offset as usize % 3];
+    let _ = Ledger::restore(offset, order, &String::from_utf8_lossy(content));
+    let Ok(mut ledger) = Ledger::restore(offset, order, &sealed(offset, letter, content)) else {
         return;
     };
     for n in 0..64 {
         // Some records were deleted before they were read.
         let record = offset + n + (n / 8) * 3;
-        if ledger.take(record, 0) {
+        let key = [n as u8 % 7];
+        if ledger.take(record, (n % 5 > 0).then_some(&key), 0).is_some() {
             match record % 4 {
                 0 => drop(ledger.fail(record)),
                 1 => {}
@@ -28,14 +31,14 @@ pub(crate) fn run(data: &[u8]) {
     }
     let text = ledger.metadata();
     assert!(text.len() <= LIMIT, "{} characters", text.len());
-    let again = Ledger::restore(ledger.frontier(), &text).expect("what a ledger wrote");
+    let again = Ledger::restore(ledger.frontier(), order, &text).expect("what a ledger wrote");
     assert_eq!(again.metadata(), text);
 }
 
 /// `content` as a ledger's metadata, with the correct checksum, which random bytes would never have.
-fn sealed(offset: i64, content: &[u8]) -> String {
-    let covered = [&offset.to_be_bytes(), content].concat();
+fn sealed(offset: i64, order: &[u8], content: &[u8]) -> String {
+    let covered = [&offset.to_be_bytes(), order, content].concat();
     let checksum = crc_fast::crc32_iscsi(&covered);
     let bytes = [&checksum.to_be_bytes(), content].concat();
-    format!("t1:{}", URL_SAFE_NO_PAD.encode(bytes))
+    format!("t2:{}", URL_SAFE_NO_PAD.encode(bytes))
 }

@@ -172,14 +172,19 @@ impl Broker {
 
     /// The offset that a group has committed of partition 0.
     pub fn committed(&self, group: &str, topic: &str) -> Offset {
+        self.commits(group, topic, 1).elements()[0].offset()
+    }
+
+    /// The commits of a group for the first `count` partitions.
+    pub fn commits(&self, group: &str, topic: &str, count: i32) -> TopicPartitionList {
         let consumer: BaseConsumer = self.client().set("group.id", group).create().expect("a consumer");
-        let mut partition = TopicPartitionList::new();
-        partition.add_partition(topic, 0);
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition_range(topic, 0, count - 1);
         // Apache Kafka refuses the first request for a group while it looks for the coordinator.
         let start = Instant::now();
         loop {
-            match consumer.committed_offsets(partition.clone(), TIMEOUT) {
-                Ok(committed) => return committed.elements()[0].offset(),
+            match consumer.committed_offsets(partitions.clone(), TIMEOUT) {
+                Ok(committed) => return committed,
                 Err(e) if start.elapsed() > TIMEOUT => panic!("no committed offset: {e}"),
                 Err(_) => std::thread::sleep(Duration::from_millis(100)),
             }

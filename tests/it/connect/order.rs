@@ -4,9 +4,12 @@ use super::file::until;
 use super::{Broker, Connector, Reply, Run};
 use crate::cluster::Cluster;
 use crate::process::TIMEOUT;
-use rdkafka::Offset;
 use rdkafka::producer::{BaseRecord, Producer};
-use serde_json::json;
+use rdkafka::{Offset, TopicPartitionList};
+use serde_json::{Value, json};
+use std::cell::Cell;
+use tessaridb_connect::config::Order;
+use tessaridb_connect::ledger::Ledger;
 
 /// The configuration of a connector that reads `topic`.
 fn file(topic: &str, run: &Run) -> String {
@@ -32,6 +35,19 @@ fn check(run: &Run, count: usize, keys: usize) {
     }
 }
 
+/// Whether one of the commits says that the event's record is finished.
+fn is_committed(event: &Value, commits: &TopicPartitionList) -> bool {
+    let text = |name: &str| event[name].as_str().expect(name);
+    let offset = text("kafkaoffset").parse().expect("an offset");
+    commits.elements().iter().any(|commit| match commit.offset() {
+        Offset::Offset(from) if event["kafkapartition"] == commit.partition() => {
+            let mut ledger = Ledger::restore(from, Order::Key, commit.metadata()).expect("metadata of a ledger");
+            ledger.take(offset, Some(text("subject").as_bytes()), 0).is_none()
+        }
+        _ => false,
+    })
+}
+
 fn number(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |n| n.parse().expect("a number"))
 }
@@ -53,14 +69,24 @@ fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() 
     broker.produce(&topic, records(count, keys));
     // The group needs some seconds to notice a killed member. Kill the next one only after records flow again.
     let kills = number("CONNECT_KILLS", 5);
+    let mut at_kills = Vec::new();
     for kill in 1..=kills {
         run.accepted(count * kill / (kills + 1));
         let victim = &mut connectors[kill % 3];
         victim.kill();
+        at_kills.push((broker.commits("killed", &topic, 6), run.book().repeated.len()));
         victim.restart();
     }
     run.accepted(count);
     check(&run, count, keys);
+    // Only what was in flight, or accepted since the last commit, may come again.
+    for (commits, before) in at_kills {
+        let book = run.book();
+        let needless = book.repeated[before..]
+            .iter()
+            .find(|event| is_committed(event, &commits));
+        assert_eq!(needless, None);
+    }
     println!("{count} records, {kills} kills, {} duplicates", run.book().duplicates());
 }
 
@@ -76,27 +102,34 @@ fn partitions_of_other_brokers_are_drained_first_too() {
 
 /// `CONNECT_MOVES` scales the test.
 fn move_partitions(broker: &Broker) {
-    let (count, moves) = (number("CONNECT_RECORDS", 10_000), number("CONNECT_MOVES", 6));
+    let moves = number("CONNECT_MOVES", 6);
     let topic = broker.topic("moved", 6);
     let run = Run::start();
     let file = file(&topic, &run);
     let first = Connector::start(broker, "moved", &file);
-    broker.produce(&topic, records(count, 200));
+    // Records keep coming while the test waits for a move.
+    let count = Cell::new(0);
+    let partitions = |state: &Value| {
+        let before = count.replace(count.get() + 200);
+        broker.produce(&topic, records(count.get(), 200).skip(before));
+        state["partitions"].as_array().map_or(0, Vec::len)
+    };
     let mut logs = String::new();
     for _ in 0..moves {
         let mut second = Connector::start(broker, "moved", &file);
-        second.wait("it has partitions", |state| {
-            state["partitions"].as_array().is_some_and(|p| !p.is_empty())
-        });
+        second.wait("it has partitions", |state| partitions(state) > 0);
         // 130: the cluster did not accept the last offsets in time.
         assert!(matches!(second.terminate().code(), Some(0 | 130)), "{}", second.log());
         logs += &second.log();
-        first.wait("it has all partitions again", |state| {
-            state["partitions"].as_array().is_some_and(|p| p.len() == 6)
-        });
+        first.wait("it has all partitions again", |state| partitions(state) == 6);
     }
-    run.accepted(count);
-    check(&run, count, 200);
+    run.accepted(count.get());
+    check(&run, count.get(), 200);
+    println!(
+        "{} records, {moves} moves, {} duplicates",
+        count.get(),
+        run.book().duplicates()
+    );
     logs += &first.log();
     // If the machine stalls for seconds, a delivery or commit may fail. The connector reports that.
     if !["cut off", "commit:", "not committed"]
@@ -138,26 +171,48 @@ fn refuse_a_key(broker: &Broker) {
         _ => Reply::Status(202),
     });
     let mut connector = Connector::start(broker, "refused", &file(&topic, &run));
-    broker.produce(&topic, records(5_000, 50));
-    run.accepted(4_900);
+    broker.produce(&topic, records(15_000, 10));
+    run.accepted(13_500);
     assert!(connector.terminate().success(), "{}", connector.log());
     let before = run.book().deliveries;
+    assert!(
+        13_500 * 100 / before >= 95,
+        "the other keys got 13,500 of {before} deliveries"
+    );
 
     connector.restart();
     connector.wait("the refused record waits", |state| state["waiting"][0]["status"] == 422);
-    broker.produce(&topic, [("k1".to_owned(), "100".to_owned())]);
-    run.accepted(4_901);
+    broker.produce(&topic, [("k1".to_owned(), "1500".to_owned())]);
+    run.accepted(13_501);
     run.judge(|_| Reply::Status(202));
-    run.accepted(5_001);
+    run.accepted(15_001);
     let book = run.book();
     assert_eq!(book.duplicates(), 0);
     assert!(
-        book.deliveries - before < 200,
+        book.deliveries - before < 1_600,
         "{} deliveries after the restart",
         book.deliveries - before
     );
     drop(book);
-    check(&run, 5_001, 50);
+    check(&run, 15_001, 10);
+}
+
+#[test]
+fn a_standby_takes_over_with_an_eager_assignor() {
+    let broker = Broker::start();
+    let topic = broker.topic("eager", 1);
+    let run = Run::start();
+    let file = format!("partition.assignment.strategy = \"range\"\n{}", file(&topic, &run));
+    let mut connectors = [0, 1].map(|_| {
+        let connector = Connector::start(&broker, "eager", &file);
+        connector.wait("it has joined", |state| state["assigned"] == true);
+        connector
+    });
+    // The first one may not have shown its revocation yet.
+    let second_owns = until("its state", || connectors[1].state())["partitions"][0].is_object();
+    connectors[usize::from(second_owns)].terminate();
+    broker.produce(&topic, records(1, 1));
+    run.accepted(1);
 }
 
 #[test]

@@ -81,6 +81,36 @@ fn a_connector_that_is_refused_names_the_same_commands() {
 }
 
 #[test]
+fn publishing_without_the_right_to_write_is_refused_for_good() {
+    let node = node();
+    let connector = connector(&node);
+    let publish = || connector.run("produce", &["--topic", "shop.orders.others"], "{\"value\": 1}\n");
+    let output = publish();
+    assert_eq!(output.status, Some(3), "{}{}", output.out, output.errors);
+    assert!(output.out.contains("\"status\":403"), "{}", output.out);
+    grants(&output.errors).iter().for_each(|grant| own(&node, grant));
+    assert_eq!(publish().status, Some(0));
+}
+
+#[test]
+fn errors_in_the_file_show_no_secret() {
+    let node = Process::with_database();
+    for settings in [
+        "sasl.pasword = \"s3cret\"",
+        "sasl.jaas.config = \"s3cret\"",
+        "linger.ms = { file = \"secret\" }",
+        "[registry]\nurl = \"http://user:s3cret@127.0.0.1:1\"",
+        "[registry]\nurl = \"ftp://user:s3cret@127.0.0.1:1\"",
+    ] {
+        let connector = ConnectorFile::new(&node, &format!("{settings}\n[produce]\ntopics = [\"t\"]"));
+        std::fs::write(connector.dir.path().join("secret"), "s3cret").expect("a file");
+        let output = connector.run("check", &[], "");
+        let text = output.out + &output.errors;
+        assert!(output.status != Some(0) && !text.contains("s3cret"), "{text}");
+    }
+}
+
+#[test]
 fn a_wrong_password_is_named() {
     let node = node();
     let connector = connector(&node);
@@ -108,5 +138,5 @@ fn check_finds_what_is_not_there() {
             .out
             .contains("failed  topic missing: the cluster has no such topic")
     );
-    assert!(output.out.contains("failed  run http://127.0.0.1:1/runs: "));
+    assert!(output.out.contains("failed  run http://127.0.0.1:1: "));
 }

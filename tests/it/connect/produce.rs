@@ -57,6 +57,32 @@ fn node() -> Process {
 }
 
 #[test]
+fn a_key_goes_to_the_partition_that_java_clients_choose() {
+    let node = node();
+    let connector = ConnectorFile::new(&node, "[produce]\ntopics = [\"payments\"]");
+    // The murmur2 hashes that Kafka's own tests expect.
+    let hashes = [
+        ("21", -973_932_308),
+        ("foobar", -790_332_482),
+        ("a-little-bit-long-string", -985_981_536),
+        ("abc", 479_470_107),
+    ];
+    for (key, hash) in hashes {
+        let answer = connector
+            .run(
+                "produce",
+                &["--topic", "payments"],
+                &format!("{{\"key\": \"{key}\", \"value\": 1}}\n"),
+            )
+            .out;
+        assert!(
+            answer.contains(&format!("\"partition\":{}", (hash & i32::MAX) % 3)),
+            "{key}: {answer}"
+        );
+    }
+}
+
+#[test]
 fn records_and_events_are_published_over_http() {
     let node = node();
     let (client, running) = Client::start(&node, "");

@@ -58,7 +58,9 @@ fn dead_letters_are_copied_back_once_and_as_they_were() {
     let listed = ours.run("redrive", &["--dry-run"], "");
     assert_eq!(listed.status, Some(0), "{}", listed.errors);
     assert!(
-        listed.out.contains("payments-2-0  key \"a\"  it is bad"),
+        listed
+            .out
+            .contains("payments-2-0  key \"a\"  422 Unprocessable Entity: it is bad"),
         "{}",
         listed.out
     );

@@ -43,6 +43,8 @@ pub struct Book {
     pub accepted: HashMap<String, u32>,
     /// Accepted values of each key, in order, without repetitions.
     pub by_key: HashMap<String, Vec<Value>>,
+    /// Events that arrived after they had been accepted.
+    pub repeated: Vec<Value>,
     /// Number of deliveries, including those that were not accepted.
     pub deliveries: usize,
     /// Number of events that arrived while another one of the same key was in progress.
@@ -117,6 +119,9 @@ async fn take(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
     {
         let mut book = shared.book.lock().expect("no panic");
         book.deliveries += 1;
+        if book.accepted.contains_key(event["id"].as_str().expect("an id")) {
+            book.repeated.push(event.clone());
+        }
         let busy = book.busy.entry(key.clone()).or_default();
         *busy += 1;
         if *busy > 1 {

@@ -55,7 +55,7 @@ fn a_run_that_refuses_the_credentials_costs_no_record() {
 fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
     let broker = Broker::start();
     let (topic, dead) = (broker.topic("alone", 1), broker.topic("alone_dead", 1));
-    let run = Run::judging(|_| Reply::Status(503));
+    let run = Run::judging(|_| Reply::Status(500));
     let mut connector = Connector::start(&broker, "alone", &file(&topic, &run.url, &dead));
     broker.produce(&topic, records(1));
     // More than the maximal number of attempts, in each run of the connector.
@@ -67,6 +67,33 @@ fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
         connector.restart();
     }
     run.judge(|_| Reply::Status(202));
+    run.accepted(1);
+}
+
+#[test]
+fn a_run_that_limits_its_rate_costs_no_record() {
+    let broker = Broker::start();
+    let (topic, dead) = (broker.topic("limited", 1), broker.topic("limited_dead", 1));
+    let run = Run::judging(|_| Reply::Status([202, 429, 503][rand::random_range(0..3)]));
+    let _connector = Connector::start(&broker, "limited", &file(&topic, &run.url, &dead));
+    broker.produce(&topic, records(60));
+    run.accepted(60);
+}
+
+#[test]
+fn records_that_keep_failing_hold_up_no_other_key() {
+    let broker = Broker::start();
+    let topic = broker.topic("failing", 1);
+    let run = Run::judging(|event| match event["data"]["value"].as_i64() {
+        Some(..30) => Reply::Status(500),
+        _ => Reply::Status(202),
+    });
+    // If each of them doubled the pause between probes, the last record would wait for hours.
+    let file = file(&topic, &run.url, "none").replace("500ms", "1h");
+    broker.produce(&topic, records(30));
+    let _connector = Connector::start(&broker, "failing", &file);
+    until("they are tried again", || (run.book().deliveries > 33).then_some(()));
+    broker.produce(&topic, records(31).skip(30));
     run.accepted(1);
 }
 
@@ -196,7 +223,17 @@ fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
     broker.produce(&topic, records(10).skip(1));
     connector.wait("deliveries stop", |state| state["run"]["reason"].is_string());
     broker.topic("probed_dead", 1);
-    assert_eq!(broker.read(&dead, 1).len(), 1);
+    let letter = broker.read(&dead, 1).remove(0);
+    let status = letter
+        .headers()
+        .expect("headers")
+        .iter()
+        .find(|h| h.key == "tessari.status");
+    assert_eq!(
+        status.and_then(|h| h.value),
+        Some(&b"422"[..]),
+        "the letter keeps its cause"
+    );
     run.judge(|_| Reply::Status(202));
     run.accepted(9);
 }

@@ -1,0 +1,139 @@
+use super::*;
+use crate::deliver::Failure;
+use futures::future::join_all;
+
+fn event(id: &str) -> Event {
+    Event {
+        id: id.into(),
+        source: "/kafka/c/t".into(),
+        traceparent: String::new(),
+        body: format!("{{\"id\":\"{id}\"}}").into(),
+        key: None,
+        schema: None,
+    }
+}
+
+fn shell(script: &str) -> ExecRun {
+    ExecRun::new(
+        vec!["sh".into(), "-c".into(), script.into()],
+        Duration::from_secs(20),
+        None,
+    )
+}
+
+#[tokio::test]
+async fn answers_may_come_in_any_order() {
+    let run = shell(
+        r#"read a; read b; echo "${b%\}},\"status\":200,\"run\":\"second\"}"; echo "${a%\}},\"status\":422,\"error\":\"no\"}""#,
+    );
+    let (event_1, event_2) = (event("1"), event("2"));
+    let (first, second) = tokio::join!(run.deliver(&event_1), run.deliver(&event_2));
+    assert_eq!(
+        first,
+        Verdict::Refused(Failure {
+            status: Some(422),
+            reason: "422 Unprocessable Entity: no".into(),
+            retry_after: None
+        })
+    );
+    assert_eq!(
+        second,
+        Verdict::Accepted {
+            run: Some("second".into())
+        }
+    );
+}
+
+#[tokio::test]
+async fn a_command_that_ended_is_started_again() {
+    let run = shell(r#"read a; echo "${a%\}},\"status\":202}"; read b; exit 3"#);
+    assert_eq!(run.deliver(&event("1")).await, Verdict::Accepted { run: None });
+    assert_eq!(run.deliver(&event("2")).await, Verdict::Accepted { run: None });
+}
+
+#[tokio::test]
+async fn a_command_that_cannot_be_started_is_a_wrong_configuration() {
+    let run = ExecRun::new(vec!["/no/such/command".into()], Duration::from_secs(5), None);
+    assert!(matches!(run.deliver(&event("1")).await, Verdict::Misconfigured(_)));
+}
+
+#[tokio::test]
+async fn a_line_that_repeats_the_event_accepts_nothing() {
+    let run = shell(r#"read a; echo "$a"; exit 1"#);
+    assert!(matches!(run.deliver(&event("1")).await, Verdict::Failed(f) if f.reason.contains("exit status: 1")));
+}
+
+#[tokio::test]
+async fn messages_of_a_command_may_hold_any_bytes() {
+    let script = r#"read a; printf '\377\376\n' >&2; echo "${a%\}},\"status\":202}""#;
+    let command = vec!["sh".into(), "-c".into(), script.into()];
+    let run = ExecRun::new(command, Duration::from_secs(20), Some(Terminal::default()));
+    assert_eq!(run.deliver(&event("1")).await, Verdict::Accepted { run: None });
+}
+
+#[tokio::test]
+async fn a_command_that_hangs_is_started_again() {
+    let script = r#"[ -e "$0" ] && { read a; echo "${a%\}},\"status\":202}"; }; touch "$0"; exec sleep 1000"#;
+    let folder = tempfile::tempdir().unwrap();
+    let mark = folder.path().join("mark").to_str().unwrap().to_owned();
+    let command = vec!["sh".into(), "-c".into(), script.into(), mark];
+    let run = ExecRun::new(command, Duration::from_millis(300), None);
+    while run.deliver(&event("1")).await != (Verdict::Accepted { run: None }) {}
+}
+
+/// Accepts each line after `before` has run.
+fn serial(before: &str) -> String {
+    format!(r#"while read a; do {before}; echo "${{a%\}}}},\"status\":202}}"; done"#)
+}
+
+#[tokio::test]
+async fn a_crash_is_blamed_only_on_the_event_that_causes_it() {
+    let run = shell(&serial("case $a in *bad*) exit 1; esac"));
+    let events = ["1", "bad 1", "2", "3", "bad 2", "4"].map(event);
+    let verdicts = join_all(events.iter().map(|event| run.deliver(event))).await;
+    for (event, verdict) in events.iter().zip(verdicts) {
+        match event.id.contains("bad") {
+            true => assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}"),
+            false => assert_eq!(verdict, Verdict::Accepted { run: None }),
+        }
+    }
+}
+
+#[test]
+fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
+    let (start, timeout) = (Instant::now(), Duration::from_secs(10));
+    let mut waiting = Unanswered::default();
+    let [_, mut second, _] = ["1", "2", "3"].map(|id| {
+        let (answer, outcome) = oneshot::channel();
+        waiting.push(id.into(), answer, start);
+        outcome
+    });
+    waiting.answer("1", Verdict::Accepted { run: None }, start + timeout / 2);
+    waiting.answer("3", Verdict::Accepted { run: None }, start + timeout);
+    assert!(!waiting.expire(timeout, start + timeout));
+    assert!(second.try_recv().is_err());
+    assert!(
+        !waiting.expire(timeout, start + timeout * 3 / 2),
+        "it answers other events"
+    );
+    assert!(matches!(second.try_recv(), Ok(Ok(Verdict::Failed(_)))));
+}
+
+#[tokio::test]
+async fn run_and_error_of_a_verdict_may_be_any_json() {
+    let run = shell(r#"read a; echo '{"id":"1","status":202,"run":7,"error":null}'"#);
+    assert_eq!(
+        run.deliver(&event("1")).await,
+        Verdict::Accepted { run: Some("7".into()) }
+    );
+}
+
+#[tokio::test]
+async fn a_command_can_clean_up_after_its_last_event() {
+    let folder = tempfile::tempdir().unwrap();
+    let mark = folder.path().join("mark");
+    let run = shell(&format!("{}; : > '{}'", serial(":"), mark.display()));
+    run.deliver(&event("1")).await;
+    run.close().await;
+    assert!(mark.exists());
+}

@@ -1,0 +1,79 @@
+//! The events that one process of a command has received and not answered, and which of them is to blame if it fails.
+
+use crate::deliver::Verdict;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// The process ended before it answered. Any of the events that it had received may be the cause.
+#[derive(Debug)]
+pub(super) struct Interrupted;
+
+/// Takes the outcome of an event.
+pub(super) type Reply = oneshot::Sender<Result<Verdict, Interrupted>>;
+
+/// Unanswered events. Pure: times are given to it.
+#[derive(Default)]
+pub(super) struct Unanswered {
+    /// Oldest first.
+    events: VecDeque<Sent>,
+    received: u64,
+    last_answer: Option<Instant>,
+}
+
+struct Sent {
+    id: String,
+    reply: Reply,
+    /// When its timeout began. An answer to an earlier event restarts it, since a command may read one line at a time.
+    since: Instant,
+}
+
+impl Unanswered {
+    pub fn push(&mut self, id: String, reply: Reply, now: Instant) {
+        self.received += 1;
+        self.events.push_back(Sent { id, reply, since: now });
+    }
+
+    /// When the oldest event's timeout began.
+    pub fn since(&self) -> Option<Instant> {
+        self.events.front().map(|event| event.since)
+    }
+
+    /// Passes a verdict on. An unknown `id` is ignored.
+    pub fn answer(&mut self, id: &str, verdict: Verdict, now: Instant) {
+        if let Some(at) = self.events.iter().position(|event| event.id == id)
+            && let Some(event) = self.events.remove(at)
+        {
+            let _ = event.reply.send(Ok(verdict));
+            self.events.range_mut(at..).for_each(|later| later.since = now);
+            self.last_answer = Some(now);
+        }
+    }
+
+    /// Fails the oldest event if its time is over. Returns whether the process hangs: it has answered nothing in that
+    /// time. The other events are then given back without blame.
+    pub fn expire(&mut self, timeout: Duration, now: Instant) -> bool {
+        if self.since().is_none_or(|since| now < since + timeout) {
+            return false;
+        }
+        let hangs = self.last_answer <= self.since();
+        let reason = format!("no answer within {timeout:?}");
+        if let Some(oldest) = self.events.pop_front() {
+            let _ = oldest.reply.send(Ok(Verdict::no_answer(&reason)));
+        }
+        if hangs {
+            for event in self.events.drain(..) {
+                let _ = event.reply.send(Ok(Verdict::unavailable(&reason)));
+            }
+        }
+        hangs
+    }
+
+    /// The process has ended. An event is blamed only if the process had received no other.
+    pub fn end(self, reason: &str) {
+        for event in self.events {
+            let blamed = (self.received == 1).then(|| Verdict::no_answer(reason));
+            let _ = event.reply.send(blamed.ok_or(Interrupted));
+        }
+    }
+}
