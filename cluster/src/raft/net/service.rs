@@ -185,16 +185,17 @@ impl RaftRpc for Service {
 /// ended, there may thus be no leader to report the commit to the only member that has them.
 async fn learn_commit(raft: Raft, committed: LogId) {
     let now = raft.metrics().borrow_watched().clone();
-    // The message below must be one that the leader could have sent. Leaders of the entry's term or later have it.
+    // The message below must be one that the leader could have sent. So it must be the leader that wrote the
+    // entry: a later one may lack it, if it was deposed before the entry was committed (Raft paper, figure 8).
     let leader = now.vote.leader_id;
-    let follows = now.vote.committed && leader.voted_for != now.id && leader.term >= committed.leader_id.term;
+    let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
     if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
         // Fails if the range is stopping.
         let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
     }
 }
 
-/// A heartbeat that commits the log up to `last`, if the log has that entry.
+/// A heartbeat that commits the log up to `last`. The leader of `vote` must have that entry.
 fn commit_notice(vote: Vote, last: Option<LogId>) -> AppendEntriesRequest<Types> {
     AppendEntriesRequest {
         vote,
