@@ -26,7 +26,7 @@ struct Open {
 }
 
 impl Breaker {
-    /// A closed breaker that probes after `base`, and then ever more rarely, at `max` at the latest.
+    /// A closed breaker that probes every `base`. For a wrong address or credentials, the pause doubles up to `max`.
     pub fn new(base: Duration, max: Duration) -> Self {
         Self {
             base,
@@ -61,20 +61,24 @@ impl Breaker {
         self.answers
     }
 
-    /// The run failed. `at_once` opens the breaker without counting. Returns whether this opened it.
-    pub fn failed(&mut self, now: Instant, reason: &str, at_once: bool, pause: Option<Duration>) -> bool {
+    /// The run failed. If it is `misconfigured`, the breaker opens at once. Returns whether this opened it.
+    pub fn failed(&mut self, now: Instant, reason: &str, misconfigured: bool, pause: Option<Duration>) -> bool {
         self.failures = self.failures.saturating_add(1);
         if let Some(open) = &mut self.open {
             reason.clone_into(&mut open.reason);
             // Deliveries that had begun before the breaker opened also end here. They are no probes.
             if open.probing {
                 open.probing = false;
-                open.pause = (open.pause * 2).min(self.max);
+                // Other failures may depend on the record, and a healthy key may be next in line.
+                open.pause = match misconfigured {
+                    true => (open.pause * 2).min(self.max),
+                    false => self.base,
+                };
                 open.next_probe = now + open.pause.max(pause.unwrap_or_default());
             }
             return false;
         }
-        if !at_once && self.failures < THRESHOLD {
+        if !misconfigured && self.failures < THRESHOLD {
             return false;
         }
         let wait = self.base.max(pause.unwrap_or_default());
@@ -132,8 +136,10 @@ mod tests {
         assert!(breaker.admit(start + SECOND));
         assert!(!breaker.admit(start + SECOND), "one probe at a time");
         breaker.failed(start + SECOND, "503", false, None);
-        assert!(!breaker.admit(start + SECOND * 2), "the pause doubles");
-        assert!(breaker.admit(start + SECOND * 3));
+        assert_eq!(breaker.next_probe(), Some(start + SECOND * 2));
+        assert!(breaker.admit(start + SECOND * 2));
+        breaker.failed(start + SECOND * 2, "401", true, None);
+        assert_eq!(breaker.next_probe(), Some(start + SECOND * 4), "the pause doubles");
         assert!(breaker.answered());
         assert!(breaker.admit(start + SECOND * 3));
     }

@@ -2,7 +2,7 @@
 //!
 //! The command stays alive and may answer in any order, so it can work on as many events at once as
 //! `source.concurrency` allows. It is started at the first event, and again at the next event after it ended.
-//! If it ends with events unanswered, it gets those again one at a time, to find the one that it fails on.
+//! If it ends or hangs with events unanswered, it gets those again one at a time, to find the cause.
 
 mod unanswered;
 
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use serde::Deserialize;
+use std::future::poll_fn;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -134,6 +135,9 @@ async fn supervise(
     mut requests: mpsc::Receiver<Request>,
 ) {
     while let Some(first) = requests.recv().await {
+        if first.answer.is_closed() {
+            continue;
+        }
         let mut child = match start(&command, terminal.as_ref()) {
             Ok(child) => child,
             Err(e) => {
@@ -143,15 +147,27 @@ async fn supervise(
                 continue;
             }
         };
-        let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
+        let (Some(input), Some(mut output)) = (child.stdin.take(), child.stdout.take()) else {
             continue;
         };
-        let waiting = Mutex::default();
+        let waiting = Mutex::new(Unanswered::default());
+        // Comes last, so that it watches the events that were just written.
+        let cancelled = poll_fn(|context| waiting.lock().poll_cancelled(context));
         let reason = tokio::select! {
+            biased;
             reason = write(input, first, &mut requests, &waiting) => reason,
-            reason = read(output, timeout, &waiting) => reason,
+            reason = read(&mut output, timeout, &waiting) => reason,
+            () = cancelled => "had events whose delivery was cut off",
         };
-        let reason = format!("{} {}", command[0], end(child, reason).await);
+        // It must not go on with cancelled events: the partition's next owner delivers later ones of their keys.
+        let grace = if waiting.lock().has_cancelled() {
+            Duration::ZERO
+        } else {
+            GRACE
+        };
+        // It may still print while it cleans up.
+        tokio::spawn(async move { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
+        let reason = format!("{} {}", command[0], end(child, reason, grace).await);
         if !requests.is_closed() {
             tracing::warn!("{reason}; it is started again for the next event");
         }
@@ -205,7 +221,7 @@ async fn write(
 }
 
 /// Hands answers to the deliveries that wait for them. Ends if the command ends or hangs.
-async fn read(output: ChildStdout, timeout: Duration, waiting: &Mutex<Unanswered>) -> &'static str {
+async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<Unanswered>) -> &'static str {
     let mut lines = FramedRead::new(output, LinesCodec::new_with_max_length(LONGEST_LINE));
     loop {
         let deadline = waiting.lock().since().unwrap_or_else(Instant::now) + timeout;
@@ -252,8 +268,8 @@ async fn forward(messages: ChildStderr, terminal: Terminal) {
 }
 
 /// Ends the command, and says how it ended.
-async fn end(mut child: Child, reason: &'static str) -> String {
-    let ended = tokio::time::timeout(GRACE, child.wait()).await;
+async fn end(mut child: Child, reason: &'static str, grace: Duration) -> String {
+    let ended = tokio::time::timeout(grace, child.wait()).await;
     match ended {
         Ok(Ok(status)) => format!("ended with {status}"),
         _ => {

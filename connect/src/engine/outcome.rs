@@ -92,10 +92,9 @@ impl Driver {
             Verdict::Failed(failure) => {
                 let answers = self.breaker.answers();
                 let before = item.answers.replace(answers);
-                // A record that fails again says nothing new about the run, and must not hold up other keys.
-                match before {
-                    Some(_) => self.breaker.abandoned(),
-                    None => self.failed(now, &failure, false),
+                // A record that fails again says nothing new about the run, so it does not open the breaker.
+                if before.is_none() || self.breaker.open().is_some() {
+                    self.failed(now, &failure, false);
                 }
                 // The record is to blame only if the run answered others since it last failed.
                 let counts = match answers > before.unwrap_or(0) {
@@ -121,9 +120,12 @@ impl Driver {
         }
     }
 
-    fn failed(&mut self, now: Instant, failure: &Failure, at_once: bool) {
-        if self.breaker.failed(now, &failure.reason, at_once, failure.retry_after) {
-            let advice = if at_once { ": check [deliver]" } else { "" };
+    fn failed(&mut self, now: Instant, failure: &Failure, misconfigured: bool) {
+        if self
+            .breaker
+            .failed(now, &failure.reason, misconfigured, failure.retry_after)
+        {
+            let advice = if misconfigured { ": check [deliver]" } else { "" };
             tracing::warn!(
                 "the run takes no records ({}); they wait, and one at a time probes it{advice}",
                 failure.reason

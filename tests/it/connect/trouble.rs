@@ -85,15 +85,16 @@ fn records_that_keep_failing_hold_up_no_other_key() {
     let broker = Broker::start();
     let topic = broker.topic("failing", 1);
     let run = Run::judging(|event| match event["data"]["value"].as_i64() {
-        Some(..30) => Reply::Status(500),
+        Some(..80) => Reply::Status(500),
+        Some(..100) => Reply::Status(504),
         _ => Reply::Status(202),
     });
     // If each of them doubled the pause between probes, the last record would wait for hours.
     let file = file(&topic, &run.url, "none").replace("500ms", "1h");
-    broker.produce(&topic, records(30));
+    broker.produce(&topic, records(100));
     let _connector = Connector::start(&broker, "failing", &file);
-    until("they are tried again", || (run.book().deliveries > 33).then_some(()));
-    broker.produce(&topic, records(31).skip(30));
+    until("the run is probed", || (run.book().deliveries > 64).then_some(()));
+    broker.produce(&topic, records(101).skip(100));
     run.accepted(1);
 }
 

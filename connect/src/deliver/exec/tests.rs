@@ -81,6 +81,12 @@ async fn a_command_that_hangs_is_started_again() {
     while run.deliver(&event("1")).await != (Verdict::Accepted { run: None }) {}
 }
 
+fn push(waiting: &mut Unanswered, id: &str, now: Instant) -> oneshot::Receiver<Result<Verdict, Interrupted>> {
+    let (reply, outcome) = oneshot::channel();
+    waiting.push(id.into(), reply, now);
+    outcome
+}
+
 /// Accepts each line after `before` has run.
 fn serial(before: &str) -> String {
     format!(r#"while read a; do {before}; echo "${{a%\}}}},\"status\":202}}"; done"#)
@@ -103,11 +109,7 @@ async fn a_crash_is_blamed_only_on_the_event_that_causes_it() {
 fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
     let (start, timeout) = (Instant::now(), Duration::from_secs(10));
     let mut waiting = Unanswered::default();
-    let [_, mut second, _] = ["1", "2", "3"].map(|id| {
-        let (answer, outcome) = oneshot::channel();
-        waiting.push(id.into(), answer, start);
-        outcome
-    });
+    let [_, mut second, _] = ["1", "2", "3"].map(|id| push(&mut waiting, id, start));
     waiting.answer("1", Verdict::Accepted { run: None }, start + timeout / 2);
     waiting.answer("3", Verdict::Accepted { run: None }, start + timeout);
     assert!(!waiting.expire(timeout, start + timeout));
@@ -117,6 +119,32 @@ fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
         "it answers other events"
     );
     assert!(matches!(second.try_recv(), Ok(Ok(Verdict::Failed(_)))));
+}
+
+#[tokio::test]
+async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
+    let run =
+        shell(r#"while read a; do case $a in *slow*) continue; esac; echo "${a%\}},\"status\":202,\"run\":$$}"; done"#);
+    let (slow, quick) = (event("slow"), event("quick"));
+    let process = tokio::select! {
+        biased;
+        verdict = run.deliver(&slow) => panic!("{verdict:?}"),
+        verdict = run.deliver(&quick) => verdict,
+    };
+    // The supervisor runs on this thread.
+    tokio::task::yield_now().await;
+    assert_ne!(run.deliver(&quick).await, process);
+}
+
+#[test]
+fn a_hang_is_blamed_on_none_of_several_events() {
+    let (mut waiting, start) = (Unanswered::default(), Instant::now());
+    let outcomes = ["1", "2"].map(|id| push(&mut waiting, id, start));
+    assert!(waiting.expire(GRACE, start + GRACE));
+    waiting.end("hangs");
+    for mut outcome in outcomes {
+        assert!(matches!(outcome.try_recv(), Ok(Err(Interrupted))));
+    }
 }
 
 #[tokio::test]
@@ -132,7 +160,7 @@ async fn run_and_error_of_a_verdict_may_be_any_json() {
 async fn a_command_can_clean_up_after_its_last_event() {
     let folder = tempfile::tempdir().unwrap();
     let mark = folder.path().join("mark");
-    let run = shell(&format!("{}; : > '{}'", serial(":"), mark.display()));
+    let run = shell(&format!("{}; echo bye && : > '{}'", serial(":"), mark.display()));
     run.deliver(&event("1")).await;
     run.close().await;
     assert!(mark.exists());

@@ -2,6 +2,7 @@
 
 use crate::deliver::Verdict;
 use std::collections::VecDeque;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -51,22 +52,37 @@ impl Unanswered {
     }
 
     /// Fails the oldest event if its time is over. Returns whether the process hangs: it has answered nothing in that
-    /// time. The other events are then given back without blame.
+    /// time. Any event may be the cause of that, so none of several is blamed.
     pub fn expire(&mut self, timeout: Duration, now: Instant) -> bool {
         if self.since().is_none_or(|since| now < since + timeout) {
             return false;
         }
         let hangs = self.last_answer <= self.since();
-        let reason = format!("no answer within {timeout:?}");
-        if let Some(oldest) = self.events.pop_front() {
-            let _ = oldest.reply.send(Ok(Verdict::no_answer(&reason)));
-        }
-        if hangs {
-            for event in self.events.drain(..) {
-                let _ = event.reply.send(Ok(Verdict::unavailable(&reason)));
-            }
+        if (!hangs || self.events.len() == 1)
+            && let Some(oldest) = self.events.pop_front()
+        {
+            let _ = oldest
+                .reply
+                .send(Ok(Verdict::no_answer(format!("no answer within {timeout:?}"))));
         }
         hangs
+    }
+
+    /// Whether the delivery of an event was cancelled.
+    pub fn has_cancelled(&self) -> bool {
+        self.events.iter().any(|event| event.reply.is_closed())
+    }
+
+    /// Ready once that is so.
+    pub fn poll_cancelled(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        match self
+            .events
+            .iter_mut()
+            .any(|event| event.reply.poll_closed(context).is_ready())
+        {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
     }
 
     /// The process has ended. An event is blamed only if the process had received no other.
