@@ -139,7 +139,7 @@ metrics! {
 
     /// Metrics by consumer group. They are created for each measurement, so the series of a dropped group disappear.
     GroupMetrics {
-        /// Records behind the committed offsets of a group that this member coordinates.
+        /// Unread records of a group that this member coordinates, in the topics in which it has committed.
         group_lag_records: ByName<Gauge>,
         /// Groups without metrics of their own, because there are too many.
         groups_left_out: Gauge,

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Measuring pauses if the metrics were not read for this long. Prometheus reads them every two minutes at least.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
-/// Most committed offsets that a measurement looks at.
+/// Most offsets that a measurement looks at.
 const MAX_OFFSETS: usize = 50_000;
 
 /// Measures the lag of groups in the background. Dropping it ends that.
@@ -37,10 +37,10 @@ pub struct LagMonitor {
     _task: JoinSet<()>,
 }
 
-/// The committed offsets of a group.
+/// The offsets of a group in all partitions of the topics in which it has committed. `None`: no commit, so all is lag.
 struct CommittedOffsets {
     group: Arc<str>,
-    offsets: Vec<(PartitionId, Offset)>,
+    offsets: Vec<(PartitionId, Option<Offset>)>,
 }
 
 impl LagMonitor {
@@ -96,7 +96,7 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
     for group in &groups {
         let mut lags: BTreeMap<(TopicId, Option<u32>), Option<i64>> = BTreeMap::new();
         for (id, offset) in &group.offsets {
-            let lag = ends.get(id).map(|ends| ends.unread(Some(*offset)));
+            let lag = ends.get(id).map(|ends| ends.unread(*offset));
             let sum = lags
                 .entry((id.topic, by_partition.then_some(id.index)))
                 .or_insert(Some(0));
@@ -120,26 +120,35 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
 /// The groups that this node coordinates, by name, and the number of those that exceed a limit.
 fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
     let (mut groups, mut left_out, mut series, mut count) = (Vec::new(), 0, 0, 0);
+    let catalog = broker.catalog().view();
     for (namespace, reader) in broker.led_readers() {
         let Some(group) = group_of_reader(&reader) else {
             continue;
         };
-        let offsets = broker.led_offsets(namespace, &reader);
-        let topics: BTreeSet<TopicId> = offsets.iter().map(|(id, _)| id.topic).collect();
-        let more = if by_partition { offsets.len() } else { topics.len() };
-        if series + more > max_series(by_partition) || count + offsets.len() > MAX_OFFSETS {
+        let commits: HashMap<PartitionId, Offset> = broker.led_offsets(namespace, &reader).into_iter().collect();
+        let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
+        let size = |topic| catalog.topic_by_id(topic).map_or(0, |topic| topic.partitions.len());
+        let partitions: usize = topics.iter().copied().map(size).sum();
+        let more = if by_partition { partitions } else { topics.len() };
+        if series + more > max_series(by_partition) || count + partitions > MAX_OFFSETS {
             left_out += 1;
             continue;
         }
         series += more;
-        count += offsets.len();
+        count += partitions;
+        let ids = |topic| (0..size(topic) as u32).map(move |index| PartitionId { topic, index });
+        let offsets = topics
+            .into_iter()
+            .flat_map(ids)
+            .map(|id| (id, commits.get(&id).copied()))
+            .collect();
         let group = escape(group);
         groups.push(CommittedOffsets { group, offsets });
     }
     (groups, left_out)
 }
 
-/// The ends of all partitions with committed offsets, as far as their leaders answer. Each leader gets one request.
+/// The ends of the groups' partitions, as far as their leaders answer. Each leader gets one request.
 async fn ends(
     broker: &Arc<Broker>,
     catalog: &CatalogState,
@@ -184,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_coordinator_of_a_group_knows_its_lag_in_all_partitions() {
+    async fn the_coordinator_of_a_group_knows_its_lag_in_all_partitions_with_or_without_a_commit() {
         let cluster = SpreadCluster::new().await;
         let topic = cluster.topic("paid").await;
         // Each member leads one of them.
@@ -201,7 +210,7 @@ mod tests {
             PositionChange::Set(partition, position)
         };
         let broker = &cluster.get(1).broker;
-        let changes = indexes.map(|index| commit(index, 1)).to_vec();
+        let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
         broker
             .change_positions(topic.namespace, "kafka:billing", changes)
             .await
@@ -225,10 +234,15 @@ mod tests {
                 assert_eq!(lags(broker, false).await, [""; 0]);
                 continue;
             }
-            assert_eq!(lags(broker, false).await, [format!("{{{labels}}} 9")]);
-            let mut each = indexes.map(|index| format!("{{{labels},partition=\"{index}\"}} 3"));
-            each.sort();
-            assert_eq!(lags(broker, true).await, each);
+            assert_eq!(lags(broker, false).await, [format!("{{{labels}}} 10")]);
+            let each = lags(broker, true).await;
+            assert_eq!(each.len(), topic.partitions.len());
+            for (index, lag) in indexes.into_iter().zip([3, 3, 4]) {
+                assert!(
+                    each.contains(&format!("{{{labels},partition=\"{index}\"}} {lag}")),
+                    "{each:?}"
+                );
+            }
             broker
                 .change_positions(topic.namespace, "kafka:billing", vec![PositionChange::DeleteAll])
                 .await
