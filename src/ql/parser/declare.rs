@@ -7,14 +7,25 @@ use cluster::catalog::{Acknowledge, MAX_REPLICAS, ObjectKind};
 
 impl Parser<'_> {
     pub(super) fn use_(&mut self) -> Result<Statement, Error> {
-        let namespace = match self.one_of(&["NAMESPACE", "DATABASE"])? {
-            "NAMESPACE" => Some(self.name(ObjectKind::Namespace)?),
-            _ => None,
+        // An error of the lexer is final.
+        self.peek()?;
+        let namespace = match self.one_of(&["NAMESPACE", "DATABASE"]) {
+            Ok("NAMESPACE") => Some(self.name(ObjectKind::Namespace)?),
+            Ok(_) => None,
+            Err(error) => return self.use_dotted().map_err(|_| error),
         };
         let database = match namespace.is_none() || self.eat("DATABASE")? {
             true => Some(self.name(ObjectKind::Database)?),
             false => None,
         };
+        Ok(Statement::Use { namespace, database })
+    }
+
+    /// The short form `USE shop.orders`.
+    fn use_dotted(&mut self) -> Result<Statement, Error> {
+        let namespace = Some(self.name(ObjectKind::Namespace)?);
+        self.expect_mark('.')?;
+        let database = Some(self.name(ObjectKind::Database)?);
         Ok(Statement::Use { namespace, database })
     }
 

@@ -24,6 +24,7 @@ fn statements_print_in_their_full_form() {
             "USE NAMESPACE shop DATABASE orders;",
             "USE NAMESPACE shop DATABASE orders",
         ),
+        ("use shop.orders", "USE NAMESPACE shop DATABASE orders"),
         ("use database orders", "USE DATABASE orders"),
         (
             "DEFINE NAMESPACE IF NOT EXISTS shop",
