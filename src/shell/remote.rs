@@ -176,6 +176,9 @@ impl Remote {
             return Ok(answer.text);
         }
         Err(match (answer.field("error"), answer.field("code").as_deref()) {
+            (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotSignedIn(format!(
+                "{error} (--user NAME, with the password in TESSARIDB_PASSWORD)"
+            )),
             (Some(error), Some("unauthenticated")) => StoreError::NotSignedIn(error),
             (Some(error), Some("retry" | "unavailable")) => StoreError::Temporary(error),
             (Some(error), _) => StoreError::Failed(error),
