@@ -113,7 +113,7 @@ proptest! {
     #[test]
     fn nothing_unfinished_is_skipped_and_nothing_finished_repeats(
         order in prop_oneof![3 => Just(Order::Key), 1 => Just(Order::Partition), 1 => Just(Order::None)],
-        mut log in prop::collection::btree_map(0..150_i64, prop::option::weighted(0.8, [0..5_u8]), 0..100),
+        mut log in prop::collection::btree_map(0..150_i64, prop::option::weighted(0.8, "[a-e]"), 0..100),
         steps in steps(),
     ) {
         let (mut finished, mut attempts) = (BTreeSet::new(), HashMap::new());
@@ -123,7 +123,7 @@ proptest! {
             let heads: Vec<i64> = open.values().filter_map(|offsets| offsets.first().copied()).collect();
             match step {
                 Step::Read => if let Some((&offset, key)) = log.range(ledger.next()..).next() {
-                    let taken = ledger.take(offset, key.as_ref().map(|key| &key[..]), 0);
+                    let taken = ledger.take(offset, key.as_ref().map(String::as_bytes), 0);
                     prop_assert_eq!(taken.is_some(), !finished.contains(&offset));
                     if let Some(key) = taken {
                         prop_assert_eq!(ledger.attempts(offset), attempts.get(&offset).copied().unwrap_or(0));
