@@ -37,10 +37,10 @@ impl Interrupts {
     /// Runs `work`, unless Ctrl-C was or is pressed. Then this returns `None`, and nobody waits for `work` any more.
     pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let interrupted = || INTERRUPTED.load(Ordering::Relaxed);
-        if interrupted() {
-            return None;
-        }
-        let result = run_unless(interrupted, work);
+        let result = match interrupted() {
+            true => None,
+            false => run_unless(interrupted, work),
+        };
         if result.is_none() {
             // Below the `^C` that the terminal shows.
             eprintln!();
