@@ -53,6 +53,7 @@ impl Driver {
                 let drain = self.settings.drain;
                 tracing::warn!("deliveries were cut off after {drain:?}; their records are delivered again");
             } else if !self.is_committed(&leaving.assignments) {
+                self.observer.metrics.drain_timeouts.inc();
                 tracing::warn!(
                     "the last offsets of partitions that moved were not committed in time; their records are delivered again"
                 );
@@ -218,6 +219,7 @@ impl Driver {
             .filter(|(_, p)| given.iter().any(|(t, n)| **t == *p.topic && *n == p.number));
         let assignments: Vec<Assignment> = mine.map(|(a, _)| *a).collect();
         if lost {
+            self.observer.metrics.drain_timeouts.inc();
             tracing::warn!(
                 "the group gave partitions to others, as it heard nothing of this process; deliveries were cut off"
             );

@@ -32,7 +32,7 @@ pub struct Metrics {
     pub skipped: Counter,
     /// Rebalances of the group that reached this process.
     pub rebalances: Counter,
-    /// Partitions that were given up while deliveries still ran.
+    /// Times that partitions were given up before their deliveries had ended and were committed.
     pub drain_timeouts: Counter,
     /// Commits that the cluster refused.
     pub commit_failures: Counter,
@@ -71,7 +71,11 @@ impl Default for Metrics {
             breaker_open: add(r, "breaker_open", "1 while the run takes no records"),
             skipped: add(r, "skipped", "Records that an earlier owner had finished"),
             rebalances: add(r, "rebalances", "Rebalances of the group"),
-            drain_timeouts: add(r, "drain_timeouts", "Partitions given up while deliveries ran"),
+            drain_timeouts: add(
+                r,
+                "drain_timeouts",
+                "Times that partitions moved before their work was committed",
+            ),
             commit_failures: add(r, "commit_failures", "Commits that the cluster refused"),
             registry,
         }

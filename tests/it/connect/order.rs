@@ -114,13 +114,14 @@ fn move_partitions(broker: &Broker) {
         broker.produce(&topic, records(count.get(), 200).skip(before));
         state["partitions"].as_array().map_or(0, Vec::len)
     };
-    let mut logs = String::new();
+    let mut second_drained = true;
     for _ in 0..moves {
         let mut second = Connector::start(broker, "moved", &file);
         second.wait("it has partitions", |state| partitions(state) > 0);
         // 130: the cluster did not accept the last offsets in time.
-        assert!(matches!(second.terminate().code(), Some(0 | 130)), "{}", second.log());
-        logs += &second.log();
+        let (status, log) = (second.terminate().code(), second.log());
+        assert!(matches!(status, Some(0 | 130)), "{log}");
+        second_drained &= status == Some(0) && !log.contains("cut off") && !log.contains("not committed");
         first.wait("it has all partitions again", |state| partitions(state) == 6);
     }
     run.accepted(count.get());
@@ -130,12 +131,10 @@ fn move_partitions(broker: &Broker) {
         count.get(),
         run.book().duplicates()
     );
-    logs += &first.log();
-    // If the machine stalls for seconds, a delivery or commit may fail. The connector reports that.
-    if !["cut off", "commit:", "not committed"]
-        .iter()
-        .any(|trouble| logs.contains(trouble))
-    {
+    // A drain times out if the machine stalls. It also does on the mock cluster, which refuses a SyncGroup that follows
+    // the leader's, and then refuses commits until all members have rejoined. Kafka does neither.
+    let timeouts = first.metric("tessari_connect_drain_timeouts_total");
+    if timeouts == 0.0 && second_drained {
         assert_eq!(run.book().duplicates(), 0, "{}", first.log());
     }
 }
@@ -228,6 +227,21 @@ fn a_commit_that_failed_is_repeated() {
         (broker.committed("commits", &topic) == Offset::Offset(10)).then_some(())
     });
     assert_eq!(connector.metric("tessari_connect_commit_failures_total"), 3.0);
+}
+
+#[test]
+fn a_move_without_its_last_commit_counts_as_a_drain_timeout() {
+    let broker = Broker::mocked();
+    let topic = broker.topic("uncommitted", 2);
+    let run = Run::start();
+    let file = file(&topic, &run).replace("[deliver]", "drain = \"200ms\"\n[deliver]");
+    broker.refuse_commits(1_000);
+    let first = Connector::start(&broker, "uncommitted", &file);
+    first.wait("it has joined", |state| state["assigned"] == true);
+    let _second = Connector::start(&broker, "uncommitted", &file);
+    until("the timeout is counted", || {
+        (first.metric("tessari_connect_drain_timeouts_total") > 0.0).then_some(())
+    });
 }
 
 #[test]
