@@ -1,6 +1,5 @@
 //! `connect check`: whether a connector can do its work, without doing any of it.
 
-mod cluster;
 mod grants;
 mod reach;
 
@@ -8,8 +7,8 @@ pub use grants::Needs;
 
 use crate::config::{ConnectorConfig, KafkaProperties};
 use crate::engine::EngineError;
+use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
 use crate::librdkafka::sentence;
-use cluster::{ClusterInspector, Operation, ReportedAccess};
 use rdkafka::error::RDKafkaErrorCode;
 use std::fmt;
 
@@ -89,7 +88,8 @@ pub async fn check(config: &ConnectorConfig, mut show: impl FnMut(&Probe)) -> Ve
 /// The cluster's identifier. Fails with [`EngineError::Denied`] if the cluster does not let the connector sign in.
 pub async fn cluster_id(kafka: &KafkaProperties) -> Result<String, EngineError> {
     let kafka = kafka.clone();
-    let asking = tokio::task::spawn_blocking(move || ClusterInspector::connect(&kafka).map(|cluster| cluster.id));
+    let asking =
+        tokio::task::spawn_blocking(move || ClusterInspector::connect(&kafka).map(|cluster| cluster.cluster_id()));
     let failed = |_| Err(EngineError::Client("asking for the cluster's id failed".into()));
     asking.await.unwrap_or_else(failed)
 }
@@ -133,7 +133,8 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
             };
         }
     };
-    let mut probes = vec![Probe::new(subject, Finding::Fine(format!("answers as {}", cluster.id)))];
+    let id = cluster.cluster_id();
+    let mut probes = vec![Probe::new(subject, Finding::Fine(format!("answers as {id}")))];
     let mut missing = Needs::default();
     let names: Vec<&str> = needs.topics.keys().map(String::as_str).collect();
     let found = match cluster.topics(&names) {
@@ -145,7 +146,9 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
         }
     };
     for (topic, operations) in &needs.topics {
-        let Some(access) = found.get(topic) else { continue };
+        let Some(access) = found.get(topic).map(|topic| &topic.access) else {
+            continue;
+        };
         let finding = judge(access, operations);
         if matches!(finding, Finding::Denied(_)) {
             let lacking = operations.iter().filter(|o| access.allows(**o) == Some(false));
@@ -165,7 +168,7 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
     }
     let commands = match missing == Needs::default() {
         true => Vec::new(),
-        false => grants::commands(kafka, &cluster.id, needs, &missing),
+        false => grants::commands(kafka, &id, needs, &missing),
     };
     Permissions { probes, commands }
 }

@@ -9,6 +9,7 @@
 mod driver;
 mod group;
 mod item;
+mod monitor;
 mod outcome;
 mod partition;
 mod read;
@@ -24,11 +25,13 @@ use crate::observe::Observer;
 use crate::scheduler::Scheduler;
 use driver::{Driver, Signal};
 use group::{Callbacks, ConnectorConsumer};
+use monitor::Monitor;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 
 /// Why the engine ended by itself.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +99,8 @@ pub struct EngineSettings {
 pub struct RunningEngine {
     signals: mpsc::Sender<Signal>,
     work: Arc<Work>,
-    ended: tokio::sync::oneshot::Receiver<Result<(), EngineError>>,
+    monitor_ended: oneshot::Receiver<()>,
+    ended: oneshot::Receiver<Result<(), EngineError>>,
 }
 
 /// Stops an engine from another thread.
@@ -126,10 +130,12 @@ impl RunningEngine {
         group.set_nonempty_callback(move || drop(events.send(Signal::Events)));
         group.subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
 
+        let (monitor, monitor_ended) = Monitor::start(kafka, &settings.topics, sender.clone())?;
         let now = Instant::now();
         let driver = Driver {
             breaker: Breaker::new(settings.retry.base, settings.retry.max),
             settings,
+            monitor,
             group: Arc::new(group),
             work: work.clone(),
             observer,
@@ -153,15 +159,11 @@ impl RunningEngine {
             stopping: false,
             fatal: None,
         };
-        let (end, ended) = tokio::sync::oneshot::channel();
-        std::thread::Builder::new()
-            .name("engine".into())
-            .spawn(move || drop(end.send(driver.run())))
-            .map_err(|e| EngineError::Client(format!("no thread for the engine: {e}")))?;
         Ok(Self {
             signals: sender,
             work,
-            ended,
+            monitor_ended,
+            ended: spawn("engine", move || driver.run())?,
         })
     }
 
@@ -174,6 +176,21 @@ impl RunningEngine {
     pub async fn ended(self) -> Result<(), EngineError> {
         let result = self.ended.await;
         self.work.close().await;
+        // A client should be closed before the process exits, but a cluster that does not answer must not delay that.
+        let _ = tokio::time::timeout(Duration::from_secs(1), self.monitor_ended).await;
         result.unwrap_or_else(|_| Err(EngineError::Client("the engine failed".into())))
     }
+}
+
+/// Runs `job` on a new thread. The receiver gets its result.
+fn spawn<T: Send + 'static>(
+    name: &str,
+    job: impl FnOnce() -> T + Send + 'static,
+) -> Result<oneshot::Receiver<T>, EngineError> {
+    let (end, ended) = oneshot::channel();
+    std::thread::Builder::new()
+        .name(name.into())
+        .spawn(move || drop(end.send(job())))
+        .map_err(|e| EngineError::Client(format!("no thread for the {name}: {e}")))?;
+    Ok(ended)
 }

@@ -13,6 +13,7 @@ pub mod deliver;
 pub mod engine;
 pub mod event;
 mod http_client;
+mod inspector;
 pub mod ledger;
 mod librdkafka;
 pub mod observe;

@@ -1,7 +1,7 @@
 //! `tessaridb connect` end to end: real processes, an HTTP run, and a broker.
 //!
 //! The broker is a tessaridb node started by the test. If `CONNECT_PROPERTIES` names a file with `name=value` lines for
-//! librdkafka, the tests of [`order`] and [`trouble`] use that cluster instead, such as Apache Kafka.
+//! librdkafka, the tests of [`order`], [`topics`] and [`trouble`] use that cluster instead, such as Apache Kafka.
 
 mod broker;
 mod connector;
@@ -16,6 +16,7 @@ mod redrive;
 #[path = "../../connect/tests/support/registry.rs"]
 mod registry;
 mod run;
+mod topics;
 mod trouble;
 
 pub use broker::Broker;

@@ -1,7 +1,7 @@
 //! What a connector needs to be allowed, and the commands that allow it.
 
-use super::cluster::Operation;
 use crate::config::{ConnectorConfig, KafkaProperties};
+use crate::inspector::Operation;
 use std::collections::BTreeMap;
 
 /// What a connector does with topics and groups.

@@ -5,6 +5,7 @@
 
 use super::group::{ConnectorConsumer, Rebalance};
 use super::item::{Item, ItemStep, StepOutcome, Work};
+use super::monitor::{Backlog, Monitor};
 use super::partition::Partition;
 use super::rebalance::Leaving;
 use super::{EngineError, EngineSettings};
@@ -43,6 +44,10 @@ pub(super) enum Signal {
     },
     /// The client's own figures, once a second.
     Statistics(Box<Statistics>),
+    /// The cluster reported the end of a partition.
+    EndOffset(Assignment, i64),
+    /// This topic was deleted and created again.
+    Recreated(String),
     /// A step of a record has ended.
     Finished(Box<Finished>),
     /// Finish what is in flight, and end.
@@ -73,6 +78,7 @@ pub(super) struct Finished {
 /// The engine's state.
 pub(super) struct Driver {
     pub settings: EngineSettings,
+    pub monitor: Monitor,
     pub group: Arc<ConnectorConsumer>,
     pub work: Arc<Work>,
     pub observer: Arc<Observer>,
@@ -143,6 +149,12 @@ impl Driver {
             Signal::Committed(answer) => self.committed(answer),
             Signal::Trouble { code, reason } => self.trouble(code, &reason),
             Signal::Statistics(statistics) => self.take_statistics(&statistics),
+            Signal::EndOffset(assignment, end) => {
+                if let Some(partition) = self.partitions.get_mut(&assignment) {
+                    partition.end = Some(end);
+                }
+            }
+            Signal::Recreated(topic) => self.read_from_start(&topic),
             Signal::Finished(finished) => self.finished(*finished),
             Signal::Stop => self.stopping = true,
         }
@@ -229,6 +241,7 @@ impl Driver {
     }
 
     fn take_statistics(&mut self, statistics: &Statistics) {
+        let mut backlogs = Vec::new();
         for (assignment, partition) in &mut self.partitions {
             // A wake-up that was lost would otherwise leave the partition unread for ever.
             self.readable.insert(*assignment);
@@ -236,14 +249,24 @@ impl Driver {
             let Some(seen) = topic.and_then(|t| t.partitions.get(&partition.number)) else {
                 continue;
             };
-            if seen.ls_offset >= 0 {
-                partition.end = Some(seen.ls_offset);
-                partition.at_end = seen.fetchq_cnt == 0 && seen.next_offset >= seen.ls_offset;
+            let end = Some(seen.ls_offset).filter(|end| *end >= 0);
+            if seen.fetchq_cnt > 0 {
+                // The client knows the end only as of its last fetch, which may be long ago.
+                partition.end = partition.end.max(end);
+                backlogs.push(Backlog {
+                    assignment: *assignment,
+                    topic: partition.topic.clone(),
+                    number: partition.number,
+                });
+            } else {
+                partition.end = end.or(partition.end);
             }
+            partition.at_end = seen.fetchq_cnt == 0 && end.is_some_and(|end| seen.next_offset >= end);
             if partition.lag() == Some(0) {
                 partition.progress = Instant::now();
             }
         }
+        self.monitor.poll(backlogs);
     }
 
     fn observe_if_due(&mut self) {

@@ -4,7 +4,7 @@
 //! callback ever blocks librdkafka.
 
 use super::driver::{Committed, Signal};
-use crate::librdkafka::sentence;
+use crate::librdkafka::{self, sentence};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
@@ -56,13 +56,7 @@ impl Callbacks {
 
 impl ClientContext for Callbacks {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        match level {
-            RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical | RDKafkaLogLevel::Error => {
-                tracing::error!("kafka client: {facility}: {message}");
-            }
-            RDKafkaLogLevel::Warning => tracing::warn!("kafka client: {facility}: {message}"),
-            _ => tracing::debug!("kafka client: {facility}: {message}"),
-        }
+        librdkafka::write(level, facility, message);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

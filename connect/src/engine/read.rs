@@ -85,6 +85,22 @@ impl Driver {
         partition.bytes < share && !partition.ledger.is_full()
     }
 
+    /// Discards the progress in a topic that was deleted and created again.
+    pub fn read_from_start(&mut self, topic: &str) {
+        tracing::warn!("{topic} was deleted and created again; it is read from its start, and event ids start over");
+        let mut kept = Vec::new();
+        for (assignment, partition) in self.partitions.iter_mut().filter(|(_, p)| *p.topic == *topic) {
+            match partition.leaving {
+                // The last commit makes the next owner begin at the start.
+                true => partition.ledger = Ledger::new(0, self.settings.order),
+                false => kept.push(*assignment),
+            }
+        }
+        for assignment in kept {
+            self.read_again(assignment, 0);
+        }
+    }
+
     /// Reads on from an earlier offset, where the log gives records again: the topic was made anew, its end was cut
     /// off, or the committed offset is beyond its end. What was delivered beyond `from` is delivered again, since those
     /// may be other records.

@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::process::{Process, TIMEOUT};
+use futures::executor::block_on;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
@@ -110,13 +111,7 @@ impl Broker {
         let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
         let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(-1));
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .expect("a runtime");
-        let results = runtime
-            .block_on(admin.create_topics([&topic], &options))
-            .expect("an answer");
+        let results = block_on(admin.create_topics([&topic], &options)).expect("an answer");
         for result in results {
             assert!(
                 matches!(result, Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists))),
@@ -124,6 +119,13 @@ impl Broker {
             );
         }
         name
+    }
+
+    pub fn delete_topic(&self, topic: &str) {
+        let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
+        let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
+        let results = block_on(admin.delete_topics(&[topic], &options)).expect("an answer");
+        assert_eq!(results, [Ok(topic.to_owned())]);
     }
 
     /// Writes records with keys and values, and waits until they are durable.

@@ -86,11 +86,15 @@ impl Connector {
         }
     }
 
-    /// Sends SIGTERM and returns the exit status.
-    pub fn terminate(&mut self) -> ExitStatus {
+    pub fn signal(&self, signal: i32) {
         let child = self.child.as_ref().expect("running");
         // SAFETY: a signal to a child that has not been waited for.
-        unsafe { libc::kill(child.id() as i32, libc::SIGTERM) };
+        unsafe { libc::kill(child.id() as i32, signal) };
+    }
+
+    /// Sends SIGTERM and returns the exit status.
+    pub fn terminate(&mut self) -> ExitStatus {
+        self.signal(libc::SIGTERM);
         self.ended()
     }
 

@@ -1,4 +1,4 @@
-//! What the connector's user may do, as the cluster itself says (KIP-430). Nothing is read or written for that.
+//! Queries of the cluster that read and write no records: ids, end offsets, and what the user may do (KIP-430).
 
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
@@ -17,23 +17,31 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to the cluster that only asks. Its methods block.
-pub(super) struct ClusterInspector {
+pub(crate) struct ClusterInspector {
     client: ThreadedProducer<Trouble>,
-    /// The cluster's identifier.
-    pub id: String,
+}
+
+/// The id that a topic gets when it is created (KIP-516).
+pub(crate) type TopicId = u128;
+
+/// What the cluster says of a topic.
+pub(crate) struct TopicDescription {
+    /// `None` if the topic is missing, or the cluster has no topic ids.
+    pub id: Option<TopicId>,
+    pub access: ReportedAccess,
 }
 
 /// Operations of Kafka's access control, by their codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u32)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Read = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ as u32,
     Write = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE as u32,
 }
 
 /// What the cluster says of a topic or a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ReportedAccess {
+pub(crate) enum ReportedAccess {
     /// Codes of the operations that the user may do.
     Allowed(Vec<u32>),
     /// The user may at least describe it. The cluster does not say more.
@@ -54,14 +62,19 @@ impl ReportedAccess {
 }
 
 impl ClusterInspector {
+    /// An inspector that connects in the background.
+    pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
+        let client = kafka.client(Purpose::Inspect).create_with_context(Trouble::default())?;
+        Ok(Self { client })
+    }
+
     /// Connects and signs in.
     pub fn connect(kafka: &KafkaProperties) -> Result<Self, EngineError> {
-        let client: ThreadedProducer<Trouble> =
-            kafka.client(Purpose::Inspect).create_with_context(Trouble::default())?;
+        let Self { client } = Self::new(kafka)?;
         let start = Instant::now();
         loop {
             let Err(e) = client.client().fetch_metadata(None, Duration::from_secs(1)) else {
-                break;
+                return Ok(Self { client });
             };
             let trouble = client.context().0.lock().clone();
             match trouble {
@@ -76,15 +89,22 @@ impl ClusterInspector {
                 }
             }
         }
-        let id = client
-            .client()
-            .fetch_cluster_id(TIMEOUT)
-            .unwrap_or_else(|| "unknown".into());
-        Ok(Self { client, id })
     }
 
-    /// What the user may do with each of these topics.
-    pub fn topics(&self, names: &[&str]) -> Result<BTreeMap<String, ReportedAccess>, EngineError> {
+    /// The cluster's identifier.
+    pub fn cluster_id(&self) -> String {
+        let id = self.client.client().fetch_cluster_id(TIMEOUT);
+        id.unwrap_or_else(|| "unknown".into())
+    }
+
+    /// The offset behind the last record of a partition. Waits for at most a second.
+    pub fn end_offset(&self, topic: &str, partition: i32) -> Result<i64, EngineError> {
+        let client = self.client.client();
+        Ok(client.fetch_watermarks(topic, partition, Duration::from_secs(1))?.1)
+    }
+
+    /// Describes each of these topics.
+    pub fn topics(&self, names: &[&str]) -> Result<BTreeMap<String, TopicDescription>, EngineError> {
         let names = c_strings(names);
         let mut pointers: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
         // SAFETY: the collection copies the names, and is freed by its guard.
@@ -111,7 +131,12 @@ impl ClusterInspector {
                 let name = text(rd_kafka_TopicDescription_name(topic));
                 let mut codes = 0;
                 let operations = rd_kafka_TopicDescription_authorized_operations(topic, &raw mut codes);
-                (name, access(rd_kafka_TopicDescription_error(topic), operations, codes))
+                let access = access(rd_kafka_TopicDescription_error(topic), operations, codes);
+                let id = rd_kafka_TopicDescription_topic_id(topic);
+                let high = rd_kafka_Uuid_most_significant_bits(id).cast_unsigned();
+                let low = rd_kafka_Uuid_least_significant_bits(id).cast_unsigned();
+                let id = Some(u128::from(high) << 64 | u128::from(low)).filter(|id| *id != 0);
+                (name, TopicDescription { id, access })
             });
             Ok(described.collect())
         }
