@@ -86,6 +86,14 @@ fn the_first_owner_comes_from_the_environment_and_closes_the_store() {
 }
 
 #[test]
+fn the_shell_says_how_to_sign_in_to_a_closed_store() {
+    let node = Process::start_in(&[], &FIRST);
+    let address = format!("127.0.0.1:{}", node.http);
+    let (_, _, error) = shell(&["--at", &address, "-e", "INFO FOR STORE"], None);
+    assert!(error.contains("--user NAME"), "{error}");
+}
+
+#[test]
 fn half_a_first_owner_or_a_user_without_password_is_one_sentence_and_status_2() {
     let folder = tempfile::tempdir().unwrap();
     for (name, value) in FIRST {
