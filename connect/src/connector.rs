@@ -143,8 +143,8 @@ async fn start(
     let run = Run::new(deliver, source.concurrency, terminal)?;
     let dead_letters = dead_letters.transpose()?;
     let cluster = cluster_id(config).await?;
-    let work = Work::new(decoder, run, dead_letters, EventOrigin { cluster, group });
     let settings = EngineSettings {
+        cluster: cluster.clone(),
         topics: source.topics.clone(),
         from: source.from,
         order: source.order,
@@ -153,6 +153,7 @@ async fn start(
         drain: source.drain,
         retry: deliver.retry.clone(),
     };
+    let work = Work::new(decoder, run, dead_letters, EventOrigin { cluster, group });
     tracing::info!("{}", title(config));
     Ok(RunningEngine::start(
         &config.kafka,

@@ -78,6 +78,8 @@ impl std::convert::From<KafkaError> for EngineError {
 /// What the connector file says to the engine.
 #[derive(Debug)]
 pub struct EngineSettings {
+    /// The id of the cluster that `[kafka]` names.
+    pub cluster: String,
     /// `source.topics`
     pub topics: Vec<String>,
     /// `source.from`
@@ -130,7 +132,7 @@ impl RunningEngine {
         group.set_nonempty_callback(move || drop(events.send(Signal::Events)));
         group.subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
 
-        let (monitor, monitor_ended) = Monitor::start(kafka, &settings.topics, sender.clone())?;
+        let (monitor, monitor_ended) = Monitor::start(kafka, &settings, sender.clone())?;
         let now = Instant::now();
         let driver = Driver {
             breaker: Breaker::new(settings.retry.base, settings.retry.max),
@@ -144,6 +146,7 @@ impl RunningEngine {
             signals,
             events: true,
             polled: now,
+            topics: HashMap::new(),
             partitions: HashMap::new(),
             next_assignment: 0,
             scheduler: Scheduler::default(),

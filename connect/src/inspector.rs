@@ -28,6 +28,8 @@ pub(crate) type TopicId = u128;
 pub(crate) struct TopicDescription {
     /// `None` if the topic is missing, or the cluster has no topic ids.
     pub id: Option<TopicId>,
+    /// The number of its partitions.
+    pub partitions: usize,
     pub access: ReportedAccess,
 }
 
@@ -136,7 +138,9 @@ impl ClusterInspector {
                 let high = rd_kafka_Uuid_most_significant_bits(id).cast_unsigned();
                 let low = rd_kafka_Uuid_least_significant_bits(id).cast_unsigned();
                 let id = Some(u128::from(high) << 64 | u128::from(low)).filter(|id| *id != 0);
-                (name, TopicDescription { id, access })
+                let mut partitions = 0;
+                rd_kafka_TopicDescription_partitions(topic, &raw mut partitions);
+                (name, TopicDescription { id, partitions, access })
             });
             Ok(described.collect())
         }

@@ -15,8 +15,10 @@
 //! the next record has the next offset.
 
 mod metadata;
+mod topic_tag;
 
 pub use metadata::{LIMIT, MetadataError};
+pub use topic_tag::TopicTag;
 
 use crate::config::Order;
 use crate::scheduler::OrderingKey;
@@ -30,6 +32,8 @@ pub const MAX_KEYS: usize = 400;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
     order: Order,
+    /// The topic that the offsets belong to, once it is known.
+    topic: Option<TopicTag>,
     /// Offsets that were taken and are not finished, with the keys and times of their records.
     open: BTreeMap<i64, (OrderingKey, i64)>,
     /// The same offsets, by key.
@@ -56,14 +60,34 @@ impl Ledger {
 
     /// A ledger that goes on from a commit. Fails unless a ledger wrote the metadata for this offset and order.
     pub fn restore(offset: i64, order: Order, metadata: &str) -> Result<Self, MetadataError> {
-        let Position { end, heads } = metadata::decode(offset, order, metadata)?;
+        let (rest, topic) = TopicTag::split(metadata).unzip();
+        let Position { end, heads } = metadata::decode(offset, order, rest.unwrap_or(metadata))?;
         let failed = heads.iter().filter(|head| head.attempts > 0);
         Ok(Self {
+            topic,
             inherited_end: end,
             inherited: heads.iter().map(|head| (head.key, head.offset)).collect(),
             attempts: failed.map(|head| (head.offset, head.attempts)).collect(),
             ..Self::new(offset, order)
         })
+    }
+
+    /// Binds the ledger to `topic`. Returns false, and changes nothing, if its offsets belong to a deleted topic of the
+    /// same name.
+    pub fn bind(&mut self, topic: TopicTag) -> bool {
+        let valid = !self.topic.is_some_and(|former| topic.replaces(former));
+        if valid {
+            self.topic = Some(topic);
+        }
+        valid
+    }
+
+    /// A ledger that begins again at `offset`. It stays bound to its topic, except at 0, which is valid in any topic.
+    pub fn restarted_at(&self, offset: i64) -> Self {
+        Self {
+            topic: self.topic.filter(|_| offset > 0),
+            ..Self::new(offset, self.order)
+        }
     }
 
     /// Takes the record at `offset`, written at `time` (milliseconds since 1970), and returns its ordering key. Returns
@@ -154,7 +178,8 @@ impl Ledger {
             end: self.next.max(self.inherited_end),
             heads: open.chain(unread).map(head).collect(),
         };
-        metadata::encode(self.frontier(), self.order, &position)
+        let tag = self.topic.map(|tag| tag.to_string()).unwrap_or_default();
+        metadata::encode(self.frontier(), self.order, &position) + &tag
     }
 
     /// Whether the partition must not be read on until records finish, because more keys would not fit a commit.

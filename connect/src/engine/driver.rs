@@ -5,7 +5,7 @@
 
 use super::group::{ConnectorConsumer, Rebalance};
 use super::item::{Item, ItemStep, StepOutcome, Work};
-use super::monitor::{Backlog, Monitor};
+use super::monitor::{Backlog, Monitor, TopicStatus};
 use super::partition::Partition;
 use super::rebalance::Leaving;
 use super::{EngineError, EngineSettings};
@@ -46,8 +46,8 @@ pub(super) enum Signal {
     Statistics(Box<Statistics>),
     /// The cluster reported the end of a partition.
     EndOffset(Assignment, i64),
-    /// This topic was deleted and created again.
-    Recreated(String),
+    /// The cluster described a topic.
+    Topic(String, TopicStatus),
     /// A step of a record has ended.
     Finished(Box<Finished>),
     /// Finish what is in flight, and end.
@@ -89,6 +89,7 @@ pub(super) struct Driver {
     pub events: bool,
     pub polled: Instant,
 
+    pub topics: HashMap<String, TopicStatus>,
     pub partitions: HashMap<Assignment, Partition>,
     pub next_assignment: u64,
     pub scheduler: Scheduler<Item>,
@@ -154,7 +155,7 @@ impl Driver {
                     partition.end = Some(end);
                 }
             }
-            Signal::Recreated(topic) => self.read_from_start(&topic),
+            Signal::Topic(name, status) => self.take_topic(name, status),
             Signal::Finished(finished) => self.finished(*finished),
             Signal::Stop => self.stopping = true,
         }

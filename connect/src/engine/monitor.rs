@@ -4,12 +4,13 @@
 //!   Only the topic's id shows the change (KIP-516).
 //! - The end of a partition whose fetches rest. Without it, the lag would stand still while the run is down.
 
-use super::EngineError;
 use super::driver::Signal;
+use super::{EngineError, EngineSettings};
 use crate::config::KafkaProperties;
 use crate::inspector::{ClusterInspector, TopicId};
+use crate::ledger::TopicTag;
 use crate::scheduler::Assignment;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -25,6 +26,16 @@ pub(super) struct Backlog {
     pub number: i32,
 }
 
+/// A topic as the last poll found it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TopicStatus {
+    pub tag: TopicTag,
+    /// The number of its partitions.
+    pub partitions: usize,
+    /// It replaced another topic while this process ran.
+    pub recreated: bool,
+}
+
 /// The handle of the monitor's thread. Dropping it ends the thread.
 pub(super) struct Monitor {
     requests: SyncSender<Vec<Backlog>>,
@@ -32,15 +43,16 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Starts to watch `topics`. The returned receiver is ready when the thread has closed its client.
+    /// Starts to watch `source.topics`. The returned receiver is ready when the thread has closed its client.
     pub fn start(
         kafka: &KafkaProperties,
-        topics: &[String],
+        settings: &EngineSettings,
         signals: Sender<Signal>,
     ) -> Result<(Self, oneshot::Receiver<()>), EngineError> {
         let poller = Poller {
             cluster: ClusterInspector::new(kafka)?,
-            ids: topics.iter().map(|name| (name.clone(), HashSet::new())).collect(),
+            cluster_id: settings.cluster.clone(),
+            ids: settings.topics.iter().map(|name| (name.clone(), Vec::new())).collect(),
             signals,
         };
         let (requests, receiver) = sync_channel(0);
@@ -60,35 +72,52 @@ impl Monitor {
 
 struct Poller {
     cluster: ClusterInspector,
-    /// All ids that each topic has had. A broker that is behind may report a former one again.
-    ids: HashMap<String, HashSet<TopicId>>,
+    cluster_id: String,
+    /// All ids that each topic has had, oldest first. A broker that is behind may report a former one again.
+    ids: HashMap<String, Vec<TopicId>>,
     signals: Sender<Signal>,
 }
 
 impl Poller {
     // Failures are not logged: the consumer meets and reports the same ones.
     fn run(mut self, requests: &Receiver<Vec<Backlog>>) {
-        self.check_ids();
+        self.report_topics();
         for backlogs in requests {
-            self.check_ids();
+            self.report_topics();
+            let mut reported = Instant::now();
             for backlog in backlogs {
-                if let Ok(end) = self.cluster.end_offset(&backlog.topic, backlog.number) {
-                    let _ = self.signals.send(Signal::EndOffset(backlog.assignment, end));
+                let end = self.cluster.end_offset(&backlog.topic, backlog.number);
+                if end.is_ok_and(|end| self.signals.send(Signal::EndOffset(backlog.assignment, end)).is_err()) {
+                    return;
+                }
+                // Many partitions must not delay the news of a recreated topic.
+                if reported.elapsed() >= INTERVAL {
+                    self.report_topics();
+                    reported = Instant::now();
                 }
             }
         }
     }
 
-    fn check_ids(&mut self) {
+    fn report_topics(&mut self) {
         let names: Vec<&str> = self.ids.keys().map(String::as_str).collect();
         for (name, topic) in self.cluster.topics(&names).unwrap_or_default() {
-            if let (Some(id), Some(known)) = (topic.id, self.ids.get_mut(&name))
-                && known.insert(id)
-            {
-                tracing::info!("topic {name} has id {id:032x}");
-                if known.len() > 1 {
-                    let _ = self.signals.send(Signal::Recreated(name));
+            let (Some(id), Some(known)) = (topic.id, self.ids.get_mut(&name)) else {
+                continue;
+            };
+            if !known.contains(&id) {
+                if !known.is_empty() {
+                    tracing::warn!("{name} was deleted and created again; its offsets and event ids start over");
                 }
+                known.push(id);
+            }
+            if known.last() == Some(&id) {
+                let status = TopicStatus {
+                    tag: TopicTag::new(&self.cluster_id, id),
+                    partitions: topic.partitions,
+                    recreated: known.len() > 1,
+                };
+                let _ = self.signals.send(Signal::Topic(name, status));
             }
         }
     }

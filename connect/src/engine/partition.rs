@@ -29,6 +29,8 @@ pub(super) struct Partition {
     pub committed: Option<(i64, String)>,
     /// It is being given up: nothing more is read.
     pub leaving: bool,
+    /// Its topic was recreated with fewer partitions. librdkafka keeps it assigned, but the cluster refuses its commits.
+    pub absent: bool,
     /// When a record of it was last finished, or it had none to deliver.
     pub progress: Instant,
 }
@@ -36,7 +38,7 @@ pub(super) struct Partition {
 impl Partition {
     /// Offsets that are not finished. Unknown until the cluster reported the end of the partition.
     pub fn lag(&self) -> Option<i64> {
-        match self.at_end && self.ledger.open() == 0 {
+        match (self.at_end || self.absent) && self.ledger.open() == 0 {
             true => Some(0),
             false => self.end.map(|end| (end - self.ledger.frontier()).max(0)),
         }

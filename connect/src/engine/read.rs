@@ -1,6 +1,7 @@
 //! Reading records from the partitions that have room, and committing what is finished.
 
 use super::driver::{Committed, Driver, Signal, item};
+use super::monitor::TopicStatus;
 use super::partition::Partition;
 use super::{EngineError, group};
 use crate::ledger::Ledger;
@@ -11,6 +12,8 @@ use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 use std::time::{Duration, Instant};
 
+/// Time that librdkafka may take to confirm a seek.
+const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Records that are read from one partition before the next has its turn.
 const AT_ONCE: usize = 500;
 /// Time between two commits.
@@ -63,6 +66,7 @@ impl Driver {
                     return;
                 }
             };
+            partition.absent = false;
             if let Some(from) = partition.ledger.rewound(record.offset) {
                 self.read_again(assignment, from);
                 return;
@@ -85,20 +89,27 @@ impl Driver {
         partition.bytes < share && !partition.ledger.is_full()
     }
 
-    /// Discards the progress in a topic that was deleted and created again.
-    pub fn read_from_start(&mut self, topic: &str) {
-        tracing::warn!("{topic} was deleted and created again; it is read from its start, and event ids start over");
-        let mut kept = Vec::new();
-        for (assignment, partition) in self.partitions.iter_mut().filter(|(_, p)| *p.topic == *topic) {
-            match partition.leaving {
-                // The last commit makes the next owner begin at the start.
-                true => partition.ledger = Ledger::new(0, self.settings.order),
-                false => kept.push(*assignment),
+    /// Binds the ledgers of a topic to its id. Progress in a deleted topic of the same name is discarded.
+    pub fn take_topic(&mut self, name: String, status: TopicStatus) {
+        let mut void = Vec::new();
+        for (assignment, partition) in self.partitions.iter_mut().filter(|(_, p)| *p.topic == *name) {
+            partition.absent = status.recreated && partition.number as usize >= status.partitions;
+            // The next owner of a leaving partition finds the former topic's tag in the commit.
+            if !partition.ledger.bind(status.tag) && !partition.leaving {
+                void.push((*assignment, partition.number));
             }
         }
-        for assignment in kept {
-            self.read_again(assignment, 0);
+        for (assignment, number) in void {
+            // A seek fails until the partition's fetches have begun. The next poll then tries again.
+            if self.group.seek(&name, number, Offset::Offset(0), SEEK_TIMEOUT).is_ok() {
+                self.read_again(assignment, 0);
+            }
         }
+        // The new ledgers must name the topic from their first commit on.
+        for partition in self.partitions.values_mut().filter(|p| *p.topic == *name) {
+            partition.ledger.bind(status.tag);
+        }
+        self.topics.insert(name, status);
     }
 
     /// Reads on from an earlier offset, where the log gives records again: the topic was made anew, its end was cut
@@ -114,7 +125,7 @@ impl Driver {
         );
         self.seek(&old.topic, old.number, from);
         self.own(Partition {
-            ledger: Ledger::new(from, self.settings.order),
+            ledger: old.ledger.restarted_at(from),
             bytes: 0,
             committed: None,
             ..old
@@ -142,7 +153,7 @@ impl Driver {
     /// Whether the cluster has stored all progress of these partitions.
     pub fn is_committed(&self, assignments: &[Assignment]) -> bool {
         let mut partitions = assignments.iter().filter_map(|a| self.partitions.get(a));
-        self.commits == 0 && partitions.all(|p| p.committed.as_ref() == Some(&progress(&p.ledger)))
+        self.commits == 0 && partitions.all(|p| p.absent || p.committed.as_ref() == Some(&progress(&p.ledger)))
     }
 
     /// Commits what has changed of these partitions.
@@ -153,7 +164,7 @@ impl Driver {
                 continue;
             };
             let progress = progress(&partition.ledger);
-            if partition.committed.as_ref() == Some(&progress) {
+            if partition.absent || partition.committed.as_ref() == Some(&progress) {
                 continue;
             }
             let mut entry = offsets.add_partition(&partition.topic, partition.number);

@@ -33,10 +33,7 @@ impl Driver {
     pub fn advance_rebalance(&mut self) {
         if let Some(leaving) = self.leaving.take() {
             let now = Instant::now();
-            let busy = leaving
-                .assignments
-                .iter()
-                .any(|a| self.partitions.get(a).is_some_and(|p| !p.in_flight.is_empty()));
+            let busy = self.is_busy(&leaving.assignments);
             // The next owner begins where the cluster says, so it must know first.
             if now < leaving.until && (busy || !self.is_committed(&leaving.assignments)) {
                 if !busy && !leaving.drained {
@@ -77,6 +74,12 @@ impl Driver {
         }
     }
 
+    /// Whether deliveries of these partitions are running.
+    fn is_busy(&self, assignments: &[Assignment]) -> bool {
+        let mut partitions = assignments.iter().filter_map(|a| self.partitions.get(a));
+        partitions.any(|p| !p.in_flight.is_empty())
+    }
+
     fn begin(&mut self, mut partitions: TopicPartitionList) {
         let found = self
             .group
@@ -101,13 +104,20 @@ impl Driver {
         let order = self.settings.order;
         for found in committed.elements() {
             let (topic, number) = (found.topic(), found.partition());
-            let ledger = match group::offset(found.offset()) {
+            let mut ledger = match group::offset(found.offset()) {
                 Some(offset) => Ledger::restore(offset, order, found.metadata()).unwrap_or_else(|e| {
                     tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
                     Ledger::new(offset, order)
                 }),
                 None => Ledger::new(starts.get(&(topic.to_owned(), number)).copied().unwrap_or(0), order),
             };
+            if let Some(status) = self.topics.get(topic)
+                && !ledger.bind(status.tag)
+            {
+                tracing::warn!("{topic} {number}: the committed offset belongs to a deleted topic; going on from 0");
+                ledger = Ledger::new(0, order);
+                ledger.bind(status.tag);
+            }
             let start = Offset::Offset(ledger.frontier());
             let set = partitions.set_partition_offset(topic, number, start);
             let queue = self.group.split_partition_queue(topic, number);
@@ -128,6 +138,7 @@ impl Driver {
                 at_end: false,
                 committed: None,
                 leaving: false,
+                absent: false,
                 progress: Instant::now(),
             });
         }
@@ -154,6 +165,8 @@ impl Driver {
             .elements()
             .iter()
             .filter(|p| group::offset(p.offset()).is_none())
+            // All records of a recreated topic are newer than this process.
+            .filter(|p| !self.topics.get(p.topic()).is_some_and(|status| status.recreated))
         {
             open.add_partition_offset(partition.topic(), partition.partition(), wanted)?;
         }
@@ -219,10 +232,11 @@ impl Driver {
             .filter(|(_, p)| given.iter().any(|(t, n)| **t == *p.topic && *n == p.number));
         let assignments: Vec<Assignment> = mine.map(|(a, _)| *a).collect();
         if lost {
-            self.observer.metrics.drain_timeouts.inc();
-            tracing::warn!(
-                "the group gave partitions to others, as it heard nothing of this process; deliveries were cut off"
-            );
+            tracing::warn!("partitions were lost: the group's session timed out, or their topic was deleted");
+            if self.is_busy(&assignments) || !self.is_committed(&assignments) {
+                self.observer.metrics.drain_timeouts.inc();
+                tracing::warn!("work on the lost partitions was cut off; its records are delivered again");
+            }
             assignments.iter().for_each(|a| drop(self.forget(*a)));
         }
         self.leave_later(assignments, Some(partitions));

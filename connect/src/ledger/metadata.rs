@@ -8,6 +8,7 @@
 //!
 //! The checksum also covers the committed offset and `source.order`. If an operator changes either, the text is void.
 
+use super::TopicTag;
 use crate::config::Order;
 use crate::scheduler::OrderingKey;
 use base64::Engine;
@@ -20,7 +21,7 @@ pub const LIMIT: usize = 4096;
 
 const TAG: &str = "t2:";
 /// Bytes that [`LIMIT`] leaves for the keys, after the checksum and the end.
-const KEY_BYTES: usize = (LIMIT - TAG.len()) / 4 * 3 - 4 - 10;
+const KEY_BYTES: usize = (LIMIT - TAG.len() - TopicTag::LENGTH) / 4 * 3 - 4 - 10;
 
 /// Why the metadata of a commit is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -64,6 +64,18 @@ fn metadata_of_another_offset_order_or_program_is_void() {
     assert_eq!(error(0, Order::Key, "made by hand"), Some(MetadataError::Foreign));
 }
 
+#[test]
+fn a_commit_is_void_in_a_recreated_topic_but_valid_in_a_mirror() {
+    // The larger ledger fills the metadata.
+    for count in [0, 2_000] {
+        let mut ledger = taken(0..count, i64::MAX);
+        assert!(ledger.bind(TopicTag::new("east", 1)));
+        assert!(restarted(&ledger).bind(TopicTag::new("east", 1)));
+        assert!(!restarted(&ledger).bind(TopicTag::new("east", 2)));
+        assert!(restarted(&ledger).bind(TopicTag::new("west", 2)));
+    }
+}
+
 /// With another hash, the records that a stored commit leaves unfinished would be skipped.
 #[test]
 fn the_hash_of_a_key_never_changes() {

@@ -2,6 +2,8 @@
 
 use super::file::until;
 use super::{Broker, Connector, Reply, Run};
+use rdkafka::Offset;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
@@ -13,33 +15,108 @@ fn records(count: usize, value: &str) -> impl Iterator<Item = (String, &str)> {
     (0..count).map(move |n| (format!("k{n}"), value))
 }
 
-#[test]
-fn a_recreated_topic_is_read_from_its_start() {
-    let broker = Broker::start();
-    let topic = broker.topic("recreated", 1);
-    let keys = Arc::new(Mutex::new(HashSet::new()));
-    let seen = keys.clone();
-    let run = Run::judging(move |event| {
-        if event["data"]["value"] == 2 {
-            seen.lock().expect("no panic").insert(event["subject"].to_string());
+/// A connector that has finished 10 records of a topic.
+struct Reader {
+    connector: Connector,
+    broker: Broker,
+    _run: Run,
+    /// The group, and the topic without its prefix.
+    name: &'static str,
+    topic: String,
+    /// Keys that arrived from the recreated topic. The run's book does not tell, because event ids repeat.
+    new_keys: Arc<Mutex<HashSet<String>>>,
+}
+
+impl Reader {
+    fn start(name: &'static str, partitions: i32) -> Self {
+        let broker = Broker::start();
+        let topic = broker.topic(name, partitions);
+        let new_keys = Arc::new(Mutex::new(HashSet::new()));
+        let seen = new_keys.clone();
+        let run = Run::judging(move |event| {
+            if event["data"]["value"] == 2 {
+                seen.lock().expect("no panic").insert(event["subject"].to_string());
+            }
+            Reply::Status(202)
+        });
+        let file = file(&topic, &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
+        let file = format!("topic.metadata.refresh.interval.ms = 5000\n{file}");
+        let connector = Connector::start(&broker, name, &file);
+        until("a commit names the topic", || {
+            broker.commits(name, &topic, 1).elements()[0]
+                .metadata()
+                .contains('@')
+                .then_some(())
+        });
+        broker.produce(&topic, records(10, "1"));
+        run.accepted(10);
+        Self {
+            connector,
+            broker,
+            _run: run,
+            name,
+            topic,
+            new_keys,
         }
-        Reply::Status(202)
+    }
+
+    fn recreate(&self, partitions: i32) {
+        self.broker.delete_topic(&self.topic);
+        self.broker.topic(self.name, partitions);
+        self.broker.produce(&self.topic, records(90, "2"));
+    }
+
+    /// The connector never sees the topic missing or short, so its old offsets stay in range.
+    fn recreate_unseen(&self, partitions: i32) {
+        self.connector.signal(libc::SIGSTOP);
+        self.recreate(partitions);
+        self.connector.signal(libc::SIGCONT);
+    }
+
+    fn expect_all_new_records(&self) {
+        until("all new records arrive", || {
+            (self.new_keys.lock().expect("no panic").len() == 90).then_some(())
+        });
+    }
+}
+
+#[test]
+fn old_and_new_partitions_of_a_recreated_topic_are_read_from_their_start() {
+    let reader = Reader::start("grown", 1);
+    reader.recreate_unseen(3);
+    reader.expect_all_new_records();
+}
+
+#[test]
+fn partitions_that_a_recreated_topic_lacks_have_no_lag_and_no_commit() {
+    let mut reader = Reader::start("shrunk", 4);
+    reader.recreate_unseen(2);
+    reader.expect_all_new_records();
+    reader.connector.wait("no partition lags", |state| {
+        state["partitions"]
+            .as_array()
+            .is_some_and(|all| all.iter().all(|p| p["lag"] == 0))
     });
-    let connector = Connector::start(&broker, "recreated", &file(&topic, &run));
-    broker.produce(&topic, records(10, "1"));
-    run.accepted(10);
-    until("it knows the topic", || {
-        connector.log().contains("has id").then_some(())
-    });
-    // The connector never sees the topic missing or short, so its old offset stays valid.
-    connector.signal(libc::SIGSTOP);
-    broker.delete_topic(&topic);
-    broker.topic("recreated", 1);
-    broker.produce(&topic, records(30, "2"));
-    connector.signal(libc::SIGCONT);
-    until("all new records arrive", || {
-        (keys.lock().expect("no panic").len() == 30).then_some(())
-    });
+    assert!(reader.connector.terminate().success());
+}
+
+#[test]
+fn a_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
+    let mut reader = Reader::start("inherited", 1);
+    assert!(reader.connector.terminate().success());
+    let old = reader.broker.commits(reader.name, &reader.topic, 1);
+    assert_eq!(old.elements()[0].offset(), Offset::Offset(10));
+    reader.recreate(1);
+    // As if the connector had committed once more before it noticed.
+    let consumer: BaseConsumer = reader
+        .broker
+        .client()
+        .set("group.id", reader.name)
+        .create()
+        .expect("a consumer");
+    consumer.commit(&old, CommitMode::Sync).expect("a commit");
+    reader.connector.restart();
+    reader.expect_all_new_records();
 }
 
 #[test]

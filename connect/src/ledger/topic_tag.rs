@@ -1,0 +1,44 @@
+//! Names the topic that a commit belongs to. Kafka stores commits by topic name, which a later topic can reuse.
+
+use std::fmt;
+
+/// Hashes of a cluster's id and a topic's id. It ends the metadata of a commit, as `@` and 16 hexadecimal digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicTag {
+    cluster: u32,
+    topic: u32,
+}
+
+impl TopicTag {
+    /// Length of the text form.
+    pub(super) const LENGTH: usize = 17;
+
+    /// The tag of the topic with this id (KIP-516).
+    pub fn new(cluster_id: &str, topic_id: u128) -> Self {
+        Self {
+            cluster: crc_fast::crc32_iscsi(cluster_id.as_bytes()),
+            topic: crc_fast::crc32_iscsi(&topic_id.to_be_bytes()),
+        }
+    }
+
+    /// Whether offsets of the `former` topic are void in this one. Offsets from another cluster stay valid: a mirror
+    /// has copied them along with the records.
+    pub fn replaces(self, former: Self) -> bool {
+        self.cluster == former.cluster && self.topic != former.topic
+    }
+
+    /// Splits the tag off the metadata of a commit. `None` if it has no tag.
+    pub(super) fn split(metadata: &str) -> Option<(&str, Self)> {
+        let (rest, digits) = metadata.rsplit_once('@')?;
+        let hash = |digits| u32::from_str_radix(digits, 16).ok();
+        let (cluster, topic) = digits.split_at_checked(8).filter(|(_, topic)| topic.len() == 8)?;
+        let (cluster, topic) = (hash(cluster)?, hash(topic)?);
+        Some((rest, Self { cluster, topic }))
+    }
+}
+
+impl fmt::Display for TopicTag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "@{:08x}{:08x}", self.cluster, self.topic)
+    }
+}
