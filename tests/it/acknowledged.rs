@@ -164,15 +164,13 @@ pub fn watermarks(consumer: &BaseConsumer, topic: &str, partition: i32) -> (i64,
 
 /// The next record. Retries, because librdkafka's poll may return early, or return transient errors.
 pub fn next(consumer: &BaseConsumer) -> BorrowedMessage<'_> {
-    let start = Instant::now();
-    loop {
+    let (start, mut errors) = (Instant::now(), Vec::new());
+    while start.elapsed() < TIMEOUT {
         match consumer.poll(TIMEOUT) {
             Some(Ok(message)) => return message,
-            other => assert!(
-                start.elapsed() < TIMEOUT,
-                "no record in time: {:?}",
-                other.map(|r| r.err())
-            ),
+            Some(Err(error)) => errors.push(error),
+            None => {}
         }
     }
+    panic!("no record in time at {:?}, after {errors:?}", consumer.position());
 }

@@ -202,8 +202,23 @@ impl Cluster {
         format!("USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC {name}")
     }
 
-    /// The known leaders of a topic's partitions, in order.
-    pub fn leaders(reported: &str) -> Vec<String> {
+    /// The member that leads each partition of `shop.orders.<name>`. Waits until every partition has a leader.
+    pub fn leading_members(&self, name: &str) -> Vec<usize> {
+        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        let member = |id: &String| all.iter().copied().find(|n| node_id(*n) == *id).expect("a member");
+        let start = Instant::now();
+        loop {
+            let reported = self.anywhere(&all, &self.topic(name));
+            if !reported.contains("leader: NULL") {
+                return Self::leaders(&reported).iter().map(member).collect();
+            }
+            assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", self.logs());
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    }
+
+    /// The leaders of a topic's partitions, in order. Partitions without a leader are left out.
+    fn leaders(reported: &str) -> Vec<String> {
         reported
             .match_indices("leader: '")
             .map(|(at, _)| reported[at + 9..at + 41].to_owned())

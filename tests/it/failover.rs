@@ -11,7 +11,7 @@
 //! the killed member led.
 
 use crate::acknowledged::Acknowledged;
-use crate::cluster::{Cluster, node_id};
+use crate::cluster::Cluster;
 use crate::load::{Load, Stream};
 use crate::process::TIMEOUT;
 use chaos::Table;
@@ -115,15 +115,9 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
     let all: Vec<usize> = (0..MEMBERS).collect();
     for kill in 0..kills() {
         // Kill the leader of the next partition, whether its preferred leader has returned or not.
-        let mut leaders = Vec::new();
-        until("a partition has no leader", &cluster, || {
-            leaders = Cluster::leaders(&cluster.anywhere(&all, &cluster.topic("led")));
-            leaders.len() == PARTITIONS
-        });
-        let leader = &leaders[kill % PARTITIONS];
-        let victim = all.iter().copied().find(|member| node_id(*member) == *leader);
-        let victim = victim.expect("a member leads");
-        let led: Vec<usize> = (0..PARTITIONS).filter(|p| leaders[*p] == *leader).collect();
+        let leaders = cluster.leading_members("led");
+        let victim = leaders[kill % PARTITIONS];
+        let led: Vec<usize> = (0..PARTITIONS).filter(|p| leaders[*p] == victim).collect();
         // Before each kill, all partitions must make progress.
         for partition in 0..PARTITIONS {
             let next = load.next(partition);

@@ -1,7 +1,7 @@
 //! A store that gains and loses members, through TessariQL alone, while clients write and read.
 
 use crate::acknowledged::Acknowledged;
-use crate::cluster::{Cluster, held, node_id};
+use crate::cluster::{Cluster, held};
 use crate::groups::member::{Ledger, Member, until};
 use crate::load::{Load, Stream};
 use std::sync::atomic::Ordering::SeqCst;
@@ -87,9 +87,8 @@ fn a_store_grows_to_five_members_and_shrinks_to_three_under_clients() {
     goes_on("drained and back", start);
 
     // Remove two members, leaders first.
-    let leaders = Cluster::leaders(&cluster.anywhere(&all, &cluster.topic("growing")));
-    assert!(!leaders.is_empty());
-    all.sort_by_key(|member| !leaders.contains(&node_id(*member)));
+    let leaders = cluster.leading_members("growing");
+    all.sort_by_key(|member| !leaders.contains(member));
     let staying = all.split_off(2);
     let start = Instant::now();
     for going in &all {

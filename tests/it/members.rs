@@ -3,7 +3,7 @@
 use crate::acknowledged::next;
 use crate::clients::install;
 use crate::clients::stock::try_piped;
-use crate::cluster::{Cluster, node_id};
+use crate::cluster::Cluster;
 use crate::kafka_wire::produce_request;
 use crate::process::TIMEOUT;
 use crate::wire::Wire;
@@ -268,15 +268,13 @@ fn leaders_reported(port: u16, topic: &str) -> Vec<(i32, i32)> {
 #[test]
 fn forwarded_produces_keep_their_order() {
     let cluster = Cluster::form(MEMBERS);
-    let all: Vec<usize> = (0..MEMBERS).collect();
     let start = Instant::now();
     for attempt in 0.. {
         let topic = format!("elsewhere{attempt}");
         cluster.define_topic(&topic, PARTITIONS);
         let before = agreed(&cluster, &topic);
-        let reported = Cluster::leaders(&cluster.anywhere(&[0], &cluster.topic(&topic)));
-        let member = |id: &String| all.iter().copied().find(|n| node_id(*n) == *id).expect("a member");
-        let led: Vec<usize> = reported.iter().map(member).collect();
+        let led = cluster.leading_members(&topic);
+        assert_eq!(led.len(), PARTITIONS);
         match produce_to_followers(&cluster, &topic, &led) {
             Ok(()) => {
                 for member in &cluster.nodes {
@@ -306,6 +304,8 @@ fn read_back(bootstrap: &str, topic: &str) {
         .set("bootstrap.servers", bootstrap)
         .set("group.id", "unused")
         .set("enable.auto.commit", "false")
+        // The default would jump to the end after an error, and hide it.
+        .set("auto.offset.reset", "error")
         .set("check.crcs", "true")
         .create()
         .expect("a consumer");
