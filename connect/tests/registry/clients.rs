@@ -98,7 +98,9 @@ fn node_modules() -> Option<PathBuf> {
         return None;
     }
     let package = include_str!("clients/package.json");
-    let pins = package
+    // Made by `npm install --package-lock-only --omit-lockfile-registry-resolved`.
+    let locked = include_str!("clients/package-lock.json");
+    let pins = locked
         .bytes()
         .fold(0u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("registry-js-{pins:016x}"));
@@ -107,14 +109,10 @@ fn node_modules() -> Option<PathBuf> {
     lock.lock().expect("the lock");
     if !root.join("complete").exists() {
         std::fs::write(root.join("package.json"), package).expect("written");
+        std::fs::write(root.join("package-lock.json"), locked).expect("written");
+        // Unlike `npm install`, this first removes what an interrupted run left behind.
         let out = Command::new("npm")
-            .args([
-                "install",
-                "--ignore-scripts",
-                "--no-audit",
-                "--no-fund",
-                "--no-package-lock",
-            ])
+            .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
             .current_dir(&root)
             .stdin(Stdio::null())
             .output()
