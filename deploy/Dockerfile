@@ -11,7 +11,7 @@ WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked --bin tessaridb --bin tessaridb-connect && \
+    cargo build --release --locked && \
     install -s target/release/tessaridb target/release/tessaridb-connect /usr/local/bin/
 
 FROM ${DEBIAN}

@@ -1,7 +1,7 @@
 // Clicks through every view of the console, as a person would, and fails at the first thing that is wrong.
 //
 //   node tests/console/check.mjs           against the pretended store in mock.mjs, open and closed: some seconds
-//   node tests/console/check.mjs URL       against an open store, such as tests/it/console.rs makes: with the topic
+//   node tests/console/check.mjs URL       against an open store, such as tests/it/operations/console.rs makes: with the topic
 //                                          shop.orders.payments, and the group nightly-report, which is behind
 //
 // Node.js has to find playwright-core (NODE_PATH), and chromium has to be on the PATH.

@@ -13,7 +13,7 @@ mod tls;
 mod users;
 pub(crate) mod wire;
 
-use crate::process::{Process, TIMEOUT};
+use crate::support::process::{Process, TIMEOUT};
 use std::time::Instant;
 
 pub(crate) fn wait(what: &str, mut check: impl FnMut() -> bool) {

@@ -6,7 +6,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use tessaridb_connect::decode::Part;
@@ -29,19 +28,20 @@ fn folder(name: &str) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn records_of_confluents_python_serializers_decode_to_the_documented_json() {
     let requirements = folder("clients/requirements.txt");
-    let python = install::environment("registry", include_str!("clients/requirements.txt"), &requirements);
+    let python = install::environment("registry", &requirements);
     let mut command = Command::new(python);
     command.arg(folder("clients/encode.py"));
     assert_eq!(check(command).await, 11);
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node.js"]
 async fn records_of_confluents_javascript_serializers_decode_to_the_documented_json() {
-    let Some(modules) = node_modules() else { return };
     let mut command = Command::new("node");
-    command.arg(folder("clients/encode.js")).current_dir(modules);
+    command.arg(folder("clients/encode.js")).current_dir(node_modules());
     assert_eq!(check(command).await, 7);
 }
 
@@ -89,36 +89,14 @@ async fn check(mut command: Command) -> usize {
     lines.len()
 }
 
-/// A folder with the packages of `package.json`, installed once per set of pins. None without Node.js, which under `CI`
-/// must be there.
-fn node_modules() -> Option<PathBuf> {
-    if !install::quiet(Command::new("npm").arg("--version")) {
-        assert!(std::env::var_os("CI").is_none(), "Node.js or npm is missing");
-        eprintln!("Node.js or npm is missing: with them the tests use Confluent's JavaScript client, too");
-        return None;
-    }
-    let package = include_str!("clients/package.json");
+/// A folder with the packages of `package.json`.
+fn node_modules() -> PathBuf {
     // Made by `npm install --package-lock-only --omit-lockfile-registry-resolved`.
     let locked = include_str!("clients/package-lock.json");
-    let pins = locked
-        .bytes()
-        .fold(0u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("registry-js-{pins:016x}"));
-    std::fs::create_dir_all(&root).expect("a folder");
-    let lock = File::create(root.join("lock")).expect("a lock file");
-    lock.lock().expect("the lock");
-    if !root.join("complete").exists() {
-        std::fs::write(root.join("package.json"), package).expect("written");
+    install::installed("registry-js", locked, |root| {
+        std::fs::write(root.join("package.json"), include_str!("clients/package.json")).expect("written");
         std::fs::write(root.join("package-lock.json"), locked).expect("written");
-        // Unlike `npm install`, this first removes what an interrupted run left behind.
-        let out = Command::new("npm")
-            .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
-            .current_dir(&root)
-            .stdin(Stdio::null())
-            .output()
-            .expect("npm");
-        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-        File::create(root.join("complete")).expect("a mark");
-    }
-    Some(root)
+        let arguments = ["ci", "--ignore-scripts", "--no-audit", "--no-fund"];
+        install::run(Command::new("npm").args(arguments).current_dir(root));
+    })
 }

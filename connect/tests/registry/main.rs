@@ -10,7 +10,7 @@ mod allocation;
 mod clients;
 mod faults;
 #[allow(dead_code, reason = "it has more clients than these tests need")]
-#[path = "../../../tests/it/clients/install.rs"]
+#[path = "../../../tests/it/support/install.rs"]
 mod install;
 mod poison;
 mod properties;

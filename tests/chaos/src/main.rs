@@ -1,4 +1,4 @@
-//! `cargo run --bin chaos -- --minutes 30 --seed 7`: a cluster of real processes under load and faults.
+//! `cargo run -p chaos -- --minutes 30 --seed 7`: a cluster of real processes under load and faults.
 
 use chaos::{Plan, Tools};
 use clap::Parser;

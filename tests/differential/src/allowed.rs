@@ -87,7 +87,7 @@ fn glob(pattern: &str, text: &str) -> bool {
 
 /// Reads the rows from `differences.json`.
 pub fn rows() -> Result<Vec<Row>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("differences.json");
+    let path = crate::folder().join("differences.json");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
     serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
 }

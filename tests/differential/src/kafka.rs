@@ -122,7 +122,7 @@ impl Drop for Kafka {
 
 /// The folder of Kafka's jars: `$KAFKA_HOME/libs`. Default: `target/kafka/libs` in the workspace.
 fn jars() -> Result<PathBuf> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let here = crate::folder();
     let home = match std::env::var_os("KAFKA_HOME") {
         Some(home) => PathBuf::from(home),
         None => here.join("../../target/kafka"),

@@ -22,3 +22,8 @@ pub mod scenarios;
 pub mod session;
 pub mod tessari;
 pub mod wire;
+
+/// The folder of this package. The unit tests are compiled as a part of `tests/it`, so the path leads there from both.
+fn folder() -> std::path::PathBuf {
+    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("differential")
+}

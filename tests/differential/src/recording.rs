@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// The folder with Apache Kafka's responses.
 pub fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded")
+    crate::folder().join("recorded")
 }
 
 fn file(folder: &Path, scenario: &str) -> PathBuf {

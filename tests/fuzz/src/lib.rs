@@ -2,7 +2,7 @@
 //! that disagree, accepted data that can't be read, or memory use above the target's budget.
 //!
 //! ```text
-//!   tests/data/fuzz/<target>/   the corpus: replayed by `cargo test`, grown by `tests/fuzz/run <target> <minutes>`
+//!   tests/data/fuzz/<target>.txt   the corpus: replayed by `cargo test`, grown by `tests/fuzz/run <target> <minutes>`
 //! ```
 
 mod allocation;

@@ -1,15 +1,17 @@
 //! The example in the README: the first produce and consume of a client, and the same records in TessariQL.
 
-use super::install;
 use super::stock::piped;
-use crate::process::Process;
+use crate::support::install;
+use crate::support::paths;
+use crate::support::process::Process;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 #[test]
+#[ignore = "needs Python"]
 fn the_first_produce_and_consume_print_what_the_readme_shows() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = paths::root();
     let readme = std::fs::read_to_string(root.join("README.md")).expect("the README");
     let shown = readme
         .split_once("```text\n")

@@ -1,9 +1,9 @@
 //! Groups that grow and shrink between one and four members under load. No record is lost, and none is repeated between
 //! commits.
 
-use super::install;
 use super::stock::Client;
-use crate::process::{Process, TIMEOUT};
+use crate::support::install;
+use crate::support::process::{Process, TIMEOUT};
 use rdkafka::config::ClientConfig;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use serde::Deserialize;
@@ -235,26 +235,31 @@ fn churn_at(bootstrap: &str, topic: &str, clients: [Client; 4], assignor: &'stat
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn confluent_members_come_and_go() {
     churn([Client::Confluent; 4], "range");
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn cooperative_members_come_and_go() {
     churn([Client::Confluent; 4], "cooperative-sticky");
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn kafka_python_members_come_and_go() {
     churn([Client::KafkaPython; 4], "roundrobin");
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn aiokafka_members_come_and_go() {
     churn([Client::Aiokafka; 4], "roundrobin");
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn members_of_three_clients_in_one_group() {
     churn(
         [

@@ -3,7 +3,7 @@
 use super::record::{Consume, Produce, Read, Record};
 use super::stock::Client;
 use super::stored::batches;
-use crate::process::Process;
+use crate::support::process::Process;
 use std::collections::BTreeMap;
 use tessaridb::record::Compression;
 
@@ -48,6 +48,7 @@ fn records(client: Client) -> Vec<Record> {
 }
 
 #[test]
+#[ignore = "needs Python, kcat"]
 fn every_client_reads_what_every_client_wrote_in_every_compression() {
     let node = Process::with_database();
     for (codec, _) in CODECS {
@@ -59,7 +60,7 @@ fn every_client_reads_what_every_client_wrote_in_every_compression() {
 }
 
 fn exchange(bootstrap: &str) {
-    let clients = Client::all();
+    let clients = Client::ALL;
     let mut expected: BTreeMap<i32, Vec<Record>> = BTreeMap::new();
     for client in &clients {
         let tasks: Vec<_> = CODECS

@@ -2,7 +2,7 @@
 
 use super::record::Consume;
 use super::stock::Client;
-use crate::process::{Process, TIMEOUT};
+use crate::support::process::{Process, TIMEOUT};
 use rdkafka::ClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::message::{DeliveryResult, Message};

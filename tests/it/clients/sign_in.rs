@@ -1,8 +1,8 @@
 //! Client libraries with SASL: the rights of each user, and the exception for a missing right.
 
-use super::install;
 use super::stock::piped;
-use crate::process::Process;
+use crate::support::install;
+use crate::support::process::Process;
 use std::process::Command;
 
 pub(crate) const PASSWORD: &str = "correct horse";
@@ -78,16 +78,17 @@ pub(crate) fn check(command: &mut Command, steps: &[Step]) {
     }
 }
 
-fn java(node: &Process) -> Option<Command> {
-    let mut command = install::java()?;
+fn java(node: &Process) -> Command {
+    let mut command = install::java();
     command.arg(install::program("java/SignIn.java")).arg(node.bootstrap());
-    Some(command)
+    command
 }
 
 #[test]
+#[ignore = "needs Java"]
 fn java_clients_do_what_they_may_and_see_the_usual_exceptions() {
     let node = node(&[]);
-    let Some(mut java) = java(&node) else { return };
+    let mut java = java(&node);
     let steps = [
         Step {
             password: "wrong",
@@ -155,9 +156,10 @@ fn java_clients_do_what_they_may_and_see_the_usual_exceptions() {
 }
 
 #[test]
+#[ignore = "needs Java"]
 fn a_java_producer_signs_in_again_while_it_produces() {
     let node = node(&["--kafka-session-seconds", "2"]);
-    let Some(mut java) = java(&node) else { return };
+    let mut java = java(&node);
     check(
         &mut java,
         &[step("keep-producing", "writer", TOPIC, "2", "ok signed in again")],
@@ -173,6 +175,7 @@ pub(crate) fn python(node: &Process, client: &str) -> Command {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn python_clients_do_what_they_may_and_say_why_not() {
     for (client, refused, mechanism, topic, group) in [
         (
@@ -225,6 +228,7 @@ fn python_clients_do_what_they_may_and_say_why_not() {
 }
 
 #[test]
+#[ignore = "needs Python, Java"]
 fn clients_sign_in_under_tls() {
     let node = closed(Process::start_tls(&["--require-client-tls"]));
     let authority = node.certificates().path("ca.pem");
@@ -258,6 +262,6 @@ fn clients_sign_in_under_tls() {
         step("subscribe", "reader", TOPIC, "billing", "ok value"),
         step("produce-plainly", "reader", TOPIC, "", "TopicAuthorizationException"),
     ];
-    let Some(mut java) = java(&node) else { return };
+    let mut java = java(&node);
     check(java.arg(&authority), &steps);
 }

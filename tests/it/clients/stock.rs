@@ -1,16 +1,16 @@
 //! Produces and consumes with each client.
 
-use super::install;
 use super::record::{Consume, Consumed, Produce, Read, Record};
-use crate::process::TIMEOUT;
+use crate::support::install;
+use crate::support::process::TIMEOUT;
+use crate::support::program::piped;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde::Deserialize;
-use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,14 +23,13 @@ pub enum Client {
 }
 
 impl Client {
-    /// The available clients; all if `CI` is set.
-    pub fn all() -> Vec<Self> {
-        let mut all = vec![Self::RdKafka, Self::Confluent, Self::KafkaPython, Self::Aiokafka];
-        if install::kcat() {
-            all.push(Self::Kcat);
-        }
-        all
-    }
+    pub const ALL: [Self; 5] = [
+        Self::RdKafka,
+        Self::Confluent,
+        Self::KafkaPython,
+        Self::Aiokafka,
+        Self::Kcat,
+    ];
 
     /// The name in tests/clients.
     pub fn name(self) -> &'static str {
@@ -231,28 +230,4 @@ fn kcat_consume(bootstrap: &str, task: &Consume) -> Vec<Read> {
         }
     };
     out.lines().map(read).collect()
-}
-
-/// Runs a program with this input and returns its output. A failure fails the test.
-pub fn piped(command: &mut Command, input: &[u8]) -> Vec<u8> {
-    try_piped(command, input).unwrap_or_else(|error| panic!("{error}"))
-}
-
-/// Like [`piped`], but a failure returns the program's errors.
-pub fn try_piped(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let mut stdin = child.stdin.take().expect("piped");
-    let out = std::thread::scope(|scope| {
-        scope.spawn(move || stdin.write_all(input));
-        child.wait_with_output().expect("its end")
-    });
-    match out.status.success() {
-        true => Ok(out.stdout),
-        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&out.stderr))),
-    }
 }

@@ -1,7 +1,7 @@
 //! The cluster that a connector reads from.
 
-use crate::cluster::Cluster;
-use crate::process::{Process, TIMEOUT};
+use crate::support::cluster::Cluster;
+use crate::support::process::{Process, TIMEOUT};
 use futures::executor::block_on;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;

@@ -1,7 +1,8 @@
 //! A connector process.
 
 use super::Broker;
-use crate::process::{TIMEOUT, free_port, http_get, peak_memory_kib};
+use crate::support::paths;
+use crate::support::process::{TIMEOUT, free_port, http_get, peak_memory_kib};
 use serde_json::Value;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -41,7 +42,7 @@ impl Connector {
             .create(true)
             .append(true)
             .open(self.dir.path().join("log"));
-        let child = Command::new(env!("CARGO_BIN_EXE_tessaridb"))
+        let child = Command::new(paths::broker())
             .args(["connect", "run", "connector.toml"])
             .current_dir(self.dir.path())
             .env("CONNECT_PASSWORD", &self.password)

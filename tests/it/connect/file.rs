@@ -1,6 +1,7 @@
 //! A connector file, the commands that use it, and the resulting records.
 
-use crate::process::{Process, TIMEOUT};
+use crate::support::paths;
+use crate::support::process::{Process, TIMEOUT};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{Headers, Message};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -34,7 +35,7 @@ impl ConnectorFile {
     /// Starts `tessaridb connect COMMAND FILE ARGUMENTS`. Its log goes to a file.
     pub fn start(&self, command: &str, arguments: &[&str]) -> Running {
         let log = File::create(self.dir.path().join("log")).expect("log file");
-        let child = Command::new(env!("CARGO_BIN_EXE_tessaridb"))
+        let child = Command::new(paths::broker())
             .args(["connect", command, "connector.toml"])
             .args(arguments)
             .current_dir(self.dir.path())

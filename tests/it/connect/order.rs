@@ -2,8 +2,8 @@
 
 use super::file::until;
 use super::{Broker, Connector, Reply, Run};
-use crate::cluster::Cluster;
-use crate::process::TIMEOUT;
+use crate::support::cluster::Cluster;
+use crate::support::process::TIMEOUT;
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
@@ -290,7 +290,7 @@ fn a_member_of_the_cluster_is_killed_and_no_record_is_lost() {
 }
 
 #[test]
-#[ignore = "tessaridb has no transactions: set CONNECT_PROPERTIES to reach a cluster that has"]
+#[ignore = "run by hand: it takes a cluster with transactions, in CONNECT_PROPERTIES"]
 fn aborted_transactions_start_no_run() {
     let broker = Broker::start();
     let producer = broker.transactional();

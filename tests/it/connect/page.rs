@@ -1,12 +1,14 @@
 //! Follows the steps in docs/connect.md.
 
-use crate::docs::{code, page, sections};
-use crate::program::Program;
+use crate::support::docs::{code, page, sections};
+use crate::support::paths;
+use crate::support::program::Program;
 use std::path::Path;
 use std::process::Command;
 
 /// Runs the commands unchanged, in their own network namespace, because the page uses fixed ports.
 #[test]
+#[ignore = "needs Python, user namespaces"]
 fn the_first_event_is_handled_as_the_page_says() {
     let page = page("connect.md");
     let (_, section) = sections(&page)
@@ -17,7 +19,7 @@ fn the_first_event_is_handled_as_the_page_says() {
     assert_eq!(expected.len(), 2, "{expected:?}");
 
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let programs = Path::new(env!("CARGO_BIN_EXE_tessaridb")).parent().expect("a folder");
+    let programs = paths::broker().parent().expect("a folder");
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("PATH"));
     let mut newcomer = Program::start(
         Command::new("unshare")

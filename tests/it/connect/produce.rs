@@ -1,7 +1,7 @@
 //! Publishing over HTTP and from standard input.
 
 use super::file::{ConnectorFile, read, until};
-use crate::process::{Process, free_port};
+use crate::support::process::{Process, free_port};
 use std::io::{BufRead, BufReader, Write};
 use ureq::Agent;
 

@@ -1,7 +1,7 @@
 //! Redrive: dead letters return to their original topic.
 
 use super::file::{ConnectorFile, Read, read, until};
-use crate::process::Process;
+use crate::support::process::Process;
 
 /// A run that rejects all values with a `bad` field.
 const RUN: &str = r#"
@@ -40,6 +40,7 @@ fn bury(node: &Process, connector: &ConnectorFile, letters: usize) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn dead_letters_are_copied_back_once_and_as_they_were() {
     let node = node();
     let (ours, others) = (connector(&node, "ours"), connector(&node, "others"));
@@ -83,6 +84,7 @@ fn dead_letters_are_copied_back_once_and_as_they_were() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn letters_that_cannot_be_copied_stay() {
     let node = node();
     let connector = connector(&node, "ours");

@@ -1,6 +1,6 @@
 //! An HTTP run that records its events, and answers as the test defines.
 
-use crate::process::TIMEOUT;
+use crate::support::process::TIMEOUT;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;

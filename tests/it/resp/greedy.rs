@@ -2,7 +2,7 @@
 
 use super::wire::Wire;
 use super::{node, wait};
-use crate::process::Process;
+use crate::support::process::Process;
 
 fn closed_as_slow(node: &Process) -> usize {
     let metrics = node.get("/metrics").expect("metrics").1;

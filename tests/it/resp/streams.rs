@@ -3,7 +3,7 @@
 use super::node;
 use super::python::Python;
 use super::wire::Wire;
-use crate::process::TIMEOUT;
+use crate::support::process::TIMEOUT;
 use rdkafka::Message;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -15,6 +15,7 @@ use std::io::Write;
 use std::time::Instant;
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
     let node = node();
     let mut python = Python::start(&node, None);
@@ -95,6 +96,7 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn fields_and_values_of_any_bytes_come_back_as_they_were() {
     let node = node();
     let mut python = Python::start(&node, None);
@@ -133,6 +135,7 @@ fn ids_go_on_where_a_topic_is_declared_again() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_append_trims_its_stream() {
     let node = node();
     let mut python = Python::start(&node, None);
@@ -153,6 +156,7 @@ fn an_append_trims_its_stream() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_pipelines_are_transactions() {
     let node = node();
     let mut python = Python::start(&node, None);
@@ -172,6 +176,7 @@ fn redis_py_pipelines_are_transactions() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_read_that_waits_is_woken_by_an_append_of_any_port() {
     let node = node();
     let mut python = Python::start(&node, None);

@@ -3,11 +3,12 @@
 use super::python::Python;
 use super::wire::Wire;
 use super::{declare, node, wait};
-use crate::process::{Certificates, Encrypted, Process};
+use crate::support::process::{Certificates, Encrypted, Process};
 use serde_json::json;
 use std::io::Write;
 
 #[test]
+#[ignore = "needs Python"]
 fn tls_port_serves_redis_py_and_refuses_plain_clients() {
     let node = Process::start_tls(&["--kafka-database", "shop.orders", "--require-client-tls"]);
     declare(&node, None);

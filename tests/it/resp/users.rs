@@ -3,7 +3,7 @@
 use super::python::Python;
 use super::wire::Wire;
 use super::{declare, node};
-use crate::process::{Process, TIMEOUT};
+use crate::support::process::{Process, TIMEOUT};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
@@ -42,6 +42,7 @@ fn signed_in(node: &Process, user: &str, password: &str) -> Wire<TcpStream> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_signs_in_and_learns_by_its_usual_exceptions_what_it_may_not() {
     let node = closed(&[]);
     let mut python = Python::start(&node, None);

@@ -1,6 +1,6 @@
 //! A RESP client on raw sockets.
 
-use crate::process::TIMEOUT;
+use crate::support::process::TIMEOUT;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 

@@ -36,6 +36,7 @@ mod history;
 mod invariants;
 mod net;
 mod node;
+mod plan;
 mod planted;
 mod run;
 mod seeded;

@@ -15,6 +15,7 @@ mod body;
 mod calls;
 mod ways;
 
+use crate::plan::Weather;
 use crate::trace::Trace;
 use body::{Arriving, Waiting};
 use bytes::Bytes;
@@ -24,7 +25,6 @@ use cluster::peer::{Class, SimulatedNetwork, SimulatedServer};
 use futures::future::BoxFuture;
 use http_body::{Body as _, Frame};
 use parking_lot::Mutex;
-use plan::Weather;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};

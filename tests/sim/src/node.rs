@@ -2,6 +2,7 @@
 //! client ports.
 
 use crate::net::{Line, Net, address};
+use crate::plan::Plan;
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, CatalogReply, ReportedAddresses};
 use cluster::forward::{Forward, ForwardParts};
@@ -13,7 +14,6 @@ use cluster::peer::{LeadershipFeed, PeerServer, Peers, Transport};
 use cluster::raft::{HostConfig, Range, RangeHost, Start};
 use cluster::routes::Routes;
 use cluster::wal::WalConfig;
-use plan::Plan;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;

@@ -3,13 +3,13 @@
 use crate::history::{History, Violation};
 use crate::invariants::{FORMING, HEALING, LIVENESS, compaction};
 use crate::node::id_of;
+use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::{Clients, Shared, Stage, Working, declare};
 use crate::world::World;
 use cluster::catalog::Topic;
 use cluster::ids::{PartitionId, SYSTEM_RANGE};
-use plan::{Fault, Plan, Weather};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -160,7 +160,7 @@ fn befall(world: &mut World, plan: &Plan, topic: &Topic) -> Result<(), Violation
     let mut under_way = Vec::new();
     while world.now < begin + plan.length {
         let now = world.now - begin;
-        under_way.retain(|episode: &&plan::Episode| {
+        under_way.retain(|episode: &&crate::plan::Episode| {
             let ends = episode.until <= now;
             if ends {
                 ends_fault(world, &episode.fault);

@@ -11,10 +11,10 @@ mod trimmer;
 
 use crate::endpoints::Endpoints;
 use crate::history::Violation;
+use crate::plan::Plan;
 use cluster::catalog::Topic;
 use cluster::raft::ProposeError;
 use parking_lot::Mutex;
-use plan::Plan;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;

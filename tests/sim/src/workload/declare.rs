@@ -3,12 +3,12 @@
 use super::Arc;
 use crate::endpoints::{Endpoints, Gone, Life};
 use crate::node::{address_of, id_of};
+use crate::plan::Plan;
 use cluster::catalog::{
     Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, MemberCommand, MemberPhase,
     ReplicaSpec, Topic, TopicSpec,
 };
 use cluster::raft::ProposeError;
-use plan::Plan;
 use uuid::Uuid;
 
 /// Declares the members, waits until all have joined, declares a plain and a compacted topic, and waits until all know

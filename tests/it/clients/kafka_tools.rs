@@ -1,0 +1,169 @@
+//! Kafka's command-line tools with three members, one of which is killed, then one suspended.
+//!
+//! Each tool sends requests to all brokers in the metadata. A listed member that does not answer makes them fail or
+//! wait.
+
+use crate::support::cluster::Cluster;
+use crate::support::install;
+use crate::support::process::{Process, TIMEOUT};
+use crate::support::wire::Wire;
+use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// Deadline for a dead member to disappear from the metadata, like with Apache Kafka.
+const GONE: Duration = Duration::from_secs(15);
+const PARTITIONS: usize = 6;
+const TOPIC: &str = "shop.orders.t";
+
+const TOPICS: &str = "TopicCommand";
+const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
+const LOG_DIRS: &str = "LogDirsCommand";
+
+/// Runs one of Kafka's tools with a member and returns its output. Fails if a listed broker does not answer.
+fn tool(at: &Process, name: &str, arguments: &[&str]) -> String {
+    let mut java: Command = install::java();
+    let out = java
+        .arg(format!("org.apache.kafka.tools.{name}"))
+        .args(["--bootstrap-server", &at.bootstrap()])
+        .args(arguments)
+        .stdin(Stdio::null())
+        .output()
+        .expect("the tool runs");
+    let reported = String::from_utf8_lossy(&out.stdout).into_owned();
+    let error = String::from_utf8_lossy(&out.stderr);
+    assert!(out.status.success(), "{name} {arguments:?}: {reported}{error}");
+    reported
+}
+
+fn metadata(at: &Process) -> MetadataResponse {
+    let request = MetadataRequest::default().with_topics(None);
+    Wire::connect(at.kafka).call(ApiKey::Metadata, 12, &request)
+}
+
+fn brokers(at: &Process) -> Vec<i32> {
+    metadata(at).brokers.iter().map(|broker| broker.node_id.0).collect()
+}
+
+fn until_brokers(cluster: &Cluster, at: usize, expected: &[i32], within: Duration) {
+    let start = Instant::now();
+    while brokers(&cluster.nodes[at]) != expected {
+        let reported = brokers(&cluster.nodes[at]);
+        assert!(
+            start.elapsed() < within,
+            "{reported:?} are listed, not {expected:?}\n{}",
+            cluster.logs()
+        );
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// The ids in `"broker":1` of kafka-log-dirs' output.
+fn log_dirs(at: &Process) -> Vec<i32> {
+    let reported = tool(at, LOG_DIRS, &["--describe"]);
+    let json = reported.lines().find(|line| line.starts_with('{')).expect("JSON");
+    let json: serde_json::Value = serde_json::from_str(json).expect("JSON");
+    let brokers = json["brokers"].as_array().expect("brokers");
+    let mut ids: Vec<i32> = brokers
+        .iter()
+        .map(|b| b["broker"].as_i64().expect("an id") as i32)
+        .collect();
+    ids.sort_unstable();
+    ids
+}
+
+fn lines<'t>(reported: &'t str, with: &str) -> Vec<&'t str> {
+    reported.lines().filter(|line| line.contains(with)).collect()
+}
+
+/// Checks the output of each tool at member `at` while only the brokers `living` answer.
+fn all_are_correct(cluster: &Cluster, at: usize, living: &[i32]) {
+    let at = &cluster.nodes[at];
+    let listed = tool(at, GROUPS, &["--list"]);
+    assert_eq!(lines(&listed, "billing").len(), 1, "{listed}");
+    let described = tool(at, GROUPS, &["--describe", "--group", "billing"]);
+    assert_eq!(lines(&described, TOPIC).len(), PARTITIONS, "{described}");
+    assert_eq!(log_dirs(at), living);
+    let under = tool(at, TOPICS, &["--describe", "--under-replicated-partitions"]);
+    let expected = if living.len() < 3 { PARTITIONS } else { 0 };
+    assert_eq!(lines(&under, "Partition: ").len(), expected, "{under}");
+    let unavailable = tool(at, TOPICS, &["--describe", "--unavailable-partitions"]);
+    assert_eq!(lines(&unavailable, "Partition: ").len(), 0, "{unavailable}");
+}
+
+#[test]
+#[ignore = "needs Java"]
+fn kafkas_tools_list_live_members_only() {
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("t", PARTITIONS);
+    let reset = [
+        "--reset-offsets",
+        "--group",
+        "billing",
+        "--topic",
+        TOPIC,
+        "--to-earliest",
+        "--execute",
+    ];
+    tool(&cluster.nodes[0], GROUPS, &reset);
+    until_in_sync(&cluster, 0);
+    all_are_correct(&cluster, 0, &[1, 2, 3]);
+
+    cluster.nodes[2].kill();
+    until_brokers(&cluster, 0, &[1, 2], GONE);
+    all_are_correct(&cluster, 0, &[1, 2]);
+    cluster.nodes[2].restart();
+    until_brokers(&cluster, 0, &[1, 2, 3], TIMEOUT);
+    until_in_sync(&cluster, 0);
+
+    cluster.nodes[0].signal(libc::SIGSTOP);
+    until_brokers(&cluster, 1, &[2, 3], GONE);
+    all_are_correct(&cluster, 1, &[2, 3]);
+
+    // Without a majority nothing can be stored, and the remaining member reports that.
+    cluster.nodes[1].signal(libc::SIGSTOP);
+    let left = &cluster.nodes[2];
+    let start = Instant::now();
+    loop {
+        let (status, reported) = left.get("/ready").expect("an answer");
+        if status == 503 {
+            assert!(
+                reported.contains("2 of 3 members are unreachable: m0, m1"),
+                "{reported}"
+            );
+            break;
+        }
+        assert!(start.elapsed() < GONE, "it says that it is ready");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    // Consumers can still read the partitions that it led before.
+    let reported = metadata(left);
+    let mut partitions = reported.topics.iter().flat_map(|topic| &topic.partitions);
+    assert!(
+        partitions.all(|p| [-1, 3].contains(&p.leader_id.0) && p.isr_nodes.len() < 2 && p.offline_replicas.len() == 2),
+        "{reported:?}"
+    );
+
+    for frozen in [0, 1] {
+        cluster.nodes[frozen].signal(libc::SIGCONT);
+    }
+    for at in 0..3 {
+        until_brokers(&cluster, at, &[1, 2, 3], TIMEOUT);
+        until_in_sync(&cluster, at);
+    }
+    cluster.nodes[2].until_ready();
+}
+
+/// Waits until every partition has all replicas in sync.
+fn until_in_sync(cluster: &Cluster, at: usize) {
+    let start = Instant::now();
+    loop {
+        let answer = metadata(&cluster.nodes[at]);
+        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        if partitions.all(|p| p.leader_id.0 > 0 && p.replica_nodes.len() == 3 && p.isr_nodes.len() == 3) {
+            return;
+        }
+        assert!(start.elapsed() < TIMEOUT, "{answer:?}\n{}", cluster.logs());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,101 @@
+//! Debian's haproxy, unpacked in target/. Nothing is installed on the machine.
+
+use crate::support::install::unpacked;
+use crate::support::paths;
+use crate::support::process::{TIMEOUT, free_port, http_get};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// haproxy and its dependencies that a minimal system lacks.
+const PACKAGES: [&str; 4] = ["haproxy", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1"];
+
+/// The configuration in deploy/.
+pub fn configuration() -> PathBuf {
+    paths::root().join("deploy/haproxy/haproxy.cfg")
+}
+
+/// The command that runs haproxy.
+pub fn command() -> Command {
+    let root = unpacked(&PACKAGES);
+    let mut command = Command::new(root.join("usr/sbin/haproxy"));
+    command.env("LD_LIBRARY_PATH", root.join("usr/lib/x86_64-linux-gnu"));
+    command
+}
+
+/// The ports of a member behind the balancer.
+#[derive(Clone, Copy)]
+pub struct MemberPorts {
+    pub kafka: u16,
+    pub http: u16,
+}
+
+/// haproxy with the configuration from deploy/, in front of three members.
+pub struct Balancer {
+    child: Child,
+    dir: TempDir,
+    /// Port for TessariQL.
+    pub http: u16,
+}
+
+impl Balancer {
+    /// The environment variables with which the configuration finds its members.
+    pub fn environment(members: [MemberPorts; 3], kafka: u16, http: u16) -> Vec<(String, String)> {
+        let mut all = vec![
+            ("BALANCE_KAFKA".to_owned(), format!("127.0.0.1:{kafka}")),
+            ("BALANCE_HTTP".to_owned(), format!("127.0.0.1:{http}")),
+        ];
+        for (name, member) in ["ONE", "TWO", "THREE"].into_iter().zip(members) {
+            all.push((format!("{name}_KAFKA"), format!("127.0.0.1:{}", member.kafka)));
+            all.push((format!("{name}_HTTP"), format!("127.0.0.1:{}", member.http)));
+            all.push((format!("{name}_HTTP_PORT"), member.http.to_string()));
+        }
+        all
+    }
+
+    /// Starts haproxy on port `kafka` and waits until a member is available.
+    pub fn start(mut command: Command, members: [MemberPorts; 3], kafka: u16) -> Self {
+        let http = free_port();
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let log = File::create(dir.path().join("log")).expect("a log");
+        command
+            // Run in the foreground, as one process.
+            .arg("-db")
+            .arg("-f")
+            .arg(configuration())
+            .envs(Self::environment(members, kafka, http))
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("a log"))
+            .stderr(log);
+        let mut balancer = Self {
+            child: command.spawn().expect("haproxy starts"),
+            dir,
+            http,
+        };
+        let start = Instant::now();
+        while http_get(http, "/ready").is_none_or(|(status, _)| status != 200) {
+            let ended = balancer.child.try_wait().expect("wait");
+            assert!(ended.is_none(), "haproxy ended with {ended:?}: {}", balancer.log());
+            assert!(start.elapsed() < TIMEOUT, "no member is reached: {}", balancer.log());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        balancer
+    }
+
+    /// haproxy's log, which shows when members become available or unavailable.
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+}
+
+impl Drop for Balancer {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("--- log of haproxy ---\n{}", self.log());
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Failover: kills leaders in a store of three members while idempotent producers write to all partitions.
+//!
+//! In the test suite, it kills a few leaders, and checks the stored records and what a consumer has read. By hand, it
+//! also measures many failovers on an otherwise idle machine:
+//!
+//! ```text
+//! TESSARIDB_FAILOVERS=50 cargo test --test it -- --nocapture leaders_that_are_killed
+//! ```
+//!
+//! This prints the time from each kill to the first acknowledgement of a record sent after it, for each partition that
+//! the killed member led.
+
+use crate::support::acknowledged::Acknowledged;
+use crate::support::cluster::Cluster;
+use crate::support::load::{Load, Stream};
+use crate::support::process::TIMEOUT;
+use chaos::Table;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+const MEMBERS: usize = 3;
+const PARTITIONS: usize = 6;
+const TOPIC: &str = "shop.orders.led";
+const STREAM: Stream = Stream {
+    topic: TOPIC,
+    partitions: PARTITIONS,
+    pace: Duration::from_millis(20),
+};
+
+fn kills() -> usize {
+    std::env::var("TESSARIDB_FAILOVERS")
+        .ok()
+        .and_then(|n| n.parse().ok())
+        .unwrap_or(4)
+}
+
+/// A consumer that reads all partitions from their beginning. It must recover from errors, as it has no other cluster.
+struct Follower {
+    stop: Arc<AtomicBool>,
+    read: Arc<AtomicU64>,
+    thread: JoinHandle<()>,
+}
+
+impl Follower {
+    fn start(bootstrap: &str) -> Self {
+        let consumer: BaseConsumer = ClientConfig::new()
+            .set("bootstrap.servers", bootstrap)
+            .set("group.id", "unused")
+            .set("enable.auto.commit", "false")
+            .set("auto.offset.reset", "error")
+            .create()
+            .expect("a consumer");
+        let mut list = TopicPartitionList::new();
+        for partition in 0..PARTITIONS as i32 {
+            list.add_partition_offset(TOPIC, partition, Offset::Offset(0))
+                .expect("an offset");
+        }
+        consumer.assign(&list).expect("assigned");
+        let (stop, read) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let (stopped, count) = (stop.clone(), read.clone());
+        let thread = std::thread::spawn(move || {
+            let mut next = [0; PARTITIONS];
+            while !stopped.load(Ordering::Relaxed) {
+                match consumer.poll(Duration::from_millis(100)) {
+                    Some(Ok(message)) => {
+                        let next = &mut next[message.partition() as usize];
+                        assert_eq!(message.offset(), *next, "partition {}", message.partition());
+                        *next += 1;
+                        count.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Some(Err(error)) => {
+                        let lost = [Code::OffsetOutOfRange, Code::AutoOffsetReset, Code::LogTruncation];
+                        let code = error.rdkafka_error_code();
+                        assert!(!code.is_some_and(|code| lost.contains(&code)), "{error} at {next:?}");
+                    }
+                    None => {}
+                }
+            }
+        });
+        Self { stop, read, thread }
+    }
+
+    fn finish(self, cluster: &Cluster, sent: u64) {
+        until("not all is read by who follows", cluster, || {
+            self.thread.is_finished() || self.read.load(Ordering::Relaxed) == sent
+        });
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.join().expect("its place was never refused");
+    }
+}
+
+fn until(what: &str, cluster: &Cluster, mut holds: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < TIMEOUT, "{what}\n{}", cluster.logs());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
+    let mut cluster = Cluster::form_with_arguments(MEMBERS, &Table::FLAGS);
+    cluster.define_topic("led", PARTITIONS);
+    let bootstrap: Vec<String> = cluster.nodes.iter().map(|node| node.bootstrap()).collect();
+    let acknowledged = Acknowledged::default();
+    let load = Load::start(&acknowledged, &bootstrap.join(","), STREAM);
+    let follower = Follower::start(&bootstrap.join(","));
+    let table = Table::start(&bootstrap.join(",")).expect("a compacted topic");
+    let mut gaps = Vec::new();
+    let all: Vec<usize> = (0..MEMBERS).collect();
+    for kill in 0..kills() {
+        // Kill the leader of the next partition, whether its preferred leader has returned or not.
+        let leaders = cluster.leading_members("led");
+        let victim = leaders[kill % PARTITIONS];
+        let led: Vec<usize> = (0..PARTITIONS).filter(|p| leaders[*p] == victim).collect();
+        // Before each kill, all partitions must make progress.
+        for partition in 0..PARTITIONS {
+            let next = load.next(partition);
+            until("a partition stands still", &cluster, || {
+                acknowledged.first_from(partition as i32, next).is_some()
+            });
+        }
+        let killed = Instant::now();
+        cluster.nodes[victim].kill();
+        let next: Vec<u64> = led.iter().map(|partition| load.next(*partition)).collect();
+        let mut worst = Duration::ZERO;
+        for (partition, next) in led.iter().zip(next) {
+            let mut first = None;
+            until("nothing is acknowledged", &cluster, || {
+                first = acknowledged.first_from(*partition as i32, next);
+                first.is_some()
+            });
+            let gap = first.expect("acknowledged").duration_since(killed);
+            worst = worst.max(gap);
+            gaps.push(gap);
+        }
+        eprintln!("kill {kill} of member {victim}, partitions {led:?}: {worst:?}");
+        cluster.nodes[victim].restart();
+        cluster.wait("it is back", &all, |reported| {
+            reported.matches("state: 'voting'").count() == MEMBERS
+        });
+    }
+    let sent = load.finish();
+    assert_eq!(acknowledged.count(), sent, "all was acknowledged in the end");
+    follower.finish(&cluster, sent);
+    table.finish().expect("the compacted topic");
+    gaps.sort();
+    let at = |share: usize| gaps[(gaps.len() - 1) * share / 100];
+    eprintln!(
+        "{} gaps of {} kills: p50 {:?}, p99 {:?}, max {:?}; {sent} records",
+        gaps.len(),
+        kills(),
+        at(50),
+        at(99),
+        at(100)
+    );
+    for bootstrap in &bootstrap {
+        acknowledged.check(bootstrap, TOPIC, PARTITIONS as i32);
+    }
+}

@@ -1,0 +1,360 @@
+//! Stores that are formed, changed and recovered with TessariQL.
+
+use crate::support::cluster::{Cluster, held, led, metadata, node_id};
+use crate::support::process::{Process, TIMEOUT, free_port};
+use crate::support::requests::{batch, create, produce};
+use crate::support::wire::Wire;
+use std::time::Instant;
+
+#[test]
+fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("t", 6);
+    let store = "INFO FOR STORE";
+    cluster.wait_for("the namespace is everywhere", &[0, 1, 2], store, |reported| {
+        reported.contains("'shop'")
+    });
+    // Every partition has a leader, and all three members report the same ones.
+    let topic = "USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC t";
+    cluster.wait_for("every partition has a leader", &[0, 1, 2], topic, |reported| {
+        reported.matches("leader: '").count() == 6
+    });
+    let start = Instant::now();
+    loop {
+        let reported: Vec<Vec<String>> = (0..3)
+            .map(|n| Cluster::leaders(&cluster.anywhere(&[n], topic)))
+            .collect();
+        let mut led: Vec<&String> = reported[0].iter().collect();
+        led.sort();
+        led.dedup();
+        if reported[0] == reported[1] && reported[1] == reported[2] && led.len() == 3 {
+            break;
+        }
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "leaders differ, or are not spread: {reported:?}"
+        );
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+
+    cluster.nodes[0].kill();
+    cluster.anywhere(&[1, 2], "DEFINE NAMESPACE after");
+    cluster.wait_for("both go on", &[1, 2], store, |reported| reported.contains("'after'"));
+    cluster.wait("the loss is reported", &[1, 2], |reported| {
+        reported.contains("state: 'unreachable'")
+    });
+    cluster.wait_for("its partitions are led by others", &[1, 2], topic, |reported| {
+        let led = Cluster::leaders(reported);
+        led.len() == 6 && !led.contains(&node_id(0))
+    });
+    let health = "INFO FOR HEALTH";
+    cluster.wait_for("its loss is a problem", &[1, 2], health, |reported| {
+        reported.contains("m0 does not answer") && reported.contains("state: 'degraded'")
+    });
+
+    cluster.nodes[0].restart();
+    cluster.wait_for("it catches up", &[0], store, |reported| reported.contains("'after'"));
+    cluster.wait("it is back", &[0, 1, 2], |reported| {
+        reported.matches("state: 'voting'").count() == 3 && reported.matches("load: {").count() == 3
+    });
+    cluster.wait_for("it answers", &[0, 1, 2], health, |reported| {
+        !reported.contains("does not answer")
+    });
+    cluster.wait_for("it leads its share again", &[0, 1, 2], topic, |reported| {
+        Cluster::leaders(reported).contains(&node_id(0))
+    });
+}
+
+/// Regression: after a leader was killed, reads failed, because the member knew no other leader yet.
+#[test]
+fn reads_are_retried_during_a_leader_change() {
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("t", 6);
+    let create = "USE NAMESPACE shop DATABASE orders; CREATE t = {id: 'a'}";
+    cluster.anywhere(&[0], create);
+    let read = "USE NAMESPACE shop DATABASE orders; READ FROM t LIMIT 100";
+    cluster.wait_for("it is read", &[0, 1, 2], read, |reported| reported.contains("id: 'a'"));
+    for killed in 0..3 {
+        cluster.nodes[killed].kill();
+        for other in (0..3).filter(|other| *other != killed) {
+            let reported = cluster.nodes[other].script(&cluster.topic("t"));
+            assert!(reported.contains("partitions: 6"), "{reported}");
+            cluster.wait_for("it is read", &[other], read, |reported| reported.contains("id: 'a'"));
+        }
+        cluster.nodes[killed].restart();
+        cluster.wait("all vote", &[0, 1, 2], |reported| {
+            reported.matches("state: 'voting'").count() == 3
+        });
+    }
+}
+
+/// Regression: the member accepted connections but answered nothing, so a supervisor would have killed it repeatedly.
+#[test]
+fn a_member_without_a_majority_answers_health_checks() {
+    let mut cluster = Cluster::form(3);
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    cluster.nodes[0].begin();
+    let start = Instant::now();
+    while cluster.nodes[0].get("/health").is_none_or(|(status, _)| status != 200) {
+        assert!(start.elapsed() < TIMEOUT, "{}", cluster.nodes[0].log());
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+    assert_eq!(cluster.nodes[0].get("/ready").expect("an answer").0, 503);
+    let (status, reported) = cluster.nodes[0].try_script("INFO FOR NODE");
+    assert_eq!((status, reported.contains("starting")), (503, true), "{reported}");
+    while !cluster.nodes[0].log().contains("which needs a majority") {
+        assert!(start.elapsed() < TIMEOUT, "it does not say what it waits for");
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+    cluster.nodes[1].begin();
+    for node in &mut cluster.nodes[..2] {
+        node.until_ready();
+    }
+}
+
+/// Regression: a topic created on one member was missing, or without leaders, on the next one.
+#[test]
+fn a_topic_created_at_one_member_takes_records_at_any_other_at_once() {
+    let cluster = Cluster::form(3);
+    cluster.nodes[0].script(
+        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC t",
+    );
+    // The namespace's ranges exist, and have their final leaders.
+    let topic = "USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC t";
+    cluster.wait_for("the first topic is led", &[0, 1, 2], topic, |reported| {
+        reported.contains("leader: '")
+    });
+    let mut wires: Vec<Wire> = cluster.nodes.iter().map(|node| Wire::connect(node.kafka)).collect();
+    for round in 0..9 {
+        let (at, name) = (round % 3, format!("topic_{round}"));
+        create(&mut wires[at], &name, 4, &[]);
+        let full = format!("shop.orders.{name}");
+        for other in [(at + 1) % 3, (at + 2) % 3] {
+            let before = led(&mut wires[other], &full);
+            let batches: Vec<_> = (0..4).map(|partition| (partition, batch(1))).collect();
+            let answers = produce(&mut wires[other], &full, &batches);
+            // Errors from a lost leader are acceptable.
+            if led(&mut wires[other], &full) == before {
+                assert!(before.iter().all(|(leader, _)| *leader > 0), "{before:?}");
+                let codes: Vec<i16> = answers.iter().map(|answer| answer.error_code).collect();
+                assert_eq!(codes, [0; 4], "created at {at}, produced at {other}");
+            }
+        }
+        let gone = cluster.nodes[at].try_script(&format!("USE NAMESPACE shop DATABASE orders; DROP TOPIC {name}"));
+        assert_eq!(gone.0, 200, "{gone:?}");
+        for wire in &mut wires {
+            assert_eq!(metadata(wire, &full).error_code, 3);
+        }
+    }
+}
+
+#[test]
+fn a_node_with_declarations_of_its_own_is_left_alone() {
+    let cluster = Cluster::start(2);
+    cluster.nodes[1].script("DEFINE NAMESPACE mine");
+    cluster.anywhere(&[0], &cluster.row(0));
+    cluster.anywhere(&[0], &cluster.row(1));
+    cluster.wait("the reason is reported", &[0], |reported| {
+        reported.contains("has declarations of its own")
+    });
+    assert!(cluster.nodes[1].script("INFO FOR STORE").contains("'mine'"));
+}
+
+#[test]
+fn a_dropped_member_goes_and_cannot_come_back() {
+    let cluster = Cluster::form(3);
+    cluster.drop_member(0, 2);
+    cluster.wait("its row goes", &[0, 1], |reported| !reported.contains("'m2'"));
+    cluster.cannot_come_back(0, 2);
+    cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS goes_on");
+}
+
+/// Regression: a dropped member got no more catalog updates, so it continued as a broker, and `/ready` reported it as
+/// ready.
+#[test]
+fn a_dropped_member_stops() {
+    let mut cluster = Cluster::form(3);
+    cluster.drop_member(0, 2);
+    let dropped = &mut cluster.nodes[2];
+    // Once while it runs, and once after a restart: its own catalog still lists it as a member.
+    for times in 1..=2 {
+        let status = dropped.ended();
+        assert_eq!(status.code(), Some(2), "{}", dropped.log());
+        let reported = dropped.log().matches("was dropped from its store").count();
+        assert_eq!(reported, times, "{}", dropped.log());
+        dropped.begin();
+    }
+}
+
+/// Regression: a member kept the files, log entries and rows of a range that had moved to other members.
+#[test]
+fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
+    let mut cluster = Cluster::start(2);
+    cluster.nodes[0].script(
+        "DEFINE NAMESPACE shop REPLICATION NONE; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
+         DEFINE TOPIC t PARTITIONS 12 BY id;",
+    );
+    let ids: Vec<String> = (0..100).map(|id| format!("CREATE t = {{id: '{id}'}};")).collect();
+    let fill = format!("USE NAMESPACE shop DATABASE orders; {}", ids.concat());
+    cluster.nodes[0].script(&fill);
+    for number in 0..2 {
+        cluster.anywhere(&[0], &cluster.row(number));
+    }
+    let leads = |reported: &str, number: usize| -> Vec<u32> {
+        let leaders = Cluster::leaders(reported).into_iter().enumerate();
+        let led = leaders.filter(|(_, leader)| *leader == node_id(number));
+        led.map(|(partition, _)| partition as u32).collect()
+    };
+    let topic = cluster.topic("t");
+    let wait_until_moved = |cluster: &Cluster| {
+        let start = Instant::now();
+        loop {
+            let reported = cluster.anywhere(&[0, 1], &topic);
+            let settled = |number: usize| {
+                !leads(&reported, number).is_empty() && held(&cluster.nodes[number]) == leads(&reported, number)
+            };
+            if settled(0) && settled(1) {
+                break;
+            }
+            let held = [held(&cluster.nodes[0]), held(&cluster.nodes[1])];
+            assert!(start.elapsed() < TIMEOUT, "{held:?}\n{reported}\n{}", cluster.logs());
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+    };
+    wait_until_moved(&cluster);
+    // This lasts across a restart, and no record is missing.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].restart();
+    let read = "USE NAMESPACE shop DATABASE orders; READ FROM t LIMIT 1000";
+    cluster.wait_for("all is read", &[0, 1], read, |reported| {
+        reported.matches("id: '").count() == 100
+    });
+    wait_until_moved(&cluster);
+}
+
+/// Runs `tessaridb unsafe-recover` on a member's folder.
+fn recover(node: &Process, arguments: &[&str]) -> (Option<i32>, String, String) {
+    let data = node.data();
+    let folder = data.parent().expect("a folder around it");
+    crate::support::process::run(&[&["unsafe-recover", "data"], arguments].concat(), folder)
+}
+
+#[test]
+fn unsafe_recover_continues_from_one_of_three_members() {
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("t", 3);
+    for id in 0..9 {
+        cluster.anywhere(
+            &[0],
+            &format!("USE NAMESPACE shop DATABASE orders; CREATE t = {{id: '{id}'}}"),
+        );
+    }
+    let read = "USE NAMESPACE shop DATABASE orders; READ FROM t LIMIT 100";
+    let held = |reported: &str| (0..9).all(|id| reported.contains(&format!("id: '{id}'")));
+    cluster.wait_for("all are read", &[2], read, held);
+    // Entries on a majority may still be missing on the third member, but not for long.
+    cluster.wait("no member lags", &[2], |reported| {
+        reported.matches("lag: 0").count() == 3
+    });
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+
+    let (status, reported, error) = recover(&cluster.nodes[2], &[]);
+    assert_eq!(status, Some(0), "{error}");
+    assert!(reported.contains("the catalog is held; last entry"), "{reported}");
+    assert!(reported.contains("voters m0, m1, m2 (this node)"), "{reported}");
+    let stranger = node_id(9);
+    let refused = [
+        (vec!["--lost", "m0,nobody"], "nobody is neither a member nor a node id"),
+        (vec!["--lost", "m2"], "m2 is this node"),
+        (vec!["--lost", &stranger], "knows no member"),
+    ];
+    for (arguments, why) in refused {
+        let (status, _, error) = recover(&cluster.nodes[2], &arguments);
+        assert_eq!(status, Some(2), "{error}");
+        assert!(error.contains(why), "{error}");
+    }
+    let (status, reported, error) = recover(&cluster.nodes[2], &["--lost", "m0"]);
+    assert_eq!(status, Some(0), "{error}");
+    assert!(reported.contains("the catalog is left as it is"), "{reported}");
+    let (status, reported, error) = recover(&cluster.nodes[2], &["--lost", "m0", "--lost", &node_id(1)]);
+    assert_eq!(status, Some(0), "{error}");
+    assert!(
+        reported.contains("the catalog goes on with this node alone"),
+        "{reported}"
+    );
+    assert!(!reported.contains("is left as it is"), "{reported}");
+
+    cluster.nodes[2].restart();
+    cluster.wait_for("all is there", &[2], read, held);
+    cluster.drop_member(2, 0);
+    cluster.drop_member(2, 1);
+    cluster.anywhere(&[2], "USE NAMESPACE shop DATABASE orders; CREATE t = {id: 'after'}");
+    cluster.wait_for("it takes more", &[2], read, |reported| {
+        held(reported) && reported.contains("id: 'after'")
+    });
+    cluster.wait("they are gone", &[2], |reported| {
+        !reported.contains("'m0'") && !reported.contains("'m1'")
+    });
+    cluster.nodes[2].kill();
+    cluster.nodes[2].restart();
+    cluster.wait_for("it stays", &[2], read, |reported| {
+        held(reported) && reported.contains("id: 'after'")
+    });
+}
+
+/// Regression: new partitions were assigned to ranges without any replica, so a lost topic could not be declared again.
+#[test]
+fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
+    let mut cluster = Cluster::form(3);
+    cluster.anywhere(
+        &[0],
+        "DEFINE NAMESPACE IF NOT EXISTS lone REPLICATION NONE; USE NAMESPACE lone; DEFINE DATABASE IF NOT EXISTS d; USE DATABASE d; \
+         DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id;",
+    );
+    let topic = "USE NAMESPACE lone DATABASE d; INFO FOR TOPIC t";
+    let led = |reported: &str| Cluster::leaders(reported).len();
+    cluster.wait_for("each has a leader", &[0, 1], topic, |reported| led(reported) == 12);
+    cluster.nodes[2].kill();
+    cluster.wait("its silence is noticed", &[0, 1], |reported| {
+        reported.contains("unreachable")
+    });
+    cluster.drop_member(0, 2);
+    let (start, mut reported) = (Instant::now(), String::new());
+    while led(&reported) < 12 {
+        assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", cluster.logs());
+        // Fails if an earlier attempt succeeded but its answer was lost.
+        cluster.nodes[0].ask("USE NAMESPACE lone DATABASE d; DROP TOPIC t");
+        let declare = "USE NAMESPACE lone DATABASE d; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id";
+        cluster.anywhere(&[0, 1], declare);
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        reported = cluster.anywhere(&[0], topic);
+    }
+}
+
+#[test]
+fn a_stopped_leader_hands_over_first() {
+    let mut cluster = Cluster::form(3);
+    let status = cluster.nodes[0].terminate();
+    assert!(status.success(), "{status:?}: {}", cluster.nodes[0].log());
+    assert!(
+        cluster.nodes[0].log().contains("leadership transferred"),
+        "{}",
+        cluster.nodes[0].log()
+    );
+    cluster.anywhere(&[1, 2], "DEFINE NAMESPACE after");
+}
+
+#[test]
+fn certificates_come_all_together() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (status, _, error) = crate::support::process::run(
+        &["data", "--serve", "127.0.0.1:0", "--cluster-address", "127.0.0.1:0"],
+        folder.path(),
+    );
+    assert_eq!(status, Some(2), "{error}");
+    assert!(error.contains("--cluster-credential"), "{error}");
+}

@@ -1,0 +1,142 @@
+//! Members that lose their folder and restart with the same settings: they get their data from the other members, and
+//! never serve an empty store.
+//!
+//! In the test suite, a few folders are deleted. By hand there can be more, and the test prints the longest pause of
+//! any partition:
+//!
+//! ```text
+//! TESSARIDB_WIPES=20 cargo test --test it -- --nocapture lose_their_folder
+//! ```
+
+use crate::support::acknowledged::Acknowledged;
+use crate::support::cluster::{Cluster, ClusterFlags, metadata};
+use crate::support::group_member::until;
+use crate::support::load::{Load, Stream};
+use crate::support::process::Process;
+use crate::support::wire::Wire;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+const MEMBERS: usize = 3;
+const PARTITIONS: usize = 6;
+const STREAM: Stream = Stream {
+    topic: "shop.orders.kept",
+    partitions: PARTITIONS,
+    pace: Duration::from_millis(20),
+};
+
+fn wipes() -> usize {
+    let wipes = std::env::var("TESSARIDB_WIPES").ok();
+    wipes.and_then(|n| n.parse().ok()).unwrap_or(3)
+}
+
+/// Whether a member reports all replicas of all partitions as in sync.
+fn is_full(member: &Process) -> bool {
+    let topic = metadata(&mut Wire::connect(member.kafka), STREAM.topic);
+    topic.partitions.len() == PARTITIONS && topic.partitions.iter().all(|p| p.isr_nodes.len() == MEMBERS)
+}
+
+#[test]
+fn members_restore_a_lost_folder_without_losing_records() {
+    let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Members);
+    cluster.define_topic("kept", PARTITIONS);
+    let bootstrap: Vec<String> = cluster.nodes.iter().map(|node| node.bootstrap()).collect();
+    let acknowledged = Acknowledged::default();
+    let load = Load::start(&acknowledged, &bootstrap.join(","), STREAM);
+    let goes_on = || {
+        for partition in 0..PARTITIONS {
+            let next = load.next(partition);
+            until("a partition stands still", || {
+                acknowledged.first_from(partition as i32, next).is_some()
+            });
+        }
+    };
+    goes_on();
+    let mut pauses = Vec::new();
+    for round in 0..wipes() {
+        let [wiped, killed, other] = [0, 1, 2].map(|n| (round + n) % MEMBERS);
+        let start = Instant::now();
+        cluster.nodes[wiped].wipe();
+        cluster.nodes[wiped].restart();
+        let ready = start.elapsed();
+        until("the ISRs are full", || is_full(&cluster.nodes[other]));
+        let full = start.elapsed();
+        let filling = acknowledged.longest_wait(start);
+        // The restored member is now part of every majority.
+        let kill = Instant::now();
+        cluster.nodes[killed].kill();
+        goes_on();
+        cluster.nodes[killed].restart();
+        until("the ISRs are full again", || is_full(&cluster.nodes[other]));
+        let killing = acknowledged.longest_wait(kill);
+        eprintln!(
+            "round {round}: member {wiped} ready after {ready:?}, ISRs full after {full:?}; longest pause until then {filling:?}, and \
+             after the kill of {killed} {killing:?}"
+        );
+        pauses.push(filling.max(killing));
+    }
+    pauses.sort();
+    eprintln!("longest pause of each round: {pauses:?}");
+    let sent = load.finish();
+    assert_eq!(acknowledged.count(), sent, "all was acknowledged in the end");
+    for bootstrap in &bootstrap {
+        acknowledged.check(bootstrap, STREAM.topic, PARTITIONS as i32);
+    }
+}
+
+/// Waits until `/ready` reports this reason. The node must not become ready.
+fn refuses(node: &Process, why: &str) {
+    until(why, || {
+        let answer = node.get("/ready");
+        answer.is_some_and(|(status, text)| {
+            assert_eq!(status, 503, "{text}");
+            text.contains(why)
+        })
+    });
+    for port in [node.kafka, node.resp] {
+        assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "port {port} is open");
+    }
+}
+
+#[test]
+fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
+    let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Members);
+    cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
+    cluster.nodes.iter_mut().for_each(Process::kill);
+    cluster.nodes[0].wipe();
+    cluster.nodes[0].begin();
+    refuses(&cluster.nodes[0], "no answer from");
+    cluster.nodes[1].begin();
+    refuses(&cluster.nodes[0], "waits to join the store");
+    cluster.nodes[2].begin();
+    cluster.nodes.iter_mut().for_each(Process::until_ready);
+    assert!(cluster.nodes[0].script("INFO FOR STORE").contains("'shop'"));
+}
+
+#[test]
+fn a_member_without_flags_still_detects_its_lost_folder() {
+    let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Nothing);
+    cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
+    // The first member is the one that created the store.
+    cluster.nodes[0].wipe();
+    cluster.nodes[0].restart();
+    assert!(cluster.nodes[0].script("INFO FOR STORE").contains("'shop'"));
+    assert!(
+        !cluster.nodes[0].log().contains("own empty store to join another"),
+        "it had no store of its own"
+    );
+    cluster.wait("all vote", &[0, 1, 2], |reported| {
+        reported.matches("state: 'voting'").count() == MEMBERS
+    });
+}
+
+#[test]
+fn a_member_that_lost_its_folder_does_not_come_back_under_its_old_id() {
+    let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::IdAndMembers);
+    cluster.nodes[2].wipe();
+    cluster.nodes[2].begin();
+    cluster.wait("the others say why", &[0, 1], |reported| {
+        reported.contains("start it without --node-id")
+    });
+    refuses(&cluster.nodes[2], "waits to join the store");
+}

@@ -1,0 +1,8 @@
+//! Kafka's protocol and semantics.
+
+mod differential;
+mod groups;
+mod names;
+mod protocol;
+mod store_recreated;
+mod topic_recreated;

@@ -1,0 +1,141 @@
+//! A topic is dropped and declared again under the same name, while librdkafka clients write to it and read from it.
+
+use crate::support::cluster::Cluster;
+use crate::support::process::{Process, TIMEOUT};
+use rdkafka::config::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaError;
+use rdkafka::message::DeliveryResult;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
+use rdkafka::types::RDKafkaErrorCode;
+use rdkafka::{ClientContext, Message};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+const TOPIC: &str = "shop.orders.again";
+const DECLARE: &str = "DEFINE TOPIC again PARTITIONS 4 BY id;";
+/// Interval at which clients refresh their metadata, in ms.
+const REFRESH: &str = "1000";
+
+/// The results of deliveries. A record's value is the number of the topic that existed when it was sent.
+#[derive(Clone, Default)]
+struct Deliveries(Arc<Delivered>);
+
+#[derive(Default)]
+struct Delivered {
+    /// Number of accepted records by topic number.
+    taken: [AtomicU64; 4],
+    given_up: Mutex<Vec<String>>,
+}
+
+impl ClientContext for Deliveries {}
+
+impl ProducerContext for Deliveries {
+    type DeliveryOpaque = ();
+
+    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        match result {
+            Ok(message) => {
+                let topic = message.payload().expect("a value")[0];
+                self.0.taken[usize::from(topic)].fetch_add(1, Relaxed);
+            }
+            Err((error, _)) => self.0.given_up.lock().expect("a lock").push(error.to_string()),
+        }
+    }
+}
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < TIMEOUT, "{what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// Writes and reads while `again` drops and redeclares the topic, twice.
+fn clients_go_on(bootstrap: &str, again: impl Fn()) {
+    let deliveries = Deliveries::default();
+    let producer: BaseProducer<Deliveries> = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("enable.idempotence", "true")
+        .set("linger.ms", "2")
+        // A busy machine may take long between drop and declaration.
+        .set("topic.metadata.propagation.max.ms", "300000")
+        .set("topic.metadata.refresh.interval.ms", REFRESH)
+        .create_with_context(deliveries.clone())
+        .expect("a producer");
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("group.id", "readers")
+        .set("auto.offset.reset", "earliest")
+        .set("topic.metadata.refresh.interval.ms", REFRESH)
+        .create()
+        .expect("a consumer");
+    consumer.subscribe(&[TOPIC]).expect("a subscription");
+
+    let (stop, topic) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU8::new(1)));
+    let load = std::thread::spawn({
+        let (stop, topic) = (stop.clone(), topic.clone());
+        move || {
+            let mut sent = 0;
+            while !stop.load(Relaxed) {
+                let value = [topic.load(Relaxed); 100];
+                let record = BaseRecord::<(), [u8]>::to(TOPIC).partition(sent % 4).payload(&value);
+                match producer.send(record) {
+                    Ok(()) => sent += 1,
+                    Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {}
+                    Err((error, _)) => panic!("produce: {error}, {:?}", producer.client().fatal_error()),
+                }
+                producer.poll(Duration::from_millis(1));
+            }
+            producer.flush(TIMEOUT).expect("all is delivered in the end");
+            assert_eq!(producer.client().fatal_error(), None);
+        }
+    });
+    for number in 1..=3u8 {
+        if number > 1 {
+            again();
+            topic.store(number, Relaxed);
+        }
+        let mut read = 0;
+        until("the clients stand still", || {
+            assert!(!load.is_finished(), "the producer ended early");
+            while let Some(message) = consumer.poll(Duration::from_millis(5)) {
+                // Errors are returned here, too, but the consumer recovers.
+                let payload = message.ok().and_then(|m| m.payload().map(|value| value[0]));
+                read += usize::from(payload == Some(number));
+            }
+            read >= 100 && deliveries.0.taken[usize::from(number)].load(Relaxed) >= 100
+        });
+    }
+    stop.store(true, Relaxed);
+    load.join().expect("the producer");
+    let given_up = deliveries.0.given_up.lock().expect("a lock");
+    assert_eq!(*given_up, Vec::<String>::new(), "records that were given up");
+}
+
+/// Regression: the producer's next batch was refused as out of order, which is fatal for the producer.
+#[test]
+fn clients_go_on_when_their_topic_is_dropped_and_declared_again() {
+    let node = Process::with_database();
+    let within = "USE NAMESPACE shop; USE DATABASE orders;";
+    node.script(&format!("{within} {DECLARE}"));
+    clients_go_on(&node.bootstrap(), || {
+        node.script(&format!("{within} DROP TOPIC again; {DECLARE}"));
+    });
+}
+
+/// The new partitions may be in ranges with lower terms, and clients ignore leaders with lower epochs.
+#[test]
+fn clients_of_three_members_go_on_when_their_topic_is_dropped_and_declared_again() {
+    let cluster = Cluster::form(3);
+    cluster.define_topic("again", 4);
+    let bootstrap: Vec<String> = cluster.nodes.iter().map(Process::bootstrap).collect();
+    clients_go_on(&bootstrap.join(","), || {
+        // If an answer was lost, the topic may already be gone.
+        let drop = "DEFINE TOPIC IF NOT EXISTS again; DROP TOPIC again;";
+        cluster.anywhere(&[0], &format!("USE NAMESPACE shop DATABASE orders; {drop}"));
+        cluster.define_topic("again", 4);
+    });
+}

@@ -1,0 +1,9 @@
+//! What operators use: the command line, the console, metrics, packages and the docs.
+
+mod console;
+mod deploy;
+mod docs;
+mod jobs;
+mod metrics;
+mod node;
+mod shell;

@@ -1,0 +1,80 @@
+//! The web console in headless Chromium. tests/console/check.mjs clicks through every view, as a person would.
+
+use crate::support::acknowledged::Acknowledged;
+use crate::support::cluster::Cluster;
+use crate::support::install;
+use crate::support::load::{Load, Stream};
+use crate::support::paths;
+use crate::support::process::TIMEOUT;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const PLAYWRIGHT: &str = "playwright-core@1.66.1";
+const PAYMENTS: Stream = Stream {
+    topic: "shop.orders.payments",
+    partitions: 6,
+    pace: Duration::from_millis(20),
+};
+
+/// The command that runs the checks.
+fn checks() -> Command {
+    let mut command = Command::new("node");
+    command
+        .env("NODE_PATH", install::npm_package(PLAYWRIGHT).join("node_modules"))
+        .arg(paths::root().join("tests/console/check.mjs"));
+    command
+}
+
+/// Leaves a group without members at the first record.
+fn commit(bootstrap: &str, group: &str) {
+    let consumer: BaseConsumer = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("group.id", group)
+        .create()
+        .expect("a consumer");
+    let mut list = TopicPartitionList::new();
+    list.add_partition_offset(PAYMENTS.topic, 0, Offset::Offset(0))
+        .expect("an offset");
+    let start = Instant::now();
+    while let Err(error) = consumer.commit(&list, CommitMode::Sync) {
+        // The group may not have a coordinator yet.
+        assert!(start.elapsed() < TIMEOUT, "{error}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium, Python, kcat"]
+fn the_console_shows_a_cluster_under_load_that_loses_a_member() {
+    let mut open = checks();
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("payments", PAYMENTS.partitions);
+    let bootstrap = cluster.nodes[0].bootstrap();
+    let acknowledged = Acknowledged::default();
+    let load = Load::start(&acknowledged, &bootstrap, PAYMENTS);
+    commit(&bootstrap, "nightly-report");
+    commit(&bootstrap, "<img src=x onerror=alert(1)>");
+
+    let page = format!("http://127.0.0.1:{}/", cluster.nodes[0].http);
+    open.arg(&page)
+        .env("CONSOLE_KILL", cluster.nodes[2].pid().to_string())
+        .env("CONSOLE_PYTHON", install::python())
+        .env("CONSOLE_KCAT", "1");
+    install::run(&mut open);
+    // Its clients have no user.
+    load.finish();
+
+    cluster.nodes[2].kill();
+    cluster.nodes[2].restart();
+    let mut closed = checks();
+    install::run(closed.arg(&page).env("CONSOLE_OWNER", "root:root-password"));
+}
+
+/// Keeps the pretended store usable, which is there for work on the console.
+#[test]
+#[ignore = "needs Node.js, Chromium"]
+fn the_console_works_on_a_pretended_store() {
+    install::run(&mut checks());
+}

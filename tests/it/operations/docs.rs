@@ -1,0 +1,41 @@
+//! The links and the length of the pages.
+
+use crate::support::docs::{anchors, prose, read};
+use crate::support::paths;
+use std::path::PathBuf;
+
+/// The README, and all pages in docs/.
+fn pages() -> Vec<PathBuf> {
+    let files = std::fs::read_dir(paths::root().join("docs")).expect("docs/");
+    let files = files.map(|file| file.expect("a file").path());
+    let pages = files.filter(|file| file.extension().is_some_and(|extension| extension == "md"));
+    pages.chain([paths::root().join("README.md")]).collect()
+}
+
+#[test]
+fn links_lead_to_a_file_and_a_heading() {
+    let others = ["CHANGELOG.md", "CONTRIBUTING.md"].map(|name| paths::root().join(name));
+    for file in pages().into_iter().chain(others) {
+        let page = prose(&read(&file));
+        let links = page.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.starts_with("http")) {
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = match path {
+                "" => file.clone(),
+                path => file.with_file_name(path),
+            };
+            assert!(target.exists(), "{}: {link}", file.display());
+            let is_found = anchor.is_empty() || anchors(&read(&target)).iter().any(|known| known == anchor);
+            assert!(is_found, "{}: {link}", file.display());
+        }
+    }
+}
+
+#[test]
+fn pages_are_short() {
+    for file in pages() {
+        let most = if file.ends_with("README.md") { 80 } else { 250 };
+        let lines = read(&file).lines().count();
+        assert!(lines <= most, "{}: {lines} lines", file.display());
+    }
+}

@@ -1,0 +1,119 @@
+//! The metrics of a node, as Prometheus reads them.
+
+use crate::support::group_member::until;
+use crate::support::install::unpacked;
+use crate::support::paths;
+use crate::support::process::{Process, free_port, http_get};
+use crate::support::requests::{batch, create, produce_one};
+use crate::support::wire::Wire;
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
+
+/// A node with three records in the first partition of a topic, and a group that has read one of them.
+fn node(arguments: &[&str]) -> Process {
+    let node = Process::start(&[&["--kafka-database", "shop.orders"], arguments].concat());
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;");
+    let mut wire = Wire::connect(node.kafka);
+    create(&mut wire, "paid", 2, &[]);
+    assert_eq!(produce_one(&mut wire, "paid", batch(3)).0, 0);
+    node.script("READ FROM shop.orders.paid PARTITION 0 AFTER 1 LIMIT 0 FOR CONSUMER 'kafka:a \"b\"'");
+    node
+}
+
+/// The value of a series, if there is one.
+fn value(node: &Process, series: &str) -> Option<u64> {
+    let metrics = node.get("/metrics").expect("metrics").1;
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value.map(|value| value.parse().expect("a number"))
+}
+
+#[test]
+fn partitions_have_metrics_if_that_is_wanted() {
+    let node = node(&["--metrics-partitions"]);
+    let records = |partition| {
+        let labels = format!("topic=\"shop.orders.paid\",partition=\"{partition}\"");
+        value(&node, &format!("tessaridb_topic_appended_records_total{{{labels}}}"))
+    };
+    assert_eq!([0, 1, 2].map(records), [Some(3), Some(0), None]);
+    let lag = r#"tessaridb_group_lag_records{group="a \"b\"",topic="shop.orders.paid",partition="0"}"#;
+    until("the lag is measured", || value(&node, lag) == Some(2));
+}
+
+#[test]
+#[ignore = "needs apt"]
+fn prometheus_reads_the_metrics() {
+    let program = Command::new(unpacked(&["prometheus"]).join("usr/bin/prometheus"));
+    let node = node(&[]);
+    let prometheus = Prometheus::start(program, node.http);
+    let group = r#""group":"a \"b\"""#;
+    until("the lag is there", || {
+        let lag = prometheus.query("tessaridb_group_lag_records");
+        lag.contains(group) && lag.contains("\"2\"]")
+    });
+    assert!(
+        prometheus
+            .query("tessaridb_topic_appended_records_total")
+            .contains("\"3\"]")
+    );
+    assert!(
+        prometheus
+            .query("tessaridb_write_ahead_log_sync_seconds_bucket")
+            .contains("+Inf")
+    );
+
+    let topic = "tessaridb_topic_size_bytes{topic=\"shop.orders.paid\"}";
+    assert!(value(&node, topic).is_some());
+    node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC paid;");
+    assert_eq!(value(&node, topic), None);
+}
+
+/// Prometheus with the alert rules from deploy/, which reads the metrics of one node each second.
+struct Prometheus {
+    child: Child,
+    port: u16,
+    dir: TempDir,
+}
+
+impl Prometheus {
+    fn start(mut command: Command, node: u16) -> Self {
+        let (dir, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+        let config = dir.path().join("prometheus.yml");
+        let alerts = paths::root().join("deploy/alerts.yml");
+        let settings = format!(
+            "global: {{scrape_interval: 1s}}\nrule_files: ['{}']\nscrape_configs:\n  - job_name: tessaridb\n    \
+             static_configs: [{{targets: ['127.0.0.1:{node}']}}]\n",
+            alerts.display()
+        );
+        std::fs::write(&config, settings).expect("a file");
+        let log = File::create(dir.path().join("log")).expect("a log");
+        command
+            .arg(format!("--config.file={}", config.display()))
+            .arg(format!("--storage.tsdb.path={}", dir.path().join("data").display()))
+            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log);
+        let child = command.spawn().expect("Prometheus starts");
+        Self { child, port, dir }
+    }
+
+    /// The answer in JSON; empty while Prometheus starts.
+    fn query(&self, metric: &str) -> String {
+        let answer = http_get(self.port, &format!("/api/v1/query?query={metric}"));
+        answer.map_or_else(String::new, |(_, body)| body)
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(self.dir.path().join("log"));
+            eprintln!("--- log of Prometheus ---\n{}", log.unwrap_or_default());
+        }
+    }
+}

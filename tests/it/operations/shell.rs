@@ -1,0 +1,207 @@
+//! The shell as someone at a terminal sees it, and `tessaridb status`.
+
+mod terminal;
+
+use crate::support::process::{Process, free_port, run};
+use std::path::Path;
+use terminal::{CTRL_C, Terminal};
+
+const PASSWORD: &str = "Xk3-shell-wQ8";
+
+fn node() -> Process {
+    let node = Process::with_database();
+    node.script("DEFINE TOPIC shop.orders.payments; CREATE shop.orders.payments = { account: 'acct-17' }");
+    node
+}
+
+fn address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+/// A shell that is ready for input.
+fn shell(node: &Process) -> Terminal {
+    let mut shell = Terminal::start(&["--at", &address(node.http)]);
+    shell.see(&format!("Connected to tessaridb at {}, version", address(node.http)));
+    shell.see("\n> ");
+    shell
+}
+
+#[test]
+fn tab_completes_keywords_and_names() {
+    let node = node();
+    let mut shell = shell(&node);
+    shell.press("rea\tfr\tsh\tord\tpay\t");
+    shell.see("> read from shop.orders.payments ");
+    shell.enter("limit 1;");
+    shell.see("account: 'acct-17'");
+    shell.see("(1 row)");
+    shell.see("\n> ");
+    shell.enter("\\c shop.orders");
+    shell.see("shop.orders> ");
+    shell.press("\\d pay\t");
+    shell.see("> \\d payments ");
+    shell.enter("");
+    shell.see("payments\n");
+    shell.see("shop.orders> ");
+    // If there are several possibilities, they are listed.
+    shell.press("DROP \t");
+    shell.see("NAMESPACE");
+    shell.see("> DROP ");
+    shell.press(CTRL_C);
+    shell.see("\nshop.orders> ");
+    shell.enter("exit");
+    assert_eq!(shell.ended(), Some(0));
+}
+
+#[test]
+fn a_statement_may_span_lines_and_ctrl_c_drops_it() {
+    let node = node();
+    let mut shell = shell(&node);
+    shell.enter("INFO FOR");
+    shell.see("-> ");
+    shell.enter("exit");
+    shell.see("The statement above is not finished: a semicolon ends it, Ctrl-C drops it.");
+    shell.see("-> ");
+    shell.enter("STORE;");
+    shell.see("namespaces | shop\n");
+    shell.see("\n> ");
+    shell.enter("CREATE shop.orders.payments = { text: 'it");
+    shell.see("'> ");
+    shell.press(CTRL_C);
+    shell.see("\n> ");
+    shell.enter("INFO FOR STORE;");
+    shell.see("namespaces | shop\n");
+    shell.see("\n> ");
+    shell.enter("\\q");
+    assert_eq!(shell.ended(), Some(0));
+    assert_eq!(
+        node.script("INFO FOR TOPIC shop.orders.payments")
+            .matches("last: 1")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn an_error_underlines_its_place() {
+    let node = node();
+    let mut shell = shell(&node);
+    shell.enter("READ FORM payments;");
+    shell.see("expected FROM, found `FORM`");
+    shell.see("\n  READ FORM payments;\n       ^^^^");
+    shell.see("\n> ");
+    shell.enter("READ FROM shop.orders.paymets;");
+    shell.see("does not exist");
+    shell.see("\n  READ FROM shop.orders.paymets;\n                        ^^^^^^^");
+    shell.see("\n> ");
+    shell.enter("\\z");
+    shell.see("\\z is not a command; \\? lists them");
+}
+
+#[test]
+fn follow_shows_new_messages_until_ctrl_c() {
+    let node = node();
+    let mut shell = shell(&node);
+    shell.enter("READ FROM shop.orders.payments FOLLOW;");
+    shell.see("{ account: 'acct-17' }\n");
+    for account in ["acct-42", "acct-43"] {
+        node.script(&format!("CREATE shop.orders.payments = {{ account: '{account}' }}"));
+        let between = shell.see(&format!("{{ account: '{account}' }}\n"));
+        assert!(!between.contains("acct-"), "each message once: {between}");
+    }
+    shell.press(CTRL_C);
+    shell.see("\n> ");
+    shell.enter("INFO FOR STORE;");
+    shell.see("namespaces | shop\n");
+    shell.see("\n> ");
+    shell.enter("\\q");
+    assert_eq!(shell.ended(), Some(0));
+}
+
+#[test]
+fn a_store_with_users_asks_for_a_password_and_does_not_show_it() {
+    let environment = [
+        ("TESSARIDB_INITIAL_USER", "root"),
+        ("TESSARIDB_INITIAL_PASSWORD", PASSWORD),
+    ];
+    let node = Process::start_in(&[], &environment);
+    let mut shell = Terminal::start(&["--at", &address(node.http)]);
+    shell.see("User: ");
+    shell.enter("root");
+    shell.see("Password for root: ");
+    shell.enter("wrong");
+    shell.see("the name or the password is wrong");
+    shell.see("Password for root: ");
+    shell.enter(PASSWORD);
+    shell.see("Connected to tessaridb");
+    shell.see("\n> ");
+    shell.enter("\\du");
+    shell.see("root");
+    shell.see("\n> ");
+    shell.enter("\\q");
+    assert_eq!(shell.ended(), Some(0));
+    let text = shell.text();
+    assert!(!text.contains(PASSWORD) && !text.contains(": wrong\n"), "{text}");
+
+    let mut status = Terminal::start(&["status", "--at", &address(node.http), "--user", "root"]);
+    status.see("Password for root: ");
+    status.press(CTRL_C);
+    assert_eq!(status.ended(), Some(2));
+}
+
+#[test]
+fn the_shell_says_why_it_cannot_connect() {
+    let (plain, tls) = (Process::start(&[]), Process::start_tls(&[]));
+    let authority = tls.certificates().path("ca.pem");
+    let nobody = free_port();
+    for (port, flags, says) in [
+        (plain.http, &["--tls-authority", &authority][..], "does not speak HTTPS"),
+        (nobody, &[], "nothing listens there"),
+        (plain.kafka, &[], "does not speak HTTP"),
+        (plain.resp, &[], "does not speak HTTP"),
+        (tls.http, &[], "add --tls-authority"),
+    ] {
+        let address = address(port);
+        let mut arguments = vec!["--at", &address];
+        arguments.extend(flags);
+        let mut shell = Terminal::start(&arguments);
+        shell.see(&format!("{address}: "));
+        shell.see(says);
+        assert_eq!(shell.ended(), Some(2));
+        assert!(!shell.text().contains("Connected"), "{}", shell.text());
+    }
+}
+
+#[test]
+fn tables_show_keys_and_values_as_text() {
+    let node = node();
+    node.script("PRODUCE INTO shop.orders.payments { key: 'c-17', value: '120.00', headers: { source: 'web' } }");
+    let at = address(node.http);
+    let script = "READ FROM shop.orders.payments AFTER 1";
+    let read = |format: &[&str]| {
+        let (status, out, error) = run(&[&["--at", &at, "-e", script][..], format].concat(), Path::new("."));
+        assert_eq!(status, Some(0), "{error}");
+        out
+    };
+    let table = read(&["--format", "table"]);
+    assert!(table.contains("| c-17 | source=web | 120.00\n"), "{table}");
+    // Programs get TessariQL.
+    assert!(read(&[]).contains("key: 0x632d3137"), "{}", read(&[]));
+}
+
+#[test]
+fn status_is_one_screen_and_an_exit_status() {
+    let mut node = node();
+    let at = address(node.http);
+    let status = || run(&["status", "--at", &at], Path::new("."));
+    let (code, out, error) = status();
+    // The machine that runs the tests may have a full disk.
+    let says = ["all is well", "something needs attention"];
+    let expected = says.iter().position(|says| out.starts_with(&format!("{at}: {says}")));
+    assert_eq!(code.map(|code| code as usize), expected, "{out}{error}");
+    assert!(out.contains("voting"), "{out}");
+    node.kill();
+    let (code, out, error) = status();
+    assert_eq!((code, out.as_str()), (Some(2), ""));
+    assert!(error.contains("nothing listens there"), "{error}");
+}

@@ -1,0 +1,7 @@
+//! Users, rights, encryption, and clients that misbehave.
+
+mod abuse;
+mod authorization;
+mod sasl;
+mod tls;
+mod users;

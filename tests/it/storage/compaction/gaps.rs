@@ -1,0 +1,90 @@
+//! TessariQL and Redis read a compacted log from any position, forwards and backwards.
+
+use super::{EAGER, node, positions, run, until_left};
+use crate::resp::wire::Wire;
+use crate::support::process::Process;
+
+/// The positions that survive, of batches with 100 messages each. There are gaps at the log start, at both ends of
+/// batches, and over many batches.
+const LEFT: [i64; 10] = [150, 151, 170, 201, 300, 350, 450, 2801, 2850, 3000];
+
+/// A node whose topic `t` holds the positions [`LEFT`].
+fn compacted() -> Process {
+    let node = node();
+    run(&node, &format!("DEFINE TOPIC t PARTITIONS 1 BY id {EAGER}"));
+    // The survivors are large, so that each statement needs several reads.
+    let row = |position| match LEFT.contains(&position) {
+        true => format!("({position}, '{}')", "x".repeat(20_000)),
+        false => "(3000, '')".to_owned(),
+    };
+    let rows: Vec<String> = (1..=3000).map(row).collect();
+    for batch in rows.chunks(100) {
+        run(&node, &format!("INSERT INTO t (id, text) VALUES {}", batch.join(", ")));
+    }
+    until_left(&node, "t", &LEFT);
+    node
+}
+
+/// Positions at, next to and far from the survivors.
+fn probes() -> impl Iterator<Item = i64> {
+    LEFT.into_iter()
+        .flat_map(|left| left - 1..=left + 1)
+        .chain([0, 1, 100, 1500])
+}
+
+fn left_where(is_wanted: impl Fn(i64) -> bool) -> impl DoubleEndedIterator<Item = i64> {
+    LEFT.into_iter().filter(move |left| is_wanted(*left))
+}
+
+#[test]
+fn tessariql_counts_messages_and_not_positions() {
+    let node = compacted();
+    for count in 1..=LEFT.len() + 1 {
+        assert_eq!(
+            positions(&node, &format!("t LAST {count}")),
+            LEFT[LEFT.len().saturating_sub(count)..]
+        );
+    }
+    for after in probes() {
+        let expected: Vec<i64> = left_where(|left| left > after).take(2).collect();
+        assert_eq!(positions(&node, &format!("t AFTER {after} LIMIT 2")), expected);
+    }
+    assert_eq!(positions(&node, "t SINCE 1d"), LEFT);
+    assert_eq!(positions(&node, "t AFTER 451 WAIT 10s LIMIT 1"), [2801]);
+    assert_eq!(positions(&node, "t WHERE key = 3000"), [3000]);
+    assert_eq!(positions(&node, "t LAST 5 WHERE key = 151"), [151]);
+    for page in LEFT.chunks(3).chain([&[][..]]) {
+        assert_eq!(positions(&node, "t FOR CONSUMER 'reports' LIMIT 3"), page);
+    }
+}
+
+#[test]
+fn redis_counts_entries_and_not_positions() {
+    let node = compacted();
+    let mut redis = Wire::connect(node.resp);
+    let mut check = |command: String, expected: Vec<i64>| {
+        let answer = redis.ask(&command.split(' ').collect::<Vec<_>>());
+        assert!(!answer.starts_with('-'), "{command}: {answer}");
+        let ids = answer.split([' ', '[']).filter_map(|word| word.strip_suffix("-0"));
+        let found: Vec<i64> = ids.map(|id| id.parse().unwrap()).collect();
+        assert_eq!(found, expected, "{command}");
+    };
+    for at in probes() {
+        check(
+            format!("XRANGE t {at} {}", at + 20),
+            left_where(|left| (at..=at + 20).contains(&left)).collect(),
+        );
+        check(
+            format!("XREAD COUNT 2 STREAMS t {at}"),
+            left_where(|left| left > at).take(2).collect(),
+        );
+        for (start, count) in [(0, 1), (0, 4), (160, 3)] {
+            let expected = left_where(|left| (start..=at).contains(&left)).rev().take(count);
+            check(format!("XREVRANGE t {at} {start} COUNT {count}"), expected.collect());
+        }
+    }
+    check("XREVRANGE t + -".to_owned(), LEFT.into_iter().rev().collect());
+    check("XREAD STREAMS t +".to_owned(), vec![3000]);
+    // The last id, the last trimmed id, the first id, the first entry and the last entry.
+    check("XINFO STREAM t".to_owned(), vec![3000, 0, 150, 150, 3000]);
+}

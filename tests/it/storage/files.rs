@@ -1,0 +1,126 @@
+//! The files of a node: bytes written, space given back, and the folders of earlier versions.
+
+use crate::support::paths;
+use crate::support::process::{Process, TIMEOUT};
+use crate::support::requests::{fetch_from, produce};
+use crate::support::wire::Wire;
+use bytes::Bytes;
+use kafka_protocol::records::RecordBatchDecoder;
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tessaridb::record::{BatchBuilder, NewRecord};
+
+const LARGE: usize = 900_000;
+
+/// The value at an offset, as in `tests/data/folders/make`.
+fn value(offset: i64) -> Vec<u8> {
+    vec![offset as u8; if offset % 2 == 1 { LARGE } else { 10 }]
+}
+
+fn append(wire: &mut Wire, topic: &str, offset: i64) {
+    let mut builder = BatchBuilder::new();
+    let record = NewRecord {
+        value: Some(&value(offset)),
+        ..NewRecord::default()
+    };
+    builder.push(record).expect("a record");
+    let answer = produce(wire, topic, &[(0, builder.build().expect("a batch"))]).remove(0);
+    assert_eq!((answer.error_code, answer.base_offset), (0, offset));
+}
+
+/// Reads and verifies the records before `end`. Returns their offsets.
+fn offsets(node: &Process, topic: &str, end: i64) -> Vec<i64> {
+    let (mut wire, mut values) = (Wire::connect(node.kafka), BTreeMap::<i64, Option<Bytes>>::new());
+    until("all records are read", node, || {
+        let next = values.keys().next_back().map_or(0, |last| last + 1);
+        let mut batches = fetch_from(&mut wire, topic, 0, next).records.unwrap_or_default();
+        for batch in RecordBatchDecoder::decode_all(&mut batches).expect("whole batches") {
+            values.extend(batch.records.into_iter().map(|record| (record.offset, record.value)));
+        }
+        values.contains_key(&(end - 1))
+    });
+    assert!(
+        values
+            .iter()
+            .all(|(offset, found)| found.as_deref() == Some(&value(*offset)[..]))
+    );
+    values.into_keys().collect()
+}
+
+fn until(what: &str, node: &Process, mut holds: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < TIMEOUT, "{what}: {}", node.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Bytes on the disk of the files in one of the node's folders.
+fn allocated(node: &Process, folder: &str) -> usize {
+    let files = std::fs::read_dir(node.data().join(folder)).expect("a folder");
+    files
+        .filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() as usize * 512))
+        .sum()
+}
+
+#[test]
+fn large_batches_are_stored_once_and_their_space_returns() {
+    let mut node = Process::start(&chaos::Table::FLAGS);
+    node.script(
+        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
+         DEFINE TOPIC kept; DEFINE TOPIC dropped; DEFINE TOPIC expired;",
+    );
+    let (mut wire, each) = (Wire::connect(node.kafka), 40 * LARGE);
+    for offset in 0..80 {
+        for topic in ["shop.orders.kept", "shop.orders.dropped", "shop.orders.expired"] {
+            append(&mut wire, topic, offset);
+        }
+    }
+    until("Raft releases the files", &node, || {
+        allocated(&node, "wal/extents") > each * 5 / 2
+    });
+    assert!(allocated(&node, "topics") < each / 10, "the batches were copied");
+    node.script("DROP TOPIC shop.orders.dropped; ALTER TOPIC shop.orders.expired RETAIN 1s;");
+    until("the space returns", &node, || {
+        allocated(&node, "wal/extents") < each * 11 / 10
+    });
+    node.kill();
+    node.restart();
+    assert_eq!(offsets(&node, "shop.orders.kept", 80), Vec::from_iter(0..80));
+}
+
+#[test]
+fn the_folder_of_each_version_opens_with_all_its_records() {
+    for (version, has_compaction) in [("1-packed", false), ("2-extents", true)] {
+        let mut node = Process::start(&[]);
+        node.wipe();
+        std::fs::create_dir(node.data()).expect("a folder");
+        let archive = paths::root().join(format!("tests/data/folders/{version}.tar.gz"));
+        let unpacked = Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(node.data())
+            .status();
+        assert!(unpacked.expect("tar").success());
+        for end in [44, 45, 46] {
+            node.restart();
+            assert_eq!(
+                offsets(&node, "shop.orders.plain", end),
+                Vec::from_iter(0..end),
+                "{version}"
+            );
+            if has_compaction {
+                let left = offsets(&node, "shop.orders.table", 44);
+                assert!(
+                    left.len() < 22 && left.ends_with(&Vec::from_iter(37..44)),
+                    "{version}: {left:?}"
+                );
+            }
+            append(&mut Wire::connect(node.kafka), "shop.orders.plain", end);
+            node.terminate();
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Clusters of real processes, formed with TessariQL.
+
+use crate::support::process::{Process, TIMEOUT, free_port};
+use crate::support::wire::Wire;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use std::path::Path;
+use std::time::Instant;
+use tempfile::TempDir;
+
+/// Certificates for processes on this machine.
+struct Authority {
+    dir: TempDir,
+}
+
+impl Authority {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::new(Vec::new()).expect("parameters");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let authority = params.self_signed(&key).expect("an authority").pem();
+        let issuer = Issuer::new(params, key);
+        let key = KeyPair::generate().expect("a key");
+        let params = CertificateParams::new(vec!["localhost".into(), "127.0.0.1".into()]).expect("parameters");
+        let node = params.signed_by(&key, &issuer).expect("a certificate").pem();
+        for (name, text) in [
+            ("authority.pem", authority),
+            ("node.pem", node),
+            ("node.key", key.serialize_pem()),
+        ] {
+            std::fs::write(dir.path().join(name), text).expect("a file");
+        }
+        Self { dir }
+    }
+
+    fn path(&self, name: &str) -> String {
+        let path: &Path = self.dir.path();
+        path.join(name).display().to_string()
+    }
+}
+
+/// Nodes that can become members. The first one declares them.
+pub struct Cluster {
+    /// The members, in the order of their declaration.
+    pub nodes: Vec<Process>,
+    peers: Vec<u16>,
+    /// Whether the nodes have the ids from [`node_id`].
+    numbered: bool,
+    _authority: Authority,
+}
+
+/// The cluster flags of the nodes.
+#[derive(Clone, Copy)]
+pub enum ClusterFlags {
+    IdAndMembers,
+    /// All members. A member that lost its folder rejoins by itself.
+    Members,
+    /// None. A member that lost its folder still rejoins, because the others know it.
+    Nothing,
+}
+
+pub fn node_id(number: usize) -> String {
+    format!("{:032x}", 0xc0ffee + number)
+}
+
+impl Cluster {
+    /// Starts `count` nodes. Each has its own store.
+    pub fn start(count: usize) -> Self {
+        Self::start_with(count, ClusterFlags::IdAndMembers, &[])
+    }
+
+    fn start_with(count: usize, flags: ClusterFlags, extra: &[&str]) -> Self {
+        let authority = Authority::new();
+        let peers: Vec<u16> = (0..count).map(|_| free_port()).collect();
+        let addresses: Vec<String> = peers.iter().map(|peer| format!("127.0.0.1:{peer}")).collect();
+        let members = addresses.join(",");
+        let node = |(number, address): (usize, &String)| {
+            let id = node_id(number);
+            let paths = ["node.pem", "node.key", "authority.pem"].map(|name| authority.path(name));
+            let mut arguments = vec![
+                "--cluster-address",
+                address,
+                "--cluster-credential",
+                &paths[0],
+                "--cluster-key",
+                &paths[1],
+                "--cluster-authority",
+                &paths[2],
+            ];
+            if let ClusterFlags::IdAndMembers = flags {
+                arguments.extend(["--node-id", &id]);
+            }
+            if let ClusterFlags::IdAndMembers | ClusterFlags::Members = flags {
+                arguments.extend(["--cluster-members", &members]);
+            }
+            arguments.extend(extra);
+            Process::start_unready(&arguments)
+        };
+        let mut nodes: Vec<Process> = addresses.iter().enumerate().map(node).collect();
+        nodes.iter_mut().for_each(Process::until_ready);
+        Self {
+            nodes,
+            peers,
+            numbered: matches!(flags, ClusterFlags::IdAndMembers),
+            _authority: authority,
+        }
+    }
+
+    /// Starts `count` nodes and makes them members of the first one's store.
+    pub fn form(count: usize) -> Self {
+        Self::form_with(count, ClusterFlags::IdAndMembers)
+    }
+
+    /// Like [`Self::form`], with these flags.
+    pub fn form_with(count: usize, flags: ClusterFlags) -> Self {
+        Self::declare_members(Self::start_with(count, flags, &[]))
+    }
+
+    /// Like [`Self::form`], with more arguments for each node.
+    pub fn form_with_arguments(count: usize, arguments: &[&str]) -> Self {
+        Self::declare_members(Self::start_with(count, ClusterFlags::IdAndMembers, arguments))
+    }
+
+    fn declare_members(cluster: Self) -> Self {
+        let count = cluster.nodes.len();
+        for number in 0..count {
+            cluster.anywhere(&[0], &cluster.row(number));
+        }
+        let all: Vec<usize> = (0..count).collect();
+        cluster.wait("all vote", &all, |reported| {
+            reported.matches("state: 'voting'").count() == count
+        });
+        cluster
+    }
+
+    /// The statement that declares a node as the member `m<number>`.
+    pub fn row(&self, number: usize) -> String {
+        let row = format!(
+            "DEFINE REPLICA IF NOT EXISTS m{number} AT '127.0.0.1:{}'",
+            self.peers[number]
+        );
+        match self.numbered {
+            true => format!("{row} NODE '{}'", node_id(number)),
+            false => row,
+        }
+    }
+
+    /// Waits until the answer to `INFO FOR NODE` on each of `nodes` meets the condition.
+    pub fn wait(&self, what: &str, nodes: &[usize], as_it_should: impl Fn(&str) -> bool) {
+        self.wait_for(what, nodes, "INFO FOR NODE", as_it_should);
+    }
+
+    /// Waits until the answer to a script on each of `nodes` meets the condition.
+    pub fn wait_for(&self, what: &str, nodes: &[usize], script: &str, as_it_should: impl Fn(&str) -> bool) {
+        for number in nodes {
+            let start = Instant::now();
+            loop {
+                // A node restarts when it joins the store.
+                let reported = self.nodes[*number].ask(script);
+                if reported
+                    .as_ref()
+                    .is_some_and(|(status, text)| *status == 200 && as_it_should(text))
+                {
+                    break;
+                }
+                assert!(
+                    start.elapsed() < TIMEOUT,
+                    "{what}: node {number} says {reported:?}\n{}",
+                    self.logs()
+                );
+                std::thread::sleep(std::time::Duration::from_millis(50));
+            }
+        }
+    }
+
+    pub fn logs(&self) -> String {
+        let logs: Vec<String> = self.nodes.iter().map(Process::log).collect();
+        logs.join("\n---\n")
+    }
+
+    /// Declares `shop.orders.<name>` and, if missing, its database. Waits until every member knows a leader for each
+    /// partition.
+    pub fn define_topic(&self, name: &str, partitions: usize) {
+        let script = format!(
+            "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
+             USE DATABASE orders; DEFINE TOPIC IF NOT EXISTS {name} PARTITIONS {partitions} BY id;"
+        );
+        self.anywhere(&[0], &script);
+        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        self.wait_for("every partition has a leader", &all, &self.topic(name), |reported| {
+            Self::leaders(reported).len() == partitions
+        });
+    }
+
+    /// A script that describes `shop.orders.<name>`.
+    pub fn topic(&self, name: &str) -> String {
+        format!("USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC {name}")
+    }
+
+    /// The member that leads each partition of `shop.orders.<name>`. Waits until every partition has a leader.
+    pub fn leading_members(&self, name: &str) -> Vec<usize> {
+        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        let member = |id: &String| all.iter().copied().find(|n| node_id(*n) == *id).expect("a member");
+        let start = Instant::now();
+        loop {
+            let reported = self.anywhere(&all, &self.topic(name));
+            if !reported.contains("leader: NULL") {
+                return Self::leaders(&reported).iter().map(member).collect();
+            }
+            assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", self.logs());
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    }
+
+    /// The leaders of a topic's partitions, in order. Partitions without a leader are left out.
+    fn leaders(reported: &str) -> Vec<String> {
+        reported
+            .match_indices("leader: '")
+            .map(|(at, _)| reported[at + 9..at + 41].to_owned())
+            .collect()
+    }
+
+    /// Runs a script on any of `nodes` and returns the answer. Retries until the deadline, as members refuse requests
+    /// while leaders change, which can happen at any time on a busy machine.
+    pub fn anywhere(&self, nodes: &[usize], script: &str) -> String {
+        let start = Instant::now();
+        loop {
+            let answers: Vec<_> = nodes.iter().map(|n| self.nodes[*n].ask(script)).collect();
+            let taken = answers.iter().flatten().find(|(status, _)| *status == 200);
+            if let Some((_, answer)) = taken {
+                return answer.clone();
+            }
+            assert!(start.elapsed() < TIMEOUT, "{script}: {answers:?}");
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+    }
+
+    /// The final answer of a node to a script that may fail. Retries while the answer is a retriable error.
+    pub fn verdict(&self, node: usize, script: &str) -> (u16, String) {
+        let start = Instant::now();
+        loop {
+            let answer = self.nodes[node].ask(script);
+            match answer {
+                Some((status, text)) if status != 503 && !text.contains("\"retry\"") => return (status, text),
+                answer => assert!(start.elapsed() < TIMEOUT, "{script}: {answer:?}"),
+            }
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+    }
+
+    /// Drops a member. It may already be gone, if the answer to an earlier attempt was lost.
+    pub fn drop_member(&self, node: usize, member: usize) {
+        let (status, why) = self.verdict(node, &format!("DROP REPLICA m{member}"));
+        let reported = self.anywhere(&[node], "INFO FOR NODE");
+        let row = reported
+            .split('{')
+            .find(|row| row.contains(&format!("name: 'm{member}'")));
+        assert!(
+            status == 200 || row.is_none_or(|row| row.contains("draining")),
+            "{status} {why}\n{reported}"
+        );
+    }
+
+    /// Checks that a dropped member can't rejoin.
+    pub fn cannot_come_back(&self, node: usize, member: usize) {
+        let (status, why) = self.verdict(node, &self.row(member));
+        assert_ne!(status, 200);
+        assert!(why.contains("was dropped and cannot come back"), "{why}");
+    }
+}
+
+pub fn metadata(wire: &mut Wire, topic: &str) -> MetadataResponseTopic {
+    let name = TopicName(StrBytes::from_string(topic.to_owned()));
+    let requested = MetadataRequestTopic::default().with_name(Some(name));
+    let request = MetadataRequest::default().with_topics(Some(vec![requested]));
+    let mut answer: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
+    answer.topics.remove(0)
+}
+
+/// Leader and epoch of each of a topic's four partitions.
+pub fn led(wire: &mut Wire, topic: &str) -> Vec<(i32, i32)> {
+    let topic = metadata(wire, topic);
+    assert_eq!((topic.error_code, topic.partitions.len()), (0, 4));
+    let mut led: Vec<_> = topic
+        .partitions
+        .iter()
+        .map(|p| (p.partition_index, p.leader_id.0, p.leader_epoch))
+        .collect();
+    led.sort_unstable();
+    led.into_iter().map(|(_, leader, epoch)| (leader, epoch)).collect()
+}
+
+/// Partitions for which a member has segment files.
+pub fn held(node: &Process) -> Vec<u32> {
+    let files = match std::fs::read_dir(node.data().join("topics")) {
+        Ok(files) => files,
+        // A node that joins a store empties its folder.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
+        Err(error) => panic!("partition logs: {error}"),
+    };
+    let mut held: Vec<u32> = files
+        .map(|file| file.expect("a file").file_name().into_string().expect("a name"))
+        .filter_map(|name| name.split(['-', '.']).nth(1)?.parse().ok())
+        .collect();
+    held.sort_unstable();
+    held.dedup();
+    held
+}

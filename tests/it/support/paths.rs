@@ -1,0 +1,28 @@
+//! Where the sources and the programs under test are.
+
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+/// The top folder of the repository.
+pub fn root() -> &'static Path {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).expect("tests/it")
+}
+
+/// The program `tessaridb`, with `tessaridb-connect` beside it.
+///
+/// Cargo builds a program with the integration tests of its own package. So select tests with `--test it`, which
+/// names those, too. `-p it` would leave the programs as they are.
+pub fn broker() -> &'static Path {
+    static BROKER: LazyLock<PathBuf> = LazyLock::new(|| {
+        let tests = std::env::current_exe().expect("this binary");
+        let broker = tests.parent().expect("deps/").with_file_name("tessaridb");
+        assert!(
+            broker.is_file(),
+            "{} is missing: run `cargo test --test it`",
+            broker.display()
+        );
+        broker
+    });
+    &BROKER
+}
