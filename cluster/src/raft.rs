@@ -7,7 +7,7 @@
 //!                         |--> net --> the range's other members (`peer`)
 //!                         +--> state machine (Machine::apply, in log order) --> answer
 //!
-//!   every 64 MiB or 30 s: Machine::checkpoint --> job on a blocking thread --> purge --> segments are reused
+//!   every `checkpoint_bytes` or 30 s: Machine::checkpoint --> job on a blocking thread --> purge --> segments are reused
 //! ```
 //!
 //! [`RangeHost`] opens the log and starts ranges. [`Range`] is the handle of one of them: it submits commands and
@@ -23,6 +23,7 @@ mod range;
 mod state_machine;
 mod store;
 mod succession;
+mod synthetic;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unsafe_recovery;

@@ -1,14 +1,13 @@
 //! Membership changes of a range, the progress of its members, and leader transfer.
 
+use super::Types;
 use super::host::RangeHost;
 use super::succession::ElectionOrder;
-use super::{Raft, Types, Vote, to_raft};
+use super::synthetic::resign;
 use crate::ids::{NodeId, RangeId};
-use crate::wal;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
-use openraft::raft::VoteRequest;
-use openraft::{ChangeMembers, EmptyNode, Instant, RaftState};
+use openraft::{ChangeMembers, EmptyNode, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -210,31 +209,6 @@ fn voters(configuration: &[BTreeSet<NodeId>]) -> (BTreeSet<NodeId>, Option<BTree
         parts.reduce(|all, part| &all & &part).unwrap_or_default(),
         joint.cloned(),
     )
-}
-
-/// Resigns as leader of `term`. Once openraft's leader has begun a transfer, it accepts no commands, even if the other
-/// node never learned of it. Without this call it would lead and refuse everything until it is voted out by chance. It
-/// grants `successor` the vote of the next term, without a request. That vote is lost if `successor` never stands for
-/// election.
-async fn resign(raft: &Raft, term: u64, successor: NodeId) -> Result<(), Fatal<Types>> {
-    let me = *raft.node_id();
-    let leads = move |state: &RaftState<Types>| {
-        let leader = state.vote_ref().leader_id;
-        (leader.term, leader.voted_for) == (term, me)
-    };
-    if !raft.with_raft_state(leads).await? {
-        return Ok(());
-    }
-    tracing::warn!(%successor, term, "leader transfer failed: this node resigns and a new election starts");
-    // Claims a complete log for `successor`, so that this node grants the vote.
-    let last = to_raft(wal::LogId { term, index: u64::MAX });
-    let mut vote = VoteRequest::new(Vote::new(term + 1, successor), Some(last));
-    vote.leadership_transfer = true;
-    match raft.vote(vote).await {
-        Ok(_) => Ok(()),
-        Err(RaftError::Fatal(fatal)) => Err(fatal),
-        Err(RaftError::APIError(never)) => match never {},
-    }
 }
 
 #[cfg(test)]

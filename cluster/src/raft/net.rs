@@ -15,8 +15,6 @@ mod service;
 mod session;
 
 pub(super) use fetch::{FetchRateLimit, Fetcher};
-#[cfg(test)]
-pub(super) use service::install_snapshot_from;
 
 use super::{MAX_COMMAND, Types};
 use crate::ids::{NodeId, RangeId};

@@ -11,11 +11,11 @@
 use super::Types;
 use super::host::RangeHost;
 use super::range::Range;
+use super::synthetic::end_lease;
 use crate::ids::{NodeId, RangeId};
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
-use openraft::raft::TransferLeaderRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -83,10 +83,8 @@ impl RangeHost {
             return Ok(());
         }
         tracing::info!(range = %range.id(), leader = %ended, "the leader's process has ended");
-        // Handled like a leader transfer without a target: it ends the leader's lease on this node, for this term.
-        // Learners do so, too, because the other members may already count on their votes.
-        let end_lease = TransferLeaderRequest::new(now.vote, ended, None);
-        let _ = range.raft().handle_transfer_leader(end_lease).await?;
+        // Learners end the lease, too, because the other members may already count on their votes.
+        end_lease(range.raft(), now.vote).await?;
         let order = ElectionOrder::of(range.id(), now.membership_config.voter_ids(), ended, now.id);
         self.campaign(range, order).await
     }

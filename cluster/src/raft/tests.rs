@@ -522,7 +522,10 @@ async fn entries_behind_a_snapshot_are_applied() {
         },
         snapshot: serde_json::to_vec(&[whole(0), whole(1)]).unwrap().into(),
     };
-    assert_eq!(net::install_snapshot_from(&raft, vote, snapshot).await.unwrap(), vote);
+    assert_eq!(
+        synthetic::install_snapshot_from(&raft, vote, snapshot).await.unwrap(),
+        vote
+    );
     until("what the snapshot covers is applied", || history.seen.lock().len() == 2).await;
     raft.append_entries(append(entries, Some(id(3)))).await.unwrap();
     until("the rest is applied", || history.seen.lock().len() == 3).await;

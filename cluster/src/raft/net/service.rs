@@ -1,17 +1,14 @@
 //! The gRPC service through which peers reach this node's ranges.
 
 use super::super::host::RangeHost;
-use super::super::{LogId, Raft, Types, Vote};
+use super::super::synthetic::{install_snapshot_from, learn_commit};
+use super::super::{Raft, Types};
 use super::{MAX_MESSAGE, convert};
 use crate::ids::RangeId;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
 use crate::peer::{CallingNode, PeerServer, proto};
-use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
-use openraft::alias::SnapshotOf;
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use std::future::ready;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
@@ -176,51 +173,5 @@ impl RaftRpc for Service {
         Ok(Response::new(proto::TransferResponse {
             refused: answer.err().map(|refused| refused.to_string()).unwrap_or_default(),
         }))
-    }
-}
-
-/// Lets a follower apply its log up to an entry that another member knows to be committed.
-///
-/// A member that installs a snapshot does not vote until it has fetched the records. If the snapshot's sender has
-/// ended, there may thus be no leader to report the commit to the only member that has them.
-async fn learn_commit(raft: Raft, committed: LogId) {
-    let now = raft.metrics().borrow_watched().clone();
-    // The message below must be one that the leader could have sent. So it must be the leader that wrote the
-    // entry: a later one may lack it, if it was deposed before the entry was committed (Raft paper, figure 8).
-    let leader = now.vote.leader_id;
-    let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
-    if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
-        // Fails if the range is stopping.
-        let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
-    }
-}
-
-/// A heartbeat that commits the log up to `last`. The leader of `vote` must have that entry.
-fn commit_notice(vote: Vote, last: Option<LogId>) -> AppendEntriesRequest<Types> {
-    AppendEntriesRequest {
-        vote,
-        prev_log_id: last,
-        entries: Vec::new(),
-        leader_commit: last,
-    }
-}
-
-/// Installs a snapshot of a leader with `vote`, unless the log already holds the snapshot's last entry. In that case
-/// only the commit index moves. Returns the vote that this node holds.
-///
-/// Entries may still have been in flight when the leader switched to a snapshot. openraft 0.10.0-alpha.37 takes the end
-/// of an installed snapshot for the end of the log. It would not apply the entries behind it until more are written.
-pub(in crate::raft) async fn install_snapshot_from(
-    raft: &Raft,
-    vote: Vote,
-    snapshot: SnapshotOf<Types, Bytes>,
-) -> Result<Vote, RaftError<Types>> {
-    match raft
-        .append_entries(commit_notice(vote, snapshot.meta.last_log_id))
-        .await?
-    {
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(vote),
-        AppendEntriesResponse::HigherVote(higher) => Ok(higher),
-        AppendEntriesResponse::Conflict => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),
     }
 }

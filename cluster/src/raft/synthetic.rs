@@ -1,0 +1,114 @@
+//! Raft messages that no peer sent. This node forges them for its own replica, where openraft has no call for the
+//! purpose.
+//!
+//! Each function states what it assumes of openraft, and names the test that covers it. Check the assumptions whenever
+//! openraft is upgraded. No other code may pass openraft a message that did not come from a peer.
+
+use super::{LogId, Raft, Types, Vote, to_raft};
+use crate::ids::NodeId;
+use crate::wal;
+use bytes::Bytes;
+use openraft::RaftState;
+use openraft::alias::SnapshotOf;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+
+/// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.
+///
+/// Message: a leader transfer from that leader to itself.
+///
+/// Assumption: a node that is not the target of a transfer only ends the lease, and only if it still holds `vote`.
+/// Raft's safety does not depend on leases.
+///
+/// Tests: `a_leader_whose_process_ended_is_not_waited_for`, `one_follower_cannot_depose_a_live_leader`.
+pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
+    let transfer = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
+    // A refusal means that the vote has changed, which ended the lease already.
+    raft.handle_transfer_leader(transfer).await.map(drop)
+}
+
+/// Resigns as leader of `term` after a failed leader transfer. Once openraft's leader has begun a transfer, it accepts
+/// no commands, even if `successor` never learned of it.
+///
+/// Message: a vote request of `successor` for the next term, which claims a complete log.
+///
+/// Assumption: openraft grants a vote request with `leadership_transfer` despite its own lease, and steps down. The
+/// answer is dropped, so the vote elects no leader. A real request of `successor` is still checked against the log.
+///
+/// Test: `writes_continue_after_a_failed_leader_transfer`.
+pub(super) async fn resign(raft: &Raft, term: u64, successor: NodeId) -> Result<(), Fatal<Types>> {
+    let me = *raft.node_id();
+    let leads = move |state: &RaftState<Types>| {
+        let leader = state.vote_ref().leader_id;
+        (leader.term, leader.voted_for) == (term, me)
+    };
+    if !raft.with_raft_state(leads).await? {
+        return Ok(());
+    }
+    tracing::warn!(%successor, term, "leader transfer failed: this node resigns and a new election starts");
+    let last = to_raft(wal::LogId { term, index: u64::MAX });
+    let mut vote = VoteRequest::new(Vote::new(term + 1, successor), Some(last));
+    vote.leadership_transfer = true;
+    match raft.vote(vote).await {
+        Ok(_) => Ok(()),
+        Err(RaftError::Fatal(fatal)) => Err(fatal),
+        Err(RaftError::APIError(never)) => match never {},
+    }
+}
+
+/// Lets a follower apply its log up to an entry that another member knows to be committed. A member that installs a
+/// snapshot does not vote until it has fetched the records. If the snapshot's sender has ended, there may thus be no
+/// leader to report the commit to the only member that has them.
+///
+/// Message: a heartbeat of the leader that this node follows.
+///
+/// Assumption: that leader could have sent the heartbeat. So it must be the leader that wrote the entry: a later one
+/// may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8).
+///
+/// Test: `a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit`.
+pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
+    let now = raft.metrics().borrow_watched().clone();
+    let leader = now.vote.leader_id;
+    let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
+    if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
+        // Fails if the range is stopping.
+        let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
+    }
+}
+
+/// Installs a snapshot of a leader with `vote`, unless the log already holds the snapshot's last entry. In that case
+/// only the commit index moves. Returns the vote that this node holds.
+///
+/// Entries may still have been in flight when the leader switched to a snapshot. openraft 0.10.0-alpha.37 takes the end
+/// of an installed snapshot for the end of the log. It would not apply the entries behind it until more are written.
+///
+/// Message: a heartbeat of the snapshot's sender.
+///
+/// Assumption: a snapshot holds only committed entries of its sender, so the sender could have sent the heartbeat.
+///
+/// Test: `entries_behind_a_snapshot_are_applied`.
+pub(super) async fn install_snapshot_from(
+    raft: &Raft,
+    vote: Vote,
+    snapshot: SnapshotOf<Types, Bytes>,
+) -> Result<Vote, RaftError<Types>> {
+    match raft
+        .append_entries(commit_notice(vote, snapshot.meta.last_log_id))
+        .await?
+    {
+        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(vote),
+        AppendEntriesResponse::HigherVote(higher) => Ok(higher),
+        AppendEntriesResponse::Conflict => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),
+    }
+}
+
+/// A heartbeat that commits the log up to `last`. The leader of `vote` must have that entry.
+fn commit_notice(vote: Vote, last: Option<LogId>) -> AppendEntriesRequest<Types> {
+    AppendEntriesRequest {
+        vote,
+        prev_log_id: last,
+        entries: Vec::new(),
+        leader_commit: last,
+    }
+}
