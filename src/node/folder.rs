@@ -1,4 +1,4 @@
-//! The folder of a store: locked by one process, and it contains the node's id.
+//! The folder of a store: its format number, its lock, and the node's id.
 
 use crate::config::Config;
 use anyhow::Context;
@@ -6,9 +6,13 @@ use cluster::fs::{self, Disk, FileSystem};
 use cluster::ids::NodeId;
 use cluster::meta::MetaStore;
 use cluster::raft::RangeHost;
-use std::io;
+use std::cmp::Ordering;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
+const FORMAT: u32 = 2;
 
 /// The folder of a store, locked by this process.
 pub struct Folder {
@@ -22,7 +26,8 @@ impl Folder {
     /// empty store.
     ///
     /// # Errors
-    /// Another process uses the folder; it has no store and none may be created; or it contains other files.
+    /// Another process uses the folder; it has no store and none may be created; it contains other files; or it has
+    /// another format. A folder of another format is left untouched.
     pub fn claim(config: &Config) -> anyhow::Result<Self> {
         let dir = config.path.as_deref().context("a store needs a folder")?;
         if !is_store(&Disk, dir)? && !config.is_node() && !config.script.create {
@@ -36,6 +41,7 @@ impl Folder {
 
     /// Like [`Self::claim`], for any folder.
     pub fn claim_at(dir: &Path) -> anyhow::Result<Self> {
+        check_format(dir)?;
         let dir = dir.to_path_buf();
         let files: Arc<dyn FileSystem> = Arc::new(Disk);
         files
@@ -125,11 +131,61 @@ pub fn metadata_store(files: Arc<dyn FileSystem>, dir: &Path, host: &RangeHost) 
     Ok(Arc::new(meta))
 }
 
-/// The file has one line of text: magic, version, id, and the CRC-32C of the text before it.
-const NODE_MAGIC: &str = "tessaridb-node 1";
+/// The file has one line of text: magic, [`FORMAT`], id, and the CRC-32C of the text before it. Every format must keep
+/// the magic, the number and the checksum in their places, so that other builds can tell it from damage.
+const NODE_MAGIC: &str = "tessaridb-node";
+/// Most bytes that are read of the file.
+const MAX_NODE_BYTES: u64 = 4096;
 
-fn node_line(id: NodeId) -> String {
-    with_checksum(format!("{NODE_MAGIC} {id}"))
+fn node_line(format: u32, id: NodeId) -> String {
+    with_checksum(format!("{NODE_MAGIC} {format} {id}"))
+}
+
+/// The id in the content of the `node` file.
+///
+/// # Errors
+/// The content is damaged, or the folder has another format.
+fn parse_node(dir: &Path, content: &[u8]) -> anyhow::Result<NodeId> {
+    let damaged = || {
+        format!(
+            "{} is damaged. Restore it, or drop the node from its store and start it on an empty folder",
+            dir.join(NODE).display()
+        )
+    };
+    let line = String::from_utf8_lossy(content);
+    let (format, id) = line
+        .rsplit_once(' ')
+        .filter(|(text, _)| with_checksum((*text).to_owned()) == line)
+        .and_then(|(text, _)| text.strip_prefix(NODE_MAGIC)?.trim_start().split_once(' '))
+        .with_context(damaged)?;
+    let format: u32 = format.parse().ok().with_context(damaged)?;
+    let (age, advice) = match format.cmp(&FORMAT) {
+        Ordering::Equal => return id.parse().ok().with_context(damaged),
+        Ordering::Less => (
+            "an older",
+            "Start this build on an empty folder. To keep the data, serve the old folder with the build that wrote it, \
+             and copy its topics with a Kafka client",
+        ),
+        Ordering::Greater => (
+            "a newer",
+            "Upgrade tessaridb to the build that wrote it, or to a later one",
+        ),
+    };
+    anyhow::bail!(
+        "{} was written by {age} build of tessaridb: it has format {format}, and this build reads only format {FORMAT}. \
+         Nothing in it was changed. {advice}",
+        dir.display()
+    )
+}
+
+/// Refuses a folder of another format. Opens nothing for writing, which [`FileSystem::open`] would do.
+fn check_format(dir: &Path) -> anyhow::Result<()> {
+    let (path, mut content) = (dir.join(NODE), Vec::new());
+    match std::fs::File::open(&path).and_then(|file| file.take(MAX_NODE_BYTES).read_to_end(&mut content)) {
+        Ok(_) => parse_node(dir, &content).map(drop),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(e) => Err(e).with_context(|| format!("can't read {}", path.display())),
+    }
 }
 
 /// A line of text with its CRC-32C.
@@ -141,23 +197,14 @@ pub fn with_checksum(text: String) -> String {
 /// The id in the folder, or a new one. Fails if it differs from `wanted`.
 pub fn node_id(files: &dyn FileSystem, dir: &Path, wanted: Option<NodeId>) -> anyhow::Result<NodeId> {
     let path = dir.join(NODE);
-    match fs::read(files, &path, 128) {
-        Ok(text) => {
-            let text = String::from_utf8_lossy(&text);
-            let id = text
-                .strip_prefix(NODE_MAGIC)
-                .and_then(|rest| rest.get(1..33)?.parse().ok());
-            match (id.filter(|id| node_line(*id) == text), wanted) {
-                (None, _) => anyhow::bail!("{} is damaged, or was written by another version", path.display()),
-                (Some(id), Some(wanted)) if wanted != id => {
-                    anyhow::bail!("{} holds node {id}, not {wanted}", dir.display())
-                }
-                (Some(id), _) => Ok(id),
-            }
-        }
+    match fs::read(files, &path, MAX_NODE_BYTES) {
+        Ok(content) => match (parse_node(dir, &content)?, wanted) {
+            (id, Some(wanted)) if wanted != id => anyhow::bail!("{} holds node {id}, not {wanted}", dir.display()),
+            (id, _) => Ok(id),
+        },
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let id = wanted.unwrap_or_else(NodeId::random);
-            fs::replace(files, &path, node_line(id).as_bytes())?;
+            fs::replace(files, &path, node_line(FORMAT, id).as_bytes())?;
             Ok(id)
         }
         Err(e) => Err(e).with_context(|| path.display().to_string()),
@@ -251,6 +298,20 @@ mod tests {
     }
 
     #[test]
+    fn a_folder_of_another_format_is_refused_before_it_is_locked() {
+        for (format, advice) in [(FORMAT - 1, "on an empty folder"), (FORMAT + 1, "Upgrade")] {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::write(dir.path().join(NODE), node_line(format, NodeId(7))).unwrap();
+            let refused = Folder::claim_at(dir.path()).map(drop).unwrap_err().to_string();
+            assert!(
+                refused.contains(&format!("it has format {format}")) && refused.contains(advice),
+                "{refused}"
+            );
+            assert_eq!(Disk.list(dir.path()).unwrap().len(), 1, "no lock file");
+        }
+    }
+
+    #[test]
     fn a_node_keeps_its_id_and_notices_damage() {
         let dir = tempfile::tempdir().unwrap();
         let id = node_id(&Disk, dir.path(), None).unwrap();
@@ -267,7 +328,8 @@ mod tests {
             let mut damaged = line.clone();
             damaged[at] ^= 1;
             std::fs::write(&path, &damaged).unwrap();
-            assert!(node_id(&Disk, dir.path(), None).is_err(), "byte {at}");
+            let refused = node_id(&Disk, dir.path(), None).unwrap_err().to_string();
+            assert!(refused.contains("is damaged"), "byte {at}: {refused}");
         }
     }
 }

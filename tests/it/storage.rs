@@ -1,4 +1,4 @@
-//! The files of a node: bytes written, space given back, and the folders of earlier versions.
+//! The files of a node: bytes written, space given back, and folders of this format and of an older one.
 
 use crate::kafka_wire::{fetch_from, produce};
 use crate::process::{Process, TIMEOUT};
@@ -7,9 +7,9 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tessaridb::record::{BatchBuilder, NewRecord};
 
 const LARGE: usize = 900_000;
@@ -91,35 +91,63 @@ fn large_batches_are_stored_once_and_their_space_returns() {
     assert_eq!(offsets(&node, "shop.orders.kept", 80), Vec::from_iter(0..80));
 }
 
+/// A stopped node whose folder is an archive of `tests/data/folders`.
+fn with_folder(name: &str) -> Process {
+    let mut node = Process::start(&[]);
+    node.wipe();
+    std::fs::create_dir(node.data()).expect("a folder");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/folders/{name}.tar.gz"));
+    let unpacked = Command::new("tar")
+        .arg("-xzf")
+        .arg(archive)
+        .current_dir(node.data())
+        .status();
+    assert!(unpacked.expect("tar").success());
+    node
+}
+
+/// Fails if a file format changes while the folder's format number stays: see "File formats" in CONTRIBUTING.md.
 #[test]
-fn the_folder_of_each_version_opens_with_all_its_records() {
-    for (version, has_compaction) in [("1-packed", false), ("2-extents", true)] {
-        let mut node = Process::start(&[]);
-        node.wipe();
-        std::fs::create_dir(node.data()).expect("a folder");
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/folders/{version}.tar.gz"));
-        let unpacked = Command::new("tar")
-            .arg("-xzf")
-            .arg(archive)
-            .current_dir(node.data())
-            .status();
-        assert!(unpacked.expect("tar").success());
-        for end in [44, 45, 46] {
-            node.restart();
-            assert_eq!(
-                offsets(&node, "shop.orders.plain", end),
-                Vec::from_iter(0..end),
-                "{version}"
-            );
-            if has_compaction {
-                let left = offsets(&node, "shop.orders.table", 44);
-                assert!(
-                    left.len() < 22 && left.ends_with(&Vec::from_iter(37..44)),
-                    "{version}: {left:?}"
-                );
-            }
-            append(&mut Wire::connect(node.kafka), "shop.orders.plain", end);
-            node.terminate();
+fn a_folder_of_the_current_format_opens_with_all_its_records() {
+    let mut node = with_folder("current");
+    for end in [44, 45, 46] {
+        node.restart();
+        assert_eq!(offsets(&node, "shop.orders.plain", end), Vec::from_iter(0..end));
+        let left = offsets(&node, "shop.orders.table", 44);
+        assert!(left.len() < 22 && left.ends_with(&Vec::from_iter(37..44)), "{left:?}");
+        append(&mut Wire::connect(node.kafka), "shop.orders.plain", end);
+        node.terminate();
+    }
+}
+
+/// Modification time and content of `path` and of everything below it. A folder has no content.
+fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
+    let modified = path.metadata().and_then(|file| file.modified()).expect("a time");
+    let (mut all, mut content) = (BTreeMap::new(), Vec::new());
+    if path.is_dir() {
+        for entry in path.read_dir().expect("a folder") {
+            all.extend(tree(&entry.expect("an entry").path()));
         }
+    } else {
+        content = std::fs::read(path).expect("a file");
+    }
+    all.insert(path.to_owned(), (modified, content));
+    all
+}
+
+#[test]
+fn an_older_folder_is_refused_and_left_untouched() {
+    // Its node was killed, so opening it would repair the metadata store and replay the log.
+    let mut node = with_folder("older");
+    std::fs::remove_file(node.data().join("lock")).expect("a lock file");
+    let before = tree(&node.data());
+    node.begin();
+    assert!(!node.ended().success());
+    let log = node.log();
+    assert!(log.contains("an older build") && log.contains("empty folder"), "{log}");
+    let after = tree(&node.data());
+    assert_eq!(Vec::from_iter(after.keys()), Vec::from_iter(before.keys()));
+    for (path, file) in &before {
+        assert!(after[path] == *file, "{} was changed", path.display());
     }
 }
