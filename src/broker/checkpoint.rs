@@ -39,7 +39,7 @@ const SNAPSHOT_VERSION: u8 = 2;
 const STATE: [&str; 4] = [LOGS, PRODUCERS, POSITIONS, DROPPED];
 
 impl BinaryValue for LogCheckpoint {
-    const MIN_LEN: usize = 36;
+    const MIN_LEN: usize = 40;
 
     fn put(&self, out: &mut Vec<u8>) {
         self.log_start.put(out);
@@ -47,10 +47,7 @@ impl BinaryValue for LogCheckpoint {
         self.segment.put(out);
         self.segment_len.put(out);
         self.epochs.put(out);
-        // Versions without extents refuse a row with this field.
-        if !self.extent_bytes.is_empty() {
-            self.extent_bytes.put(out);
-        }
+        self.extent_bytes.put(out);
     }
 
     fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
@@ -60,10 +57,7 @@ impl BinaryValue for LogCheckpoint {
             segment: BinaryValue::get(input)?,
             segment_len: BinaryValue::get(input)?,
             epochs: BinaryValue::get(input)?,
-            extent_bytes: match input.is_empty() {
-                true => Vec::new(),
-                false => BinaryValue::get(input)?,
-            },
+            extent_bytes: BinaryValue::get(input)?,
         })
     }
 }

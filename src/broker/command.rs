@@ -2,14 +2,16 @@
 //!
 //! ```text
 //!   command   0 kind u8 | 1 version u8 | fields of the kind
-//!   1 Append            append_ms i64 | producer_expiry_ms i64 | count u32 | count x item | max_producers u32, from version 3 on
+//!   1 Append            append_ms i64 | producer_expiry_ms i64 | count u32 | count x item | max_producers u32
 //!     item              topic u64 | index u32 | flags u8       takes one part, or two with flag SPLIT (1): head and rest;
-//!                                                              RESUMES (2); 4 in version 2, ignored
+//!                                                              RESUMES (2)
 //!   2 TrimLogStart      count u32 | count x (topic u64 | index u32 | to i64)
 //!   3 ChangePositions   namespace u32 | reader str | count u32 | count x change
 //!     change            0 Set: partition | position    1 SetIf: partition | seen i64 (-1: none) | position
 //!                       2 Delete: partition            3 DeleteAll
-//!                       0, 1 and 2 also change a group's metadata, in the form of a position: see `GROUP_PARTITION`
+//!                       4 SetGroup: group              5 SetGroupIf: seen generation i32 | group
+//!                       6 DeleteGroup
+//!     group             generation i32 | active_ms i64 | protocol_type str
 //!     position          offset i64 | leader_epoch i32 | commit_ms i64 | metadata str
 //!   4 DropTopic         topic u64
 //!
@@ -29,7 +31,6 @@
 
 use super::PositionChange;
 use super::encoding::{BinaryValue, Malformed, finish, get_rest, structs};
-use super::positions::GROUP_PARTITION;
 use crate::log::Offset;
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
@@ -43,18 +44,13 @@ const NOT_UNDERSTOOD: u8 = 255;
 const SPLIT: u8 = 1;
 /// Item flag: if the partition does not know the producer, the batch may have any first sequence.
 const RESUMES: u8 = 2;
-/// Item flags of all versions.
-const FLAGS: u8 = 7;
-
-/// The newest version of a kind's fields. It grows with any change, so that an older member recognises commands that it
+/// The version of the commands' fields. It grows with any change, so that an older member recognises commands that it
 /// can't read.
-fn newest(kind: u8) -> u8 {
-    if kind == APPEND { 3 } else { 1 }
-}
+const VERSION: u8 = 1;
 
 fn encode(kind: u8, fields: &impl BinaryValue) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
-    out.extend([kind, newest(kind)]);
+    out.extend([kind, VERSION]);
     fields.put(&mut out);
     out
 }
@@ -79,7 +75,7 @@ impl BinaryValue for AppendItem {
 
     fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
         let (partition, flags) = <(PartitionId, u8)>::get(input)?;
-        match flags & !FLAGS {
+        match flags & !(SPLIT | RESUMES) {
             0 => Ok(Self {
                 partition,
                 split: flags & SPLIT != 0,
@@ -145,7 +141,7 @@ impl RangeCommand {
     /// Whether a newer version wrote the command. Otherwise, a command that can't be decoded is malformed for all
     /// versions.
     pub(super) fn is_newer(head: &[u8]) -> bool {
-        matches!(head, [kind, version, ..] if *kind > DROP_TOPIC || *version > newest(*kind))
+        matches!(head, [kind, version, ..] if *kind > DROP_TOPIC || *version > VERSION)
     }
 
     pub(super) fn is_trim(head: &[u8]) -> bool {
@@ -154,20 +150,11 @@ impl RangeCommand {
 
     pub(super) fn decode(mut input: &[u8]) -> Result<Self, Malformed> {
         let input = &mut input;
-        let (kind, version) = BinaryValue::get(input)?;
-        if !(1..=newest(kind)).contains(&version) {
+        let (kind, version) = <(u8, u8)>::get(input)?;
+        if version != VERSION {
             return Err(Malformed("written by a newer version"));
         }
         let command = match kind {
-            APPEND if version < 3 => {
-                let ((append_ms, producer_expiry_ms), items) = BinaryValue::get(input)?;
-                Self::Append(Append {
-                    append_ms,
-                    producer_expiry_ms,
-                    items,
-                    max_producers: u32::MAX,
-                })
-            }
             APPEND => Self::Append(BinaryValue::get(input)?),
             TRIM_LOG_START => Self::TrimLogStart(BinaryValue::get(input)?),
             CHANGE_POSITIONS => Self::ChangePositions {
@@ -204,16 +191,21 @@ impl BinaryValue for PositionChange {
                 partition.put(out);
             }
             Self::DeleteAll => out.push(3),
-            Self::SetGroup(group) => Self::Set(GROUP_PARTITION, group.clone().into()).put(out),
-            Self::SetGroupIf(seen, group) => {
-                Self::SetIf(GROUP_PARTITION, Some((*seen).into()), group.clone().into()).put(out);
+            Self::SetGroup(group) => {
+                out.push(4);
+                group.put(out);
             }
-            Self::DeleteGroup => Self::Delete(GROUP_PARTITION).put(out),
+            Self::SetGroupIf(seen, group) => {
+                out.push(5);
+                seen.put(out);
+                group.put(out);
+            }
+            Self::DeleteGroup => out.push(6),
         }
     }
 
     fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let change = match u8::get(input)? {
+        Ok(match u8::get(input)? {
             0 => Self::Set(BinaryValue::get(input)?, BinaryValue::get(input)?),
             1 => Self::SetIf(
                 BinaryValue::get(input)?,
@@ -222,13 +214,10 @@ impl BinaryValue for PositionChange {
             ),
             2 => Self::Delete(BinaryValue::get(input)?),
             3 => Self::DeleteAll,
+            4 => Self::SetGroup(BinaryValue::get(input)?),
+            5 => Self::SetGroupIf(BinaryValue::get(input)?, BinaryValue::get(input)?),
+            6 => Self::DeleteGroup,
             _ => return Err(Malformed("a position change of an unknown kind")),
-        };
-        Ok(match change {
-            Self::Set(GROUP_PARTITION, group) => Self::SetGroup(group.into()),
-            Self::SetIf(GROUP_PARTITION, Some(seen), group) => Self::SetGroupIf(seen as i32, group.into()),
-            Self::Delete(GROUP_PARTITION) => Self::DeleteGroup,
-            change => change,
         })
     }
 }

@@ -18,7 +18,7 @@ use super::snapshot::{self, BatchSource, CHUNK_BYTES};
 use super::wakeups::Wakeups;
 use crate::log::{LogCheckpoint, Logs, Offset, PartitionLog, StampedBatch};
 use crate::metrics::BrokerMetrics;
-use crate::record::{BatchHeader, HEADER_LEN, unpack};
+use crate::record::{BatchHeader, HEADER_LEN};
 use bytes::{Bytes, BytesMut};
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
 use cluster::machine::{
@@ -128,19 +128,11 @@ impl IncomingBatch {
             true => second?.clone(),
             false => first.slice(HEADER_LEN..),
         };
-        if BatchHeader::parse(&head).ok()?.is_packed() {
-            let batch = unpack(&[&head[..], &rest].concat())?;
-            return Self::new(item, *batch.first_chunk()?, batch.slice(HEADER_LEN..), None);
-        }
         let extent = stored.map(|next| Extent {
             segment: next.segment,
             position: next.position - rest.len() as u32,
             len: rest.len() as u32,
         });
-        Self::new(item, head, rest, extent)
-    }
-
-    fn new(item: &AppendItem, head: [u8; HEADER_LEN], rest: Bytes, extent: Option<Extent>) -> Option<Self> {
         let header = BatchHeader::parse(&head).ok()?;
         let whole = header.batch_len() == (HEADER_LEN + rest.len()) as i64;
         let claim = BatchSequence {

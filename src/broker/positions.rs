@@ -30,41 +30,13 @@ pub struct GroupMetadata {
     pub protocol_type: String,
 }
 
-/// In commands, and in checkpoints of earlier versions, a group's metadata has the form of a position in this
-/// partition. No topic has this id. The logs of earlier builds contain such commands.
-pub(super) const GROUP_PARTITION: PartitionId = PartitionId {
-    topic: TopicId(u64::MAX),
-    index: 0,
-};
-
-impl From<Position> for GroupMetadata {
-    fn from(position: Position) -> Self {
-        Self {
-            generation: i32::try_from(position.offset).unwrap_or(0),
-            active_ms: position.commit_ms,
-            protocol_type: position.metadata,
-        }
-    }
-}
-
-impl From<GroupMetadata> for Position {
-    fn from(group: GroupMetadata) -> Self {
-        Self {
-            offset: group.generation.into(),
-            leader_epoch: -1,
-            metadata: group.protocol_type,
-            commit_ms: group.active_ms,
-        }
-    }
-}
-
 structs! {
     GroupMetadata { generation: i32, active_ms: i64, protocol_type: String }
 }
 
 /// ```text
 ///   count u32 | count x (partition | position) | generation i32 | active_ms i64 | protocol_type str
-///                                                 only for a group, and missing in rows of earlier versions
+///                                                 only for a group
 /// ```
 impl BinaryValue for Reader {
     const MIN_LEN: usize = 4;
@@ -75,12 +47,8 @@ impl BinaryValue for Reader {
     }
 
     fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let mut positions: BTreeMap<PartitionId, Position> = BinaryValue::get(input)?;
-        let earlier = positions.remove(&GROUP_PARTITION).map(GroupMetadata::from);
-        let group = match input.is_empty() {
-            true => earlier,
-            false => Some(BinaryValue::get(input)?),
-        };
+        let positions = BinaryValue::get(input)?;
+        let group = (!input.is_empty()).then(|| BinaryValue::get(input)).transpose()?;
         Ok(Self { positions, group })
     }
 }

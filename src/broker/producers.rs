@@ -228,10 +228,10 @@ impl ProducerTable {
 /// ```text
 ///   count u32 | count x (id i64 | epoch i16 | from_zero u8 | last_ms i64 | batches u32
 ///                        | batches x (first i32 | last i32 | base_offset i64 | append_ms i64))
-///             | forgotten i64 (missing in old rows: any id may have been forgotten)
+///             | forgotten i64
 /// ```
 impl BinaryValue for ProducerTable {
-    const MIN_LEN: usize = 4;
+    const MIN_LEN: usize = 12;
 
     fn put(&self, out: &mut Vec<u8>) {
         self.producers.put(out);
@@ -243,11 +243,7 @@ impl BinaryValue for ProducerTable {
         Ok(Self {
             by_last_write: producers.iter().map(|(id, producer)| (producer.last_ms, *id)).collect(),
             producers,
-            forgotten: if input.is_empty() {
-                i64::MAX
-            } else {
-                BinaryValue::get(input)?
-            },
+            forgotten: BinaryValue::get(input)?,
         })
     }
 }

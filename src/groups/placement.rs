@@ -48,8 +48,7 @@ pub fn group_of_reader(reader: &str) -> Option<&str> {
 }
 
 impl GroupAddress {
-    /// Whether the id exceeds the limit. Groups from earlier versions may have such ids; they can still be read and
-    /// deleted.
+    /// Whether the id exceeds the limit.
     pub(super) fn is_too_long(&self) -> bool {
         self.group.len() > MAX_GROUP_ID
     }

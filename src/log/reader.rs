@@ -279,16 +279,14 @@ impl PartitionLog {
             scanner.verify(batch).map_err(damaged)?;
         }
         // Between fillers, each small batch would need a system call of its own.
-        slice.push(
-            match batch.is_packed || view.id.rewrite.is_some() && batch.size < WINDOW {
-                true => Piece::Memory(scanner.load(batch).map_err(damaged)?),
-                false => Piece::File {
-                    file: file.clone(),
-                    position: batch.position,
-                    len: batch.size,
-                },
+        slice.push(match view.id.rewrite.is_some() && batch.size < WINDOW {
+            true => Piece::Memory(scanner.load(batch).map_err(damaged)?),
+            false => Piece::File {
+                file: file.clone(),
+                position: batch.position,
+                len: batch.size,
             },
-        );
+        });
         Ok(true)
     }
 

@@ -22,8 +22,6 @@ pub(super) struct BatchLocation {
     pub max_timestamp: i64,
     /// The batch has no records: see [`StampedBatch::fillers`](super::StampedBatch::fillers).
     pub is_filler: bool,
-    /// An earlier version compressed the batch: see [`record::unpack`].
-    pub is_packed: bool,
     /// Set if the records are in the write-ahead log.
     pub reference: Option<Reference>,
     /// Bytes that readers get.
@@ -102,14 +100,11 @@ impl<'a> BatchScanner<'a> {
             let why = format!("invalid last offset delta {}", header.last_offset_delta);
             return Err(damage(why));
         };
-        let mut size = usize::try_from(header.batch_len()).unwrap_or(0);
+        let size = usize::try_from(header.batch_len()).unwrap_or(0);
         let len = reference.map_or(size, |_| REFERENCE_LEN) as u64;
         if !(HEADER_LEN as u64..=left).contains(&len) {
             let why = format!("batch length {}, but only {left} bytes are left", header.batch_len());
             return Err(damage(why));
-        }
-        if header.is_packed() {
-            size = HEADER_LEN + (&bytes[HEADER_LEN..]).try_get_u32_le().unwrap_or(0) as usize;
         }
         self.at = (position + len, next);
         if self.ahead < CHECK_WINDOW {
@@ -122,7 +117,6 @@ impl<'a> BatchScanner<'a> {
             last: next - 1,
             max_timestamp: header.max_timestamp,
             is_filler: header.record_count == 0 && len == HEADER_LEN as u64,
-            is_packed: header.is_packed(),
             reference,
             size,
         }))
@@ -133,24 +127,13 @@ impl<'a> BatchScanner<'a> {
         // The next batches will probably be verified, too.
         self.ahead = CHECK_WINDOW;
         let (position, len) = (batch.position, batch.len as usize);
-        let checked = match batch.is_packed {
-            true => check_crc(&self.load(batch)?),
-            false => check_crc(&self.read(position, len)?[..len]),
-        };
-        checked.map_err(|why| Damage { position, why })
+        check_crc(&self.read(position, len)?[..len]).map_err(|why| Damage { position, why })
     }
 
-    /// Copies a batch that [`Self::next`] returned into memory, as readers get it. Not for references.
+    /// Copies a batch that [`Self::next`] returned into memory. Not for references.
     pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, Damage> {
         let (position, len) = (batch.position, batch.len as usize);
-        let stored = &self.read(position, len)?[..len];
-        if !batch.is_packed {
-            return Ok(Bytes::copy_from_slice(stored));
-        }
-        record::unpack(stored).ok_or_else(|| Damage {
-            position,
-            why: "a packed batch is damaged".to_owned(),
-        })
+        Ok(Bytes::copy_from_slice(&self.read(position, len)?[..len]))
     }
 
     /// At least `need` bytes at `position`.

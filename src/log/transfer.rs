@@ -12,7 +12,7 @@ use super::partition::PartitionLog;
 use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, Slice, StampedBatch};
-use crate::record::{self, BatchHeader, split_batches};
+use crate::record::{BatchHeader, split_batches};
 use bytes::{Buf, BufMut, Bytes};
 use std::io;
 use std::sync::Arc;
@@ -107,11 +107,6 @@ impl PartitionLog {
                 );
                 return Err(malformed(why));
             }
-            // Members of earlier versions send packed batches as they are.
-            let batch = match header.is_packed() {
-                true => record::unpack(&batch).ok_or_else(|| malformed("a packed batch is damaged"))?,
-                false => batch,
-            };
             check_crc(&batch).map_err(|why| malformed(format!("the batch at offset {log_end} has {why}")))?;
             let append_ms = heads.try_get_i64().map_err(cut)?;
             heads.advance(PER_BATCH - 8);

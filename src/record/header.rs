@@ -71,9 +71,6 @@ impl BatchHeader {
     /// Attribute bit 14: the batch contains TessariQL documents (JSON values). Internal: refused from clients, and
     /// ignored by them.
     pub const DOCUMENTS: i16 = 0x4000;
-    /// Attribute bit 15: the bytes after the header are packed ([`super::unpack`]). Internal: refused from clients, never
-    /// sent to them.
-    pub const PACKED: i16 = i16::MIN;
 
     /// Parses the header at the start of `bytes`.
     pub fn parse(bytes: &[u8]) -> Result<Self, HeaderError> {
@@ -141,11 +138,6 @@ impl BatchHeader {
     /// Whether the batch contains TessariQL documents.
     pub fn is_documents(&self) -> bool {
         self.attributes & Self::DOCUMENTS != 0
-    }
-
-    /// Whether the bytes after the header are packed.
-    pub fn is_packed(&self) -> bool {
-        self.attributes & Self::PACKED != 0
     }
 
     /// Number of offsets that the batch uses.

@@ -243,9 +243,6 @@ fn check_header(header: &BatchHeader) -> Result<Compression, RecordBatchError> {
     if header.is_documents() {
         return Err(RecordBatchError::Reserved(14));
     }
-    if header.is_packed() {
-        return Err(RecordBatchError::Reserved(15));
-    }
     if header.producer_id > -1 && header.base_sequence < 0 {
         return Err(RecordBatchError::Sequence(header.base_sequence));
     }

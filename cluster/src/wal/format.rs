@@ -14,8 +14,6 @@ use std::sync::Arc;
 /// reads.
 pub(super) const PAGE: u64 = fs::PAGE as u64;
 pub(super) const VERSION: u32 = 2;
-/// The version without a salt.
-const UNSALTED: u32 = 1;
 const SEGMENT_MAGIC: &[u8; 8] = b"TSDB-WAL";
 pub(super) const RECORD_HEADER_LEN: usize = 40;
 /// Length of an entry's body before the lengths of its parts.
@@ -45,12 +43,6 @@ pub(super) struct Salt {
 }
 
 impl Salt {
-    /// The publicly known values of version 1.
-    pub const NONE: Self = Self {
-        mark: 0x5EED_0A17,
-        mask: 0,
-    };
-
     pub fn random() -> Self {
         let [mark, mask] = rand::random();
         Self { mark, mask }
@@ -117,18 +109,16 @@ impl SegmentHeader {
         if page.len() < 40 || &page[..8] != SEGMENT_MAGIC {
             return Ok(None);
         }
-        let version = u32_at(page, 8);
-        let end = if version == UNSALTED { 32 } else { 40 };
-        if u32_at(page, 12) != crc([&page[..12], &page[16..end]]) {
+        if u32_at(page, 12) != crc([&page[..12], &page[16..40]]) {
             return Ok(None);
         }
-        let salt = match version {
-            UNSALTED => Salt::NONE,
-            VERSION => Salt {
-                mark: u32_at(page, 32),
-                mask: u32_at(page, 36),
-            },
-            other => return Err(other),
+        let version = u32_at(page, 8);
+        if version != VERSION {
+            return Err(version);
+        }
+        let salt = Salt {
+            mark: u32_at(page, 32),
+            mask: u32_at(page, 36),
         };
         Ok(Some(Self {
             seq: u64_at(page, 16),
@@ -308,21 +298,16 @@ impl GroupLogState {
                 term: u64_at(b, 48 + 16 * n),
             })
         };
-        let purged = id(0);
         Some(Self {
             vote: (b[0] & 1 != 0).then(|| Vote {
                 term: u64_at(b, 8),
                 node: NodeId(u128::from_le_bytes(b[16..32].try_into().expect("sixteen bytes"))),
                 committed: b[32] != 0,
             }),
-            purged,
+            purged: id(0),
             committed: id(1),
             last: id(2),
-            // Earlier builds did not update the stored index when they purged entries.
-            first: match purged {
-                Some(purged) => purged.index + 1,
-                None => u64_at(b, 88),
-            },
+            first: u64_at(b, 88),
         })
     }
 }

@@ -79,9 +79,7 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         tail.segment.file.sync_data()?;
     }
     let tail = match tail {
-        Some(tail) if tail.salt != Salt::NONE => tail,
-        // A log of version 1 continues in a segment with a salt.
-        Some(tail) => WalTail::in_new_segment(&segments, tail.seq + 1, tail.chain, Salt::random())?,
+        Some(tail) => tail,
         None => WalTail::in_new_segment(&segments, 1, 0, Salt::random())?,
     };
     Ok(Recovered { segments, tail, groups })
@@ -123,7 +121,7 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
     // damaged.
     let newest = used.values().next_back().map(|(header, _)| header);
     // If no header is left that has the log's salt, records of any salt count.
-    let salt = newest.map(|header| header.salt).filter(|salt| *salt != Salt::NONE);
+    let salt = newest.map(|header| header.salt);
     let newest = newest.map_or(0, |header| header.seq);
     for segment in headless {
         let is_durable = |head: &RecordHeader| head.seq > newest && head.synced > 0;

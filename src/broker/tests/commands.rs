@@ -131,69 +131,6 @@ proptest! {
     }
 }
 
-/// A log may hold appends of versions 1 and 2, which had no bound on producers. Flag 4 of version 2 marked packed
-/// batches.
-#[test]
-fn appends_of_older_versions_are_read() {
-    for (version, flags) in [(1, 3), (2, 7)] {
-        let mut bytes = vec![1, version];
-        bytes.extend([5i64.to_be_bytes(), 6i64.to_be_bytes()].concat());
-        bytes.extend(
-            [
-                &1u32.to_be_bytes()[..],
-                &7u64.to_be_bytes(),
-                &8u32.to_be_bytes(),
-                &[flags],
-            ]
-            .concat(),
-        );
-        let item = AppendItem {
-            partition: PartitionId {
-                topic: TopicId(7),
-                index: 8,
-            },
-            split: true,
-            resumes: true,
-        };
-        let append = Append {
-            append_ms: 5,
-            producer_expiry_ms: 6,
-            max_producers: u32::MAX,
-            items: vec![item],
-        };
-        assert_eq!(RangeCommand::decode(&bytes), Ok(RangeCommand::Append(append)));
-        bytes[1] = 4;
-        assert!(RangeCommand::decode(&bytes).is_err() && RangeCommand::is_newer(&bytes));
-    }
-}
-
-/// The logs of earlier builds contain this form.
-#[test]
-fn a_groups_metadata_is_sent_as_a_position() {
-    let group = GroupMetadata {
-        generation: 7,
-        active_ms: 5,
-        protocol_type: "consumer".into(),
-    };
-    let command = RangeCommand::ChangePositions {
-        namespace: NamespaceId(1),
-        reader: "kafka:g".into(),
-        changes: vec![PositionChange::SetGroup(group)],
-    };
-    let (partition, position) = (
-        b"\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
-        b"\0\0\0\0\0\0\0\x07\xff\xff\xff\xff",
-    );
-    let earlier = [
-        &b"\x03\x01\0\0\0\x01\0\0\0\x07kafka:g\0\0\0\x01\0"[..],
-        partition,
-        position,
-        b"\0\0\0\0\0\0\0\x05\0\0\0\x08consumer",
-    ];
-    assert_eq!(command.encode(), earlier.concat());
-    assert_eq!(RangeCommand::decode(&earlier.concat()), Ok(command));
-}
-
 #[test]
 fn an_oversized_count_allocates_no_memory() {
     let mut bytes = RangeCommand::Append(Append {

@@ -1,10 +1,9 @@
 //! Reader positions and groups' metadata.
 
 use crate::broker::encoding::{BinaryValue, decode};
-use crate::broker::positions::{GROUP_PARTITION, Positions};
+use crate::broker::positions::Positions;
 use crate::broker::{GroupMetadata, Position, PositionChange, Reader};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
-use std::collections::BTreeMap;
 
 const NAMESPACE: NamespaceId = NamespaceId(1);
 
@@ -125,24 +124,6 @@ fn encoded(positions: &Positions, namespace: NamespaceId, reader: &str) -> Optio
     let mut encoded = Vec::new();
     positions.reader(namespace, reader)?.put(&mut encoded);
     Some(encoded)
-}
-
-/// Earlier versions stored it as a position.
-#[test]
-fn a_groups_metadata_is_read_from_checkpoints_of_earlier_versions() {
-    let positions = BTreeMap::from([(partition(1, 0), position(5))]);
-    let mut earlier = positions.clone();
-    earlier.insert(GROUP_PARTITION, group(4).into());
-    let mut row = Vec::new();
-    earlier.put(&mut row);
-    let reader = Reader {
-        positions,
-        group: Some(group(4)),
-    };
-    assert_eq!(decode::<Reader>(&row).as_ref(), Ok(&reader));
-    let mut row = Vec::new();
-    reader.put(&mut row);
-    assert_eq!(decode(&row), Ok(reader));
 }
 
 #[test]

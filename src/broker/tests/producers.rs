@@ -26,10 +26,10 @@ struct Partition {
 }
 
 impl Partition {
-    /// A table from a version without `forgotten`: any producer may have written before.
-    fn of_old(log_end: i64) -> Self {
+    /// A partition that has forgotten the largest producer id: any producer may have written before.
+    fn with_forgotten_producers(log_end: i64) -> Self {
         Self {
-            table: decode(&0u32.to_be_bytes()).unwrap(),
+            table: decode(&[&0u32.to_be_bytes()[..], &i64::MAX.to_be_bytes()].concat()).unwrap(),
             log_end,
             ..Self::default()
         }
@@ -98,7 +98,7 @@ fn an_empty_partition_takes_the_first_sequence_only() {
 
 #[test]
 fn a_producer_that_may_have_been_forgotten_may_begin_anywhere() {
-    let mut partition = Partition::of_old(100);
+    let mut partition = Partition::with_forgotten_producers(100);
     assert_eq!(partition.append(claim(3, 17, 3)), SequenceVerdict::Accept);
     assert_eq!(partition.append(claim(3, 20, 3)), SequenceVerdict::Accept);
     // Batches before 17 are unknown. Acknowledging one as a repeat could lose it.
@@ -178,7 +178,7 @@ fn an_older_epoch_is_fenced_and_a_newer_one_begins_at_zero() {
 
 #[test]
 fn sequences_wrap_to_zero() {
-    let mut partition = Partition::of_old(1);
+    let mut partition = Partition::with_forgotten_producers(1);
     let near = i32::MAX - 4;
     assert_eq!(partition.append(claim(0, near, 3)), SequenceVerdict::Accept);
     // Sequences near+3, near+4 (the largest), 0, 1.
@@ -187,7 +187,7 @@ fn sequences_wrap_to_zero() {
     assert_eq!(partition.append(claim(0, 3, 1)), out_of_order(2));
     assert_eq!(partition.append(claim(0, 2, 1)), SequenceVerdict::Accept);
 
-    let mut exact = Partition::of_old(1);
+    let mut exact = Partition::with_forgotten_producers(1);
     assert_eq!(exact.append(claim(0, i32::MAX, 1)), SequenceVerdict::Accept);
     assert_eq!(exact.append(claim(0, 1, 1)), out_of_order(0));
     assert_eq!(exact.append(claim(0, 0, 1)), SequenceVerdict::Accept);
@@ -278,7 +278,7 @@ proptest! {
         start in prop_oneof![Just(0), 1..i32::MAX, (i32::MAX - 200)..=i32::MAX],
         steps in vec(step(), 1..60),
     ) {
-        let mut partition = Partition::of_old(1);
+        let mut partition = Partition::with_forgotten_producers(1);
         let (mut epoch, mut next) = (0i16, start);
         // Stored under the current epoch: (claim, base offset), oldest first.
         let mut stored: Vec<(BatchSequence, i64)> = Vec::new();

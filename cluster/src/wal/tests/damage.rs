@@ -82,7 +82,7 @@ fn decoding_never_panics_on_any_bytes() {
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(2000));
     runner
         .run(&prop::collection::vec(any::<u8>(), 0..200), |bytes| {
-            let _ = format::RecordHeader::decode(&bytes, format::Salt::NONE);
+            let _ = format::RecordHeader::decode(&bytes, format::Salt::random());
             let _ = format::RecordHeader::read(&bytes);
             let _ = GroupLogState::decode(&bytes);
             let _ = format::decode_entry(&Bytes::from(bytes.clone()));

@@ -10,7 +10,7 @@ use cluster::raft::ProposeError;
 #[test]
 fn a_command_of_a_newer_version_is_an_error() {
     let mut node = node();
-    for head in [&[1, 4, 0, 0][..], &[2, 2, 0, 0], &[77, 1]] {
+    for head in [&[1, 2, 0, 0][..], &[2, 2, 0, 0], &[77, 1]] {
         let newer = node
             .machine
             .apply(EntryPosition { index: 1, term: 1 }, Payload::head(head));
