@@ -42,8 +42,8 @@ pub async fn start_all(
 /// local catalog may be outdated: it may still list this node as a founder of a range that has moved. If the node
 /// founded the range again, there would be two, and members could follow the empty one.
 fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
-    match row.founders().contains(&node) && !left {
-        true => Start::CreateWith(row.founders().iter().copied().collect()),
+    match row.founders.contains(&node) && !left {
+        true => Start::CreateWith(row.founders.iter().copied().collect()),
         false => Start::Join,
     }
 }
@@ -266,7 +266,7 @@ mod tests {
             Start::Join,
             "the catalog may be an old one"
         );
-        row.moved = true;
+        row.founders.clear();
         assert_eq!(start_mode(&row, NodeId(1), false), Start::Join);
     }
 }

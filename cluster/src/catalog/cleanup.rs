@@ -40,7 +40,7 @@ impl CleanupPolicy {
 
 /// A topic's cleanup settings. `None` is the default, which is the same as Kafka's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
 pub struct Cleanup {
     /// `cleanup.policy`.
     pub policy: CleanupPolicy,

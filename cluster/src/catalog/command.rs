@@ -21,32 +21,21 @@ pub struct TopicSpec {
     /// Number of partitions, at least 1.
     pub partitions: u32,
     /// The field by which TessariQL assigns messages to partitions.
-    #[serde(default)]
     pub by: Option<String>,
     /// Milliseconds.
-    #[serde(default)]
     pub retain_ms: Option<u64>,
     /// Bytes per partition.
-    #[serde(default)]
     pub retain_bytes: Option<u64>,
     /// Largest batch in bytes.
-    #[serde(default)]
     pub max_bytes: Option<u32>,
     /// Records carry the broker's append time.
-    #[serde(default)]
     pub log_append_time: bool,
     /// See [`Topic::max_ahead_ms`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_ahead_ms: Option<u64>,
     /// See [`Topic::min_in_sync`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_in_sync: Option<u8>,
     /// See [`Topic::cleanup`].
-    #[serde(default, skip_serializing_if = "Cleanup::is_default")]
     pub cleanup: Cleanup,
-    /// Whether clients of a dropped topic of this name continue with this one. False in commands of earlier versions.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub resumes: bool,
 }
 
 /// One change of a topic.
@@ -111,7 +100,6 @@ pub enum UserChange {
 #[allow(missing_docs)]
 pub enum Requester {
     /// No user: the store had none.
-    #[serde(rename = "nobody")]
     Anonymous,
     /// A user, with everything that its rights depend on.
     User {
@@ -141,18 +129,15 @@ impl From<Option<&User>> for Requester {
 #[allow(missing_docs)]
 pub enum CatalogCommand {
     /// Gives the store its identity, unless it has one.
-    #[serde(rename = "found")]
     InitializeStore {
         store: Uuid,
         /// The first producer id to allocate, if it is above the usual one.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         producers_from: Option<i64>,
     },
     /// Registers a node and gives it a broker id. A node that is already known keeps its id.
     JoinNode { node: NodeId },
     /// Declares a namespace.
     DefineNamespace {
-        #[serde(deserialize_with = "super::names::deserialize")]
         name: String,
         if_not_exists: bool,
         replication: Option<u8>,
@@ -171,7 +156,6 @@ pub enum CatalogCommand {
     /// Declares a database.
     DefineDatabase {
         namespace: String,
-        #[serde(deserialize_with = "super::names::deserialize")]
         name: String,
         if_not_exists: bool,
     },
@@ -181,7 +165,6 @@ pub enum CatalogCommand {
     DefineTopic {
         namespace: String,
         database: String,
-        #[serde(deserialize_with = "super::names::deserialize")]
         name: String,
         /// Accept an existing one without changing it.
         if_not_exists: bool,
@@ -201,7 +184,6 @@ pub enum CatalogCommand {
     ForgetGroup { group: String, namespace: NamespaceId },
     /// A command on behalf of a user whose rights were checked before. It is refused if those rights have changed
     /// since.
-    #[serde(rename = "asked")]
     OnBehalfOf {
         by: Requester,
         command: Box<CatalogCommand>,
@@ -210,12 +192,10 @@ pub enum CatalogCommand {
     AllocateProducerIds { count: u32 },
     /// Declares a user. The first user closes the store to anonymous clients.
     DefineUser {
-        #[serde(deserialize_with = "super::names::deserialize")]
         name: String,
         /// Accept an existing one without changing it.
         if_not_exists: bool,
         /// Do nothing if any user exists.
-        #[serde(default)]
         only_first: bool,
         /// Where the role holds.
         scope: ScopeName,
@@ -252,7 +232,6 @@ pub enum CatalogCommand {
     /// Changes members or the placement of ranges.
     Member(MemberCommand),
     /// Applies all of these commands or none.
-    #[serde(rename = "together")]
     Batch(Vec<CatalogCommand>),
 }
 

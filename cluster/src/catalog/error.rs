@@ -43,7 +43,6 @@ pub enum CatalogError {
     Unknown { kind: ObjectKind, name: String },
     /// The object is not empty. A drop never cascades.
     #[error("{kind} {name} still holds {count} {inside}{}, for example {first}", if *count == 1 { "" } else { "s" })]
-    #[serde(rename = "still_depended")]
     NotEmpty {
         kind: ObjectKind,
         name: String,
@@ -65,14 +64,12 @@ pub enum CatalogError {
     LastOwner { name: String },
     /// The topic lies outside the user's scope.
     #[error("the topic lies outside the scope of user {name}")]
-    #[serde(rename = "outside_tenancy")]
     OutsideScope { name: String },
     /// The node was dropped from the store and is banned for ever.
     #[error("node {node} was dropped and cannot come back")]
     NodeTombstoned { node: NodeId },
     /// The requesting user was dropped or lost rights, or the store got its first user, before the command was applied.
     #[error("your rights changed before the command was applied; sign in again and retry")]
-    #[serde(rename = "asker_changed")]
     RequesterChanged,
     /// A value out of bounds.
     #[error("{0}")]

@@ -31,7 +31,6 @@ pub struct Namespace {
     /// When its writes are acknowledged.
     pub acknowledge: Acknowledge,
     /// The range whose leader coordinates the namespace's groups and holds its reader positions.
-    #[serde(rename = "home")]
     pub coordinator: RangeId,
 }
 
@@ -76,19 +75,14 @@ pub struct Topic {
     /// Whether records carry the broker's append time (`message.timestamp.type`).
     pub log_append_time: bool,
     /// How far the timestamps of records may lie ahead of a member's clock, in milliseconds; `None` is the default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_ahead_ms: Option<u64>,
     /// `min.insync.replicas` as set by the client. For display only: every acknowledged record is on a majority anyway.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_in_sync: Option<u8>,
     /// Whether the topic is compacted, and how.
-    #[serde(default, skip_serializing_if = "Cleanup::is_default")]
     pub cleanup: Cleanup,
     /// Time of its declaration, milliseconds since the epoch.
     pub created_ms: i64,
     /// The dropped topic of this name that clients continue from; `None` if none is remembered.
-    #[serde(default)]
-    #[serde(rename = "earlier")]
     pub previous: Option<PreviousTopic>,
 }
 
@@ -116,41 +110,22 @@ pub struct RangeRow {
     /// The initial voters, the same on every member that creates the range. Empty once the voters have changed: from
     /// then on no member may create the range anew. Otherwise founders that lost it could elect each other over an
     /// empty log.
-    #[serde(default)]
     pub founders: Vec<NodeId>,
     /// Whether its voters were ever changed from its founders.
-    #[serde(default)]
     pub moved: bool,
     /// The members that should hold it.
     pub voters: Vec<NodeId>,
     /// The member that should lead it, once chosen.
-    #[serde(default)]
     pub leader: Option<NodeId>,
     /// The replication factor it was created for; `None`: as many replicas as members.
-    #[serde(default)]
     pub replication: Option<u8>,
     /// Whether all its voters were dropped: it gets no new partitions. Unset when a voter returns and hands the data
     /// over.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
     /// Number of partitions on it, for even placement.
     pub partitions: u32,
     /// Number of namespaces whose coordinator range it is.
-    #[serde(rename = "homes")]
     pub coordinated_namespaces: u32,
-}
-
-impl RangeRow {
-    /// The voters with which a member without data creates the range. Empty if the member must wait for the leader
-    /// instead.
-    pub fn founders(&self) -> &[NodeId] {
-        match (self.moved, self.founders.is_empty()) {
-            (true, _) => &[],
-            // Rows of versions that supported one member only.
-            (false, true) => &self.voters,
-            (false, false) => &self.founders,
-        }
-    }
 }
 
 /// A user of the store and its rights.
@@ -169,10 +144,8 @@ pub struct User {
     /// Grows with each change of the password. Sessions with an earlier number end.
     pub credential: u64,
     /// Grants, by topic.
-    #[serde(default)]
     pub grants: OrdMap<TopicId, Privileges>,
     /// Set by the first grant for ever: from then on the user has its grants only, and no rights of its role.
-    #[serde(default)]
     pub granted: bool,
 }
 

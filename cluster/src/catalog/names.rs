@@ -1,7 +1,6 @@
-//! Names of declared objects: allowed characters, length, and their decoding in commands.
+//! Names of declared objects: allowed characters and length.
 
 use super::error::{CatalogError, ObjectKind};
-use serde::{Deserialize, Deserializer};
 
 /// Most bytes in a name.
 pub const MAX_NAME: usize = 200;
@@ -29,21 +28,6 @@ pub fn check_name(kind: ObjectKind, name: &str) -> Result<(), CatalogError> {
     }
     Err(CatalogError::BadName {
         name: name.chars().take(MAX_NAME).collect(),
-    })
-}
-
-/// A new name in a command. Some logs have names as `{"quoted": NAME}`.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Declared {
-    Plain(String),
-    Quoted { quoted: String },
-}
-
-/// Decodes a new name in a command.
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    Ok(match Declared::deserialize(deserializer)? {
-        Declared::Plain(name) | Declared::Quoted { quoted: name } => name,
     })
 }
 

@@ -53,7 +53,6 @@ impl Default for Roles {
 pub enum KafkaAddress {
     /// The address that the member itself reports (`--kafka-advertise`).
     #[default]
-    #[serde(rename = "told")]
     Reported,
     /// `KAFKA AT`: host and port.
     At((String, u16)),
@@ -79,10 +78,8 @@ pub enum MemberPhase {
 #[serde(deny_unknown_fields)]
 pub struct ReportedAddresses {
     /// Host and port for Kafka clients: `--kafka-advertise`, else the listening address unless that is a wildcard.
-    #[serde(default)]
     pub kafka: Option<(String, u16)>,
     /// The address where it serves TessariQL.
-    #[serde(default)]
     pub serve: Option<String>,
 }
 
@@ -94,33 +91,22 @@ pub struct Member {
     /// Its node id. `None` if the row does not name one and the node at `at` has not reported it yet.
     pub node: Option<NodeId>,
     /// The row's name; `None` for the first node of a store before a row names it.
-    #[serde(default)]
     pub name: Option<String>,
     /// Its peer address, `HOST:PORT`.
-    #[serde(default)]
     pub at: Option<String>,
     /// Its address for clients of TessariQL, `HOST:PORT`.
-    #[serde(default)]
     pub clients_at: Option<String>,
     /// Its URL for HTTP clients.
-    #[serde(default)]
     pub http_at: Option<String>,
     /// Its address for Kafka clients.
-    #[serde(default)]
     pub kafka: KafkaAddress,
     /// Its roles.
-    #[serde(default)]
     pub roles: Roles,
     /// Number of ranges it should lead; `None`: an equal share.
-    #[serde(default)]
     pub leads: Option<u32>,
     /// Its lifecycle state.
-    #[serde(default)]
-    #[serde(rename = "standing")]
     pub phase: MemberPhase,
     /// The addresses that the node reports.
-    #[serde(default)]
-    #[serde(rename = "told")]
     pub reported: ReportedAddresses,
 }
 
@@ -150,27 +136,20 @@ impl Member {
 #[serde(deny_unknown_fields)]
 pub struct ReplicaSpec {
     /// The row's name.
-    #[serde(deserialize_with = "super::names::deserialize")]
     pub name: String,
     /// Peer address, `HOST:PORT`.
     pub at: String,
     /// See [`Member::clients_at`].
-    #[serde(default)]
     pub clients_at: Option<String>,
     /// See [`Member::http_at`].
-    #[serde(default)]
     pub http_at: Option<String>,
     /// Kafka address, `HOST:PORT`. Without it, the address that the node reports.
-    #[serde(default)]
     pub kafka_at: Option<String>,
     /// Whether the member is hidden from Kafka clients.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hidden: bool,
     /// The node id. Without it, the node found at `at`.
-    #[serde(default)]
     pub node: Option<NodeId>,
     /// Its roles. Without them, all.
-    #[serde(default)]
     pub roles: Option<Roles>,
 }
 
@@ -205,12 +184,7 @@ pub enum MemberCommand {
     /// Sets the roles of a node.
     NodeRoles { node: NodeId, roles: Roles },
     /// Stores the addresses that a node reports about itself.
-    #[serde(rename = "tell")]
-    ReportAddresses {
-        node: NodeId,
-        #[serde(rename = "told")]
-        addresses: ReportedAddresses,
-    },
+    ReportAddresses { node: NodeId, addresses: ReportedAddresses },
     /// Binds a row to the node found at its address.
     Bind { broker: BrokerId, node: NodeId },
     /// Unbinds a row from its node, which lost its disk. The node is banned for ever, and the row waits for the new
@@ -231,6 +205,5 @@ pub enum MemberCommand {
         leader: Option<NodeId>,
     },
     /// Marks a range as lost: all its voters were dropped.
-    #[serde(rename = "lose")]
     MarkLost { range: RangeId },
 }

@@ -49,7 +49,6 @@ pub struct CatalogState {
 
 /// The next number of each kind of identity. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct NextIds {
     namespace: u32,
     database: u32,
@@ -76,24 +75,18 @@ impl Default for NextIds {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rows {
-    #[serde(default)]
     store: Option<Uuid>,
     members: Vec<Arc<Member>>,
-    #[serde(default)]
     banned: Vec<NodeId>,
     namespaces: Vec<Arc<Namespace>>,
     databases: Vec<Arc<Database>>,
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
     groups: Vec<(String, NamespaceId)>,
-    #[serde(default)]
     dropped: Dropped,
-    #[serde(default)]
     users: Vec<Arc<User>>,
-    #[serde(default)]
     sign_ins: SignIns,
     next: NextIds,
-    #[serde(default)]
     first_producer_id: i64,
     version: u64,
 }

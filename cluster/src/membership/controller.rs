@@ -93,7 +93,7 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
 
 /// Whether no range has `node` as a member, nor is to have it. The catalog's own range does not count.
 fn holds_no_range(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
-    let never_had = |row: &RangeRow| !row.moved && !row.founders().contains(&node);
+    let never_had = |row: &RangeRow| !row.moved && !row.founders.contains(&node);
     state
         .ranges()
         .all(|row| !row.voters.contains(&node) && (never_had(row) || is_without(seen, row.id, node)))

@@ -117,7 +117,6 @@ async fn create(
             true => counts(requested, &replicas)?,
             false => assigned(state, requested, &replicas)?,
         },
-        resumes: true,
         ..TopicSpec::default()
     };
     for config in &requested.configs {

@@ -16,7 +16,6 @@ impl Parser<'_> {
         let name = self.topic()?;
         let mut spec = TopicSpec {
             partitions: 1,
-            resumes: true,
             ..TopicSpec::default()
         };
         let (mut partitions, mut compact) = (None, None);

@@ -108,7 +108,6 @@ fn declaration() -> impl Strategy<Value = Statement> {
         retain_ms,
         retain_bytes,
         max_bytes,
-        resumes: true,
         ..TopicSpec::default()
     });
     let setting = prop_oneof![

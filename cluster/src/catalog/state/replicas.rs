@@ -252,7 +252,7 @@ impl CatalogState {
             return Err(CatalogError::InvalidValue(format!("there is no range {range}")));
         }
         self.change_range(range, |row| {
-            if !row.moved && row.founders() != voters {
+            if !row.moved && row.founders != voters {
                 row.moved = true;
                 row.founders = Vec::new();
             }

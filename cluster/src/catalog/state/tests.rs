@@ -91,38 +91,26 @@ fn a_recreated_topic_is_another_incarnation() {
     assert!(s.topic("shop", "orders", "a").unwrap().id > first.id);
 }
 
-/// Like [`topic`], for clients that continue from a dropped topic of the same name.
-fn topic_again(name: &str, partitions: u32) -> CatalogCommand {
-    let mut command = topic(name, partitions);
-    if let CatalogCommand::DefineTopic { spec, .. } = &mut command {
-        spec.resumes = true;
-    }
-    command
-}
-
 /// librdkafka ignores a leader whose epoch is below the last one it saw, and an epoch is the term of the partition's
 /// range.
 #[test]
 fn a_topic_declared_again_keeps_its_ranges() {
     let mut s = with_database();
     let find = |s: &CatalogState| s.topic("shop", "orders", "a").unwrap().clone();
-    s.apply(topic_again("a", 3)).unwrap();
+    s.apply(topic("a", 3)).unwrap();
     let first = find(&s);
     assert_eq!(first.previous, None);
     s.apply(topic("b", 1)).unwrap();
     s.apply(CatalogCommand::AllocateProducerIds { count: 500 }).unwrap();
     s.apply(CatalogCommand::DropTopic { topic: first.id }).unwrap();
 
-    let mut as_before = s.clone();
-    as_before.apply(topic("a", 3)).unwrap();
-    assert_ne!(
-        find(&as_before).partitions,
-        first.partitions,
-        "the ranges have other loads now"
-    );
-    assert_eq!(find(&as_before).previous, None);
+    let mut other = s.clone();
+    other.apply(topic("c", 3)).unwrap();
+    let other = other.topic("shop", "orders", "c").unwrap();
+    assert_ne!(other.partitions, first.partitions, "the ranges have other loads now");
+    assert_eq!(other.previous, None);
 
-    s.apply(topic_again("a", 1)).unwrap();
+    s.apply(topic("a", 1)).unwrap();
     let second = find(&s);
     assert_eq!(second.partitions, first.partitions[..1]);
     let earlier = PreviousTopic {
@@ -132,7 +120,7 @@ fn a_topic_declared_again_keeps_its_ranges() {
     assert_eq!(second.previous, Some(earlier), "with the next id to be given");
     // Partitions that only the first topic had return to their ranges, too.
     s.apply(CatalogCommand::DropTopic { topic: second.id }).unwrap();
-    s.apply(topic_again("a", 2)).unwrap();
+    s.apply(topic("a", 2)).unwrap();
     let grown = CatalogCommand::AlterTopic {
         topic: find(&s).id,
         changes: vec![TopicChange::Partitions(4)],
@@ -328,7 +316,7 @@ fn commands_with_unknown_fields_are_refused() {
         r#"{"do":"drop_everything"}"#,
         r#"{"do":"drop_topic","with":{"topic":1,"soon":true}}"#,
         r#"{"do":"drop_topic","with":{"topic":1},"unless":7}"#,
-        r#"{"do":"together","with":[{"do":"drop_topic","with":{"topic":1,"soon":true}}]}"#,
+        r#"{"do":"batch","with":[{"do":"drop_topic","with":{"topic":1,"soon":true}}]}"#,
         r#"{"do":"member","with":{"do":"drop","with":{"name":"one","soon":true}}}"#,
     ];
     for command in newer {
@@ -338,14 +326,4 @@ fn commands_with_unknown_fields_are_refused() {
         assert!(error.contains("upgrade this node"), "{error}");
     }
     CatalogCommand::decode(br#"{"do":"drop_topic","with":{"topic":1}}"#).unwrap();
-}
-
-#[test]
-fn quoted_names_in_old_logs_are_read() {
-    let command =
-        r#"{"do":"define_database","with":{"namespace":"shop","name":{"quoted":"orders-eu"},"if_not_exists":false}}"#;
-    assert_eq!(
-        CatalogCommand::decode(command.as_bytes()).unwrap(),
-        database("shop", "orders-eu")
-    );
 }

@@ -51,9 +51,7 @@ impl CatalogState {
             created_ms: now_ms,
             previous: None,
         };
-        if spec.resumes
-            && let Some(dropped) = self.dropped.last(&topic.full_name())
-        {
+        if let Some(dropped) = self.dropped.last(&topic.full_name()) {
             topic.previous = Some(PreviousTopic {
                 topic: dropped.id,
                 producers: self.next.producer_id,

@@ -297,10 +297,9 @@ fn a_scope_with_users_cannot_be_dropped() {
 }
 
 #[test]
-fn users_and_wrong_passwords_are_stored_and_old_rows_without_them_are_read() {
+fn users_and_wrong_passwords_are_stored() {
     use super::super::state::Rows;
     let mut s = with_topics();
-    let bare = serde_json::to_value(Rows::from(&s)).unwrap();
     s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();
     s.apply(define("ada", orders(), Role::Editor)).unwrap();
     s.apply(grant(&s, "ada", "a", READ)).unwrap();
@@ -312,17 +311,6 @@ fn users_and_wrong_passwords_are_stored_and_old_rows_without_them_are_read() {
     .unwrap();
     let text = serde_json::to_vec(&Rows::from(&s)).unwrap();
     assert_eq!(CatalogState::from(serde_json::from_slice::<Rows>(&text).unwrap()), s);
-
-    let serde_json::Value::Object(mut old) = bare else {
-        panic!()
-    };
-    old.remove("users");
-    old.remove("sign_ins");
-    old["next"].as_object_mut().unwrap().remove("user");
-    let mut s = CatalogState::from(serde_json::from_value::<Rows>(old.into()).unwrap());
-    assert!(s.is_open());
-    s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();
-    assert_eq!(s.user("root").unwrap().id, UserId(1));
 }
 
 #[test]

@@ -42,8 +42,8 @@ impl Cluster {
     fn apply(&mut self, command: CatalogCommand) {
         self.state.apply(command).unwrap();
         for row in self.state.ranges() {
-            if let [first, ..] = row.founders() {
-                let voters = row.founders().iter().map(|node| (*node, true)).collect();
+            if let [first, ..] = &row.founders[..] {
+                let voters = row.founders.iter().map(|node| (*node, true)).collect();
                 self.ranges.entry(row.id).or_insert((*first, voters));
             }
         }

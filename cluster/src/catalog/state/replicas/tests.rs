@@ -288,7 +288,7 @@ fn a_range_begins_on_as_many_members_as_the_factor_says_and_load_is_even() {
     s.apply(namespace("lone", Some(1))).unwrap();
     let voters = |replication| s.ranges().filter(move |r| r.replication == replication);
     assert_eq!(voters(None).count(), 6);
-    assert!(voters(None).all(|r| r.voters.len() == 3 && r.founders() == r.voters));
+    assert!(voters(None).all(|r| r.voters.len() == 3 && r.founders == r.voters));
     assert!(voters(Some(2)).all(|r| r.voters.len() == 2));
     for node in [7, 8, 9] {
         let of = |replication| voters(replication).filter(|r| r.voters.contains(&NodeId(node))).count();
@@ -352,14 +352,14 @@ fn a_moved_range_is_never_created_anew() {
         })
     };
     s.apply(place(&row.voters)).unwrap();
-    assert_eq!(s.range(row.id).unwrap().founders(), row.voters);
+    assert_eq!(s.range(row.id).unwrap().founders, row.voters);
     s.apply(place(&[FIRST, NodeId(8), NodeId(9)])).unwrap();
     s.apply(place(&row.voters)).unwrap();
-    assert!(s.range(row.id).unwrap().founders().is_empty());
+    assert!(s.range(row.id).unwrap().founders.is_empty());
 }
 
 #[test]
-fn rows_of_members_read_back_and_older_ones_are_understood() {
+fn rows_of_members_read_back() {
     let mut s = three();
     s.apply(drop_replica("three")).unwrap();
     let text = serde_json::to_vec(&super::super::Rows::from(&s)).unwrap();
@@ -367,10 +367,4 @@ fn rows_of_members_read_back_and_older_ones_are_understood() {
         CatalogState::from(serde_json::from_slice::<super::super::Rows>(&text).unwrap()),
         s
     );
-    let old = r#"{"broker":4,"node":"00000000000000000000000000000007"}"#;
-    let member: Member = serde_json::from_str(old).unwrap();
-    assert_eq!((member.phase, member.roles), (MemberPhase::Joined, Roles::ALL));
-    let old = r#"{"id":1,"voters":["00000000000000000000000000000007"],"partitions":0,"homes":0}"#;
-    let row: crate::catalog::RangeRow = serde_json::from_str(old).unwrap();
-    assert_eq!(row.founders(), [FIRST]);
 }
