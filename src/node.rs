@@ -42,7 +42,9 @@ use crate::http;
 use crate::log::Logs;
 use crate::ql::exec::{Engine, Settings};
 use anyhow::Context;
-use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogMachine, CatalogReply};
+use cluster::catalog::{
+    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogMachine, CatalogReply, SUPPORTED_STORE_VERSION,
+};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs;
 use cluster::ids::{BrokerId, NodeId, SYSTEM_RANGE};
@@ -165,6 +167,7 @@ impl Node {
         let links = peering.map(|peering| peering.serve(id, &host, &catalog, broker.routes(), broker.forward()));
         let mut links = links.transpose()?;
         let broker_id = join(&catalog, &system, id, adopted.is_some(), reason).await?;
+        raise_version_if_alone(&catalog).await;
         let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
         let ranges = tokio::spawn(ranges::follow_catalog(
@@ -266,6 +269,18 @@ async fn catch_up(catalog: &Catalog, id: NodeId, reason: &http::NotReadyReason) 
         }
     }
     Ok(())
+}
+
+/// Raises the version of a store whose only member is this node. Without a peer port, no control loop does that.
+async fn raise_version_if_alone(catalog: &Catalog) {
+    let view = catalog.view();
+    if view.members().count() == 1
+        && let Some(raise) = view.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION))
+        && let Err(error) = catalog.propose(CatalogCommand::Member(raise)).await
+    {
+        // A node on a full disk must still start, so that space can be freed.
+        tracing::warn!(%error, "can't raise the store version; the next start tries again");
+    }
 }
 
 /// The first producer id of a new store: the time in microseconds.

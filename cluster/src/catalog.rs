@@ -18,6 +18,7 @@ mod replica;
 mod sign_ins;
 mod state;
 mod users;
+mod version;
 
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
@@ -34,3 +35,4 @@ pub use replica::{
 };
 pub use sign_ins::MAX_NAMES as MAX_SIGN_IN_NAMES;
 pub use state::{CatalogState, MAX_PARTITIONS, MAX_REPLICAS};
+pub use version::SUPPORTED_STORE_VERSION;

@@ -131,6 +131,7 @@ mod tests {
             store: store.map(Uuid::from_u128),
             build: "test".into(),
             occupied,
+            supported_store_version: 1,
         })
     }
 

@@ -51,11 +51,11 @@ impl Shell {
         let health = answer::value(&self.ask("INFO FOR HEALTH")?).unwrap_or_default();
         // The members are known to users of the whole store only.
         let node = self.ask("INFO FOR NODE").ok().and_then(|node| answer::value(&node));
-        let members = items(&node.unwrap_or_default(), "members").iter().map(member).collect();
-        Ok(self.screen(&health, members))
+        Ok(self.screen(&health, &node.unwrap_or_default()))
     }
 
-    fn screen(&self, health: &Value, members: Vec<Row>) -> Health {
+    fn screen(&self, health: &Value, node: &Value) -> Health {
+        let members: Vec<Row> = items(node, "members").iter().map(member).collect();
         let (state, problems) = (text(health, "state"), items(health, "problems"));
         let (status, state) = match state.as_str() {
             "ok" => (0, "all is well"),
@@ -65,6 +65,7 @@ impl Shell {
         let mut out = format!("{}: {state}\n\n", harmless(&self.store.name()));
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
+            out += &format!("\nstore version {}\n", harmless(&text(node, "store_version")));
         }
         for problem in problems {
             let part = |name| harmless(&text(problem, name)).into_owned();

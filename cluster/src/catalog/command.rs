@@ -1,13 +1,14 @@
 //! The catalog's commands. They are encoded as JSON, because declarations are rare.
 //!
 //! A field that an older member does not know may change what a command means. Such a member therefore refuses to read
-//! the command instead of ignoring the field. A new field must be left out of the encoding where it has its default
-//! value.
+//! the command instead of ignoring the field. A new field must be left out of the encoding until the store version
+//! allows it: see `version.rs`.
 
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
 use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
 use super::replica::MemberCommand;
+use super::version::check_supported;
 use crate::ids::{BrokerId, NamespaceId, NodeId, TopicId, UserId};
 use crate::machine::NewerVersion;
 use serde::{Deserialize, Serialize};
@@ -251,9 +252,13 @@ impl CatalogCommand {
     /// Decodes a command from the log.
     ///
     /// # Errors
-    /// The command is of a newer version.
+    /// The command is of a newer version, or raises the store version above what this build supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, NewerVersion> {
-        serde_json::from_slice(bytes).map_err(|error| NewerVersion(error.to_string()))
+        let command = serde_json::from_slice(bytes).map_err(|error| NewerVersion(error.to_string()))?;
+        if let Self::Member(MemberCommand::RaiseVersion { to, .. }) = &command {
+            check_supported(*to)?;
+        }
+        Ok(command)
     }
 }
 

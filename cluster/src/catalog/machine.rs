@@ -2,12 +2,13 @@
 
 use super::command::{CatalogCommand, CatalogResult};
 use super::state::{CatalogState, Rows};
+use super::version::check_supported;
 use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
 use crate::meta::{Change, MetaError, MetaStore};
 use crate::planted::{self, Bug};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -39,22 +40,27 @@ pub struct CatalogMachine {
     stored: Option<u64>,
 }
 
-/// A snapshot of the catalog, as JSON.
-#[derive(Serialize, Deserialize)]
-struct CatalogSnapshot {
-    version: u32,
-    rows: Rows,
+/// Decodes the JSON of a checkpoint or a snapshot. Checks the store version first: this build would ignore the new
+/// fields of a later one, and hold other data than the other members. The outer error means damage.
+fn decode_state(json: &[u8]) -> serde_json::Result<Result<CatalogState, NewerVersion>> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        store_version: u32,
+    }
+    let Versioned { store_version } = serde_json::from_slice(json)?;
+    if let Err(newer) = check_supported(store_version) {
+        return Ok(Err(newer));
+    }
+    Ok(Ok(serde_json::from_slice::<Rows>(json)?.into()))
 }
-
-/// Format version. Increase it with every new field of a row: an older member would ignore the field and hold other
-/// data.
-const CATALOG_SNAPSHOT_VERSION: u32 = 1;
 
 impl CatalogMachine {
     /// Reads the last checkpoint from `meta`.
     pub fn open(meta: Arc<MetaStore>) -> Result<Self, MetaError> {
         let state = match meta.get(TABLE, STATE)? {
-            Some(bytes) => CatalogState::from(serde_json::from_slice::<Rows>(&bytes).map_err(MetaError::corrupt)?),
+            Some(bytes) => decode_state(&bytes)
+                .map_err(MetaError::corrupt)?
+                .map_err(io::Error::other)?,
             None => CatalogState::default(),
         };
         let marker = meta.get(TABLE, MARKER)?;
@@ -112,20 +118,11 @@ impl Machine for CatalogMachine {
     }
 
     fn snapshot(&mut self) -> io::Result<Bytes> {
-        let decoded = CatalogSnapshot {
-            version: CATALOG_SNAPSHOT_VERSION,
-            rows: Rows::from(&self.state),
-        };
-        Ok(serde_json::to_vec(&decoded)?.into())
+        Ok(serde_json::to_vec(&Rows::from(&self.state))?.into())
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, _fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
-        let decoded: CatalogSnapshot = serde_json::from_slice(&snapshot)?;
-        if decoded.version != CATALOG_SNAPSHOT_VERSION {
-            let what = format!("unsupported version {} of a catalog snapshot", decoded.version);
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        }
-        self.state = CatalogState::from(decoded.rows);
+        self.state = decode_state(&snapshot)?.map_err(io::Error::other)?;
         self.shared.view.store(Arc::new(self.state.clone()));
         // Version numbers of another member's catalog say nothing about the local checkpoint.
         self.stored = None;
@@ -153,9 +150,39 @@ impl Machine for CatalogMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::{MemberCommand, SUPPORTED_STORE_VERSION};
     use crate::fs::MemoryFs;
     use crate::ids::NodeId;
     use std::path::Path;
+
+    #[test]
+    fn a_newer_store_version_is_refused_in_the_log_a_snapshot_and_a_checkpoint() {
+        let meta = Arc::new(MetaStore::open(Arc::new(MemoryFs::new(3)), Path::new("/meta")).unwrap());
+        let mut machine = CatalogMachine::open(meta.clone()).unwrap();
+        let mut raise = |to| {
+            let members = Vec::new();
+            let command = CatalogCommand::Member(MemberCommand::RaiseVersion { to, members });
+            let payload = Payload::head(serde_json::to_vec(&command).unwrap());
+            machine.apply(EntryPosition { index: 1, term: 1 }, payload)
+        };
+        let newer = SUPPORTED_STORE_VERSION + 1;
+        raise(SUPPORTED_STORE_VERSION).unwrap();
+        let in_log = raise(newer).unwrap_err().to_string();
+        let snapshot = machine.snapshot().unwrap();
+        assert_eq!(
+            decode_state(&snapshot).unwrap().unwrap().store_version(),
+            SUPPORTED_STORE_VERSION
+        );
+
+        let rows = format!(r#"{{"members":"in another form","store_version":{newer}}}"#);
+        let in_snapshot = decode_state(rows.as_bytes()).unwrap().unwrap_err().to_string();
+        meta.write(vec![Change::put(TABLE, STATE, rows.into_bytes())]).unwrap();
+        let in_checkpoint = CatalogMachine::open(meta).map(drop).unwrap_err().to_string();
+        for refused in [in_log, in_snapshot, in_checkpoint] {
+            let advice = format!("upgrade this node (the store has version {newer},");
+            assert!(refused.contains(&advice) && !refused.contains("damaged"), "{refused}");
+        }
+    }
 
     /// A full disk must delay a checkpoint, not end the node.
     #[test]

@@ -166,7 +166,7 @@ pub enum ReplicaChange {
     Leads(Option<u32>),
 }
 
-/// A change of members or of the placement of ranges.
+/// A change of members, of the placement of ranges, or of the store version.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
@@ -206,4 +206,10 @@ pub enum MemberCommand {
     },
     /// Marks a range as lost: all its voters were dropped.
     MarkLost { range: RangeId },
+    /// Raises the store version, unless it is higher already.
+    RaiseVersion {
+        to: u32,
+        /// The nodes that support it. The command is refused if the store has another member that is not leaving.
+        members: Vec<NodeId>,
+    },
 }

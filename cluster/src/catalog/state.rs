@@ -30,6 +30,7 @@ const MAX_GROUPS: usize = 100_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CatalogState {
     store: Option<Uuid>,
+    pub(super) store_version: u32,
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
     namespaces: OrdMap<String, Arc<Namespace>>,
@@ -76,6 +77,7 @@ impl Default for NextIds {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rows {
     store: Option<Uuid>,
+    store_version: u32,
     members: Vec<Arc<Member>>,
     banned: Vec<NodeId>,
     namespaces: Vec<Arc<Namespace>>,
@@ -95,6 +97,7 @@ impl From<&CatalogState> for Rows {
     fn from(s: &CatalogState) -> Self {
         Self {
             store: s.store,
+            store_version: s.store_version,
             members: s.members.values().cloned().collect(),
             banned: s.banned.iter().copied().collect(),
             namespaces: s.namespaces.values().cloned().collect(),
@@ -116,6 +119,7 @@ impl From<Rows> for CatalogState {
     fn from(r: Rows) -> Self {
         Self {
             store: r.store,
+            store_version: r.store_version,
             members: r.members.into_iter().map(|m| (m.broker, m)).collect(),
             banned: r.banned.into_iter().collect(),
             namespaces: r.namespaces.into_iter().map(|n| (n.name.clone(), n)).collect(),
@@ -144,7 +148,7 @@ impl From<Rows> for CatalogState {
 }
 
 impl CatalogState {
-    /// Grows with every change.
+    /// Grows with every change. It is not the [store version](Self::store_version).
     pub fn version(&self) -> u64 {
         self.version
     }

@@ -67,6 +67,14 @@ fn judge(
             "node {node} at this address was dropped from the store or lost its disk; start it with an empty folder and a new id"
         ));
     }
+    if greeting.supported_store_version < state.store_version() {
+        return Err(format!(
+            "the store has version {}, but node {node} (tessaridb {}) supports only up to {}; upgrade that node",
+            state.store_version(),
+            greeting.build,
+            greeting.supported_store_version
+        ));
+    }
     let another = state.member(node).is_some_and(|known| known.broker != member.broker);
     let forgot = (another || (former.is_some() && member.node == Some(node))) && !planted::has(Bug::OldIdReturns);
     match (greeting.store == Some(store), member.node) {
@@ -229,6 +237,7 @@ mod tests {
             store: store.map(Uuid::from_u128),
             build: "test".into(),
             occupied,
+            supported_store_version: 1,
         }
     }
 
@@ -249,6 +258,26 @@ mod tests {
         }
         assert!(finding(Some(2), Some(5), true).is_err());
         assert!(finding(Some(3), None, false).is_err());
+    }
+
+    #[test]
+    fn a_node_that_is_too_old_for_the_store_is_not_adopted() {
+        let mut state = state(Some(2));
+        let mut judge_at = |to| {
+            let members = vec![NodeId(1), NodeId(2)];
+            let raise = MemberCommand::RaiseVersion { to, members };
+            state.apply(CatalogCommand::Member(raise)).unwrap();
+            judge(
+                state.replica("two").unwrap(),
+                None,
+                &greeting(2, None, false),
+                STORE,
+                &state,
+            )
+        };
+        assert_eq!(judge_at(1), Ok(Finding::Adopt(NodeId(2))));
+        let why = judge_at(2).unwrap_err();
+        assert!(why.contains("version 2") && why.contains("upgrade that node"), "{why}");
     }
 
     /// The finding for another node at the address of member `two`, which is node 2 and silent.

@@ -40,7 +40,7 @@ pub fn range_goal(state: &CatalogState, range: RangeId) -> Option<Goal> {
     })
 }
 
-/// Commands that update the rows of members and ranges. Empty once everything is up to date.
+/// Commands that update the rows of members and ranges, and the store version. Empty once everything is up to date.
 pub fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut commands = Vec::new();
     for member in state.members() {
@@ -72,6 +72,11 @@ pub fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> 
         |to: &MemberCommand| matches!(to, MemberCommand::Place { range, .. } if seen.range(*range).is_some());
     commands.extend(placement(state, &seen.live).into_iter().filter(has_leader));
     commands.extend(lost(state, seen).map(|range| MemberCommand::MarkLost { range }));
+    // Only recent reports count: a silent member may return with another build.
+    commands.extend(state.version_to_raise(|node| {
+        let report = seen.reports.get(&node).filter(|_| seen.live.contains(&node))?;
+        Some(report.supported_store_version)
+    }));
     commands
 }
 

@@ -101,6 +101,8 @@ pub struct StatusReport {
     pub led: BTreeMap<RangeId, RangeReport>,
     /// Whether it is stopping. It then must not get ranges or leadership.
     pub stopping: bool,
+    /// The newest store version that its build supports.
+    pub supported_store_version: u32,
     /// The time of its clock, milliseconds since the epoch; 0 if not reported.
     pub clock_ms: i64,
     /// Why declared members can't join. Reported by the catalog's leader, which adopts them.

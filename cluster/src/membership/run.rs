@@ -9,7 +9,9 @@ use super::listen::listen;
 use super::overview::{Overview, overview};
 use super::status::status;
 use super::steps::{Replica, Step, next_step};
-use crate::catalog::{Catalog, CatalogCommand, CatalogState, MemberCommand, ReportedAddresses};
+use crate::catalog::{
+    Catalog, CatalogCommand, CatalogState, MemberCommand, ReportedAddresses, SUPPORTED_STORE_VERSION,
+};
 use crate::clock::{self, Clock};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::Peers;
@@ -205,6 +207,7 @@ impl Membership {
                 .map(|(range, progress)| (*range, RangeReport::of(progress)))
                 .collect(),
             stopping: inner.stopping.load(Ordering::Relaxed),
+            supported_store_version: SUPPORTED_STORE_VERSION,
             clock_ms: clock::own_ms(),
             join_errors: match led.contains_key(&SYSTEM_RANGE) {
                 true => inner.adoptions.join_errors(),
@@ -243,10 +246,16 @@ impl Membership {
         let mut changes = Changes::default();
         let mut proposals = JoinSet::new();
         loop {
-            let is_alone = self.is_alone(&store.catalog.view());
-            match is_alone {
-                true => self.inner.clock.believe(),
-                false => self.round(&store, &mut changes, &mut proposals),
+            let state = store.catalog.view();
+            let is_alone = self.is_alone(&state);
+            if is_alone {
+                self.inner.clock.believe();
+                let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
+                if let Some(raise) = raise.filter(|_| proposals.is_empty()) {
+                    proposals.spawn(propose(store.catalog.clone(), vec![raise]));
+                }
+            } else {
+                self.round(&store, &mut changes, &mut proposals);
             }
             self.report_members(&store, started);
             tokio::select! {

@@ -136,10 +136,7 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
         serve: status_report.client_addresses.serve.clone().unwrap_or_default(),
         led: status_report.led.iter().map(range).collect(),
         stopping: status_report.stopping,
-        // Members of earlier builds use these formats only once all members report that they can read them.
-        packed: true,
-        max_producers: true,
-        unbind: true,
+        supported_store_version: status_report.supported_store_version,
         clock_ms: status_report.clock_ms,
         join_errors: status_report
             .join_errors
@@ -185,6 +182,7 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
             .map(range)
             .collect::<Result<_, Status>>()?,
         stopping: status_report.stopping,
+        supported_store_version: status_report.supported_store_version,
         join_errors: status_report
             .join_errors
             .into_iter()
@@ -218,6 +216,7 @@ mod tests {
             },
             led: [(RangeId(0), range)].into(),
             stopping: true,
+            supported_store_version: 4,
             clock_ms: 1_800_000_000_000,
             join_errors: [(BrokerId(3), "no node answers".into())].into(),
             load: Some(proto::MemberLoad {

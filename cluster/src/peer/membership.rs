@@ -6,6 +6,7 @@ use super::leadership::LeadershipFeed;
 use super::proto::membership_client::MembershipClient;
 use super::proto::membership_server::Membership;
 use super::proto::{HelloReply, HelloRequest, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
+use crate::catalog::SUPPORTED_STORE_VERSION;
 use crate::ids::NodeId;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -29,6 +30,8 @@ pub struct Greeting {
     pub build: String,
     /// Whether it has declarations of its own, which it would lose in another store.
     pub occupied: bool,
+    /// The newest store version that it supports.
+    pub supported_store_version: u32,
 }
 
 impl Peers {
@@ -54,6 +57,7 @@ impl Peers {
             store,
             build: reply.build,
             occupied: reply.occupied,
+            supported_store_version: reply.supported_store_version,
         })
     }
 }
@@ -80,6 +84,7 @@ impl Membership for Service {
                 .map_or_else(Bytes::new, |store| Bytes::copy_from_slice(store.as_bytes())),
             build: env!("CARGO_PKG_VERSION").into(),
             occupied: node_status.occupied,
+            supported_store_version: SUPPORTED_STORE_VERSION,
         }))
     }
 

@@ -54,6 +54,7 @@ impl Engine {
             ("broker", broker.into()),
             ("members", Value::Array(members)),
             ("node", self.settings.node.to_string().into()),
+            ("store_version", view.store_version().into()),
             ("version", env!("CARGO_PKG_VERSION").into()),
         ])
     }

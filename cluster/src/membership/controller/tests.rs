@@ -400,3 +400,24 @@ fn leadership_comes_back_to_a_member_that_returns() {
     cluster.settle();
     assert_eq!(leaders(&cluster), before);
 }
+
+#[test]
+fn the_store_version_is_raised_on_recent_reports_only() {
+    let cluster = Cluster::with(3);
+    let mut seen = ClusterView::default();
+    for node in (1..=3).map(NodeId) {
+        let report = StatusReport {
+            supported_store_version: 2,
+            ..StatusReport::default()
+        };
+        seen.reports.insert(node, Arc::new(report));
+        seen.live.insert(node);
+    }
+    let raises = |seen: &ClusterView| {
+        let is_raise = |command: &MemberCommand| matches!(command, MemberCommand::RaiseVersion { to: 2, .. });
+        commands(&cluster.state, seen).iter().any(is_raise)
+    };
+    assert!(raises(&seen));
+    seen.live.remove(&NodeId(3));
+    assert!(!raises(&seen));
+}

@@ -1,0 +1,155 @@
+//! The store version: the newest behaviour that every member supports.
+//!
+//! ```text
+//!   each member reports SUPPORTED_STORE_VERSION --> the catalog's leader: all support more than the store has
+//!       --> MemberCommand::RaiseVersion --> CatalogState::store_version, on every member
+//! ```
+//!
+//! To add a command, a field or a message that older members can't read: raise [`SUPPORTED_STORE_VERSION`], and use the
+//! addition only once [`CatalogState::store_version`] has reached the new number.
+//!
+//! The version is never lowered. A build that is too old is not adopted into the store. If it is a member already, it
+//! stops when it reads the version in the log, in a snapshot or in its checkpoint.
+
+use super::error::CatalogError;
+use super::replica::{MemberCommand, MemberPhase};
+use super::state::CatalogState;
+use crate::ids::NodeId;
+use crate::machine::NewerVersion;
+
+/// The newest store version that this build supports. It supports all lower ones, too.
+pub const SUPPORTED_STORE_VERSION: u32 = 1;
+
+/// Refuses a store version that this build does not support.
+pub(super) fn check_supported(version: u32) -> Result<(), NewerVersion> {
+    if version > SUPPORTED_STORE_VERSION {
+        return Err(NewerVersion(format!(
+            "the store has version {version}, but this build supports only up to {SUPPORTED_STORE_VERSION}"
+        )));
+    }
+    Ok(())
+}
+
+impl CatalogState {
+    /// The store version. It is 0 until the first member of a new store has raised it.
+    pub fn store_version(&self) -> u32 {
+        self.store_version
+    }
+
+    /// The command that raises the store version to the newest that all members support; `None` if it must stay.
+    /// `supported`: the version that a node supports, if it has reported one recently.
+    pub fn version_to_raise(&self, supported: impl Fn(NodeId) -> Option<u32>) -> Option<MemberCommand> {
+        let (mut to, mut members) = (u32::MAX, Vec::new());
+        for member in self.members() {
+            let node = member.node?;
+            match supported(node) {
+                Some(version) => to = to.min(version),
+                // The row of a dropped member stays for ever if a range was lost with it.
+                None if member.phase == MemberPhase::Leaving => continue,
+                None => return None,
+            }
+            members.push(node);
+        }
+        (!members.is_empty() && to > self.store_version).then_some(MemberCommand::RaiseVersion { to, members })
+    }
+
+    /// Applies [`MemberCommand::RaiseVersion`]. The proposer's view may have lacked a member, so this checks again.
+    pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
+        let is_covered = self.members().all(|member| {
+            member.phase == MemberPhase::Leaving || member.node.is_some_and(|node| members.contains(&node))
+        });
+        if !is_covered {
+            return Err(CatalogError::InvalidValue(format!(
+                "a new member has not reported yet whether it supports store version {to}"
+            )));
+        }
+        self.store_version = self.store_version.max(to);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::{CatalogCommand, ReplicaSpec};
+
+    fn apply(state: &mut CatalogState, command: MemberCommand) -> Result<(), CatalogError> {
+        state.apply(CatalogCommand::Member(command)).map(drop)
+    }
+
+    fn define(state: &mut CatalogState, name: &str, node: Option<NodeId>) {
+        let spec = ReplicaSpec {
+            name: name.into(),
+            at: format!("{name}:1"),
+            clients_at: None,
+            http_at: None,
+            kafka_at: None,
+            hidden: false,
+            node,
+            roles: None,
+        };
+        let if_not_exists = false;
+        apply(state, MemberCommand::Define { spec, if_not_exists }).unwrap();
+    }
+
+    fn three() -> CatalogState {
+        let mut state = CatalogState::default();
+        for (node, name) in [(NodeId(0), "a"), (NodeId(1), "b"), (NodeId(2), "c")] {
+            define(&mut state, name, Some(node));
+            apply(&mut state, MemberCommand::Joined { node }).unwrap();
+        }
+        state
+    }
+
+    /// The store version after the three members have reported these versions.
+    fn after(state: &mut CatalogState, reported: [Option<u32>; 3]) -> u32 {
+        if let Some(raise) = state.version_to_raise(|node| reported[node.0 as usize]) {
+            apply(state, raise).unwrap();
+        }
+        state.store_version()
+    }
+
+    #[test]
+    fn the_version_rises_to_that_of_the_oldest_member() {
+        let mut state = three();
+        assert_eq!(after(&mut state, [Some(4), Some(2), Some(3)]), 2);
+        assert_eq!(after(&mut state, [Some(4), Some(2), Some(4)]), 2);
+        assert_eq!(after(&mut state, [Some(4); 3]), 4);
+        assert_eq!(state.version_to_raise(|_| Some(4)), None);
+        assert_eq!(CatalogState::default().version_to_raise(|_| Some(4)), None);
+    }
+
+    #[test]
+    fn the_version_stays_while_a_member_has_not_reported() {
+        let mut state = three();
+        assert_eq!(after(&mut state, [Some(2), None, Some(2)]), 0);
+        define(&mut state, "unbound", None);
+        assert_eq!(after(&mut state, [Some(2); 3]), 0);
+    }
+
+    #[test]
+    fn a_dropped_member_counts_only_while_it_reports() {
+        let mut state = three();
+        apply(&mut state, MemberCommand::Drop { name: "c".into() }).unwrap();
+        assert_eq!(after(&mut state, [Some(2), Some(2), Some(1)]), 1);
+        assert_eq!(after(&mut state, [Some(2), Some(2), None]), 2);
+    }
+
+    #[test]
+    fn the_version_is_never_lowered() {
+        let mut state = three();
+        let late = state.version_to_raise(|_| Some(2)).unwrap();
+        assert_eq!(after(&mut state, [Some(3); 3]), 3);
+        apply(&mut state, late).unwrap();
+        assert_eq!(after(&mut state, [Some(1); 3]), 3);
+    }
+
+    #[test]
+    fn a_raise_that_missed_a_new_member_is_refused() {
+        let mut state = three();
+        let raise = state.version_to_raise(|_| Some(2)).unwrap();
+        define(&mut state, "d", Some(NodeId(3)));
+        assert!(apply(&mut state, raise).is_err());
+        assert_eq!(state.store_version(), 0);
+    }
+}
