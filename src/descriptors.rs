@@ -3,7 +3,7 @@
 
 use std::io;
 
-/// Raises the soft limit on open files to the hard limit, and returns it.
+/// Raises the soft limit on open files as far as the system allows, and returns it.
 ///
 /// # Errors
 /// The kernel refuses. The limit is unchanged.
@@ -16,8 +16,14 @@ pub fn raise() -> io::Result<u64> {
     if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    if limit.rlim_cur < limit.rlim_max {
-        limit.rlim_cur = limit.rlim_max;
+    // macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
+    let highest = if cfg!(target_os = "macos") {
+        limit.rlim_max.min(10_240)
+    } else {
+        limit.rlim_max
+    };
+    if limit.rlim_cur < highest {
+        limit.rlim_cur = highest;
         // SAFETY: reads the struct it is given.
         if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) } != 0 {
             return Err(io::Error::last_os_error());

@@ -18,6 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const REFUSED: u8 = 2;
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
     use_small_pages();
     let config = match Config::read() {
         Ok(config) => config,
@@ -79,6 +80,7 @@ fn become_connector(connect: &Connect) -> anyhow::Error {
 }
 
 /// Disables transparent huge pages. With them, the allocator doubles the memory of an idle node.
+#[cfg(target_os = "linux")]
 fn use_small_pages() {
     // SAFETY: this only changes how later page faults of this process are served. A refusal by the kernel is harmless.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };

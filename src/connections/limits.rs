@@ -9,6 +9,7 @@ pub(super) const MIN_RATE: u64 = 32 << 10;
 /// While responses wait for memory, a client must read something of its response in each such period.
 pub(super) const READ_PERIOD: Duration = Duration::from_secs(5);
 /// Bytes that the kernel holds for a client that does not read. It reports progress after half of them.
+#[cfg(target_os = "linux")]
 pub(super) const UNSENT_BYTES: u32 = 128 << 10;
 
 /// The limits of a client port.

@@ -1,7 +1,7 @@
 //! The listener of all client ports: accepts, limits, monitors and stops connections. A [`Protocol`] serves them.
 
 use super::activity::ConnectionActivity;
-use super::limits::{PortLimits, UNSENT_BYTES};
+use super::limits::PortLimits;
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
 use crate::metrics::{CloseReason, Collector, PortMetrics};
@@ -272,7 +272,7 @@ fn configure_socket(stream: &TcpStream, send_buffer: Option<usize>) -> io::Resul
     // Otherwise the kernel takes nothing more until a third of the send buffer is free, and a slow reader looks like
     // one that has stopped.
     #[cfg(target_os = "linux")]
-    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
+    socket.set_tcp_notsent_lowat(super::limits::UNSENT_BYTES)?;
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(60))
         .with_interval(Duration::from_secs(20))

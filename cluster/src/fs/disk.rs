@@ -7,7 +7,9 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+#[cfg(target_os = "linux")]
+use std::sync::OnceLock;
 
 /// Most buffers per `pwritev` (`IOV_MAX` on Linux).
 const MAX_SLICES: usize = 1024;
@@ -201,6 +203,7 @@ impl File for DiskFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        // On macOS this is `F_FULLFSYNC`. A plain `fsync` would leave the data in the drive's cache there.
         self.file.sync_data()
     }
 

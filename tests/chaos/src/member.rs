@@ -4,6 +4,7 @@ use anyhow::{Context, bail, ensure};
 use rand::Rng;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
+#[cfg(target_os = "linux")]
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -154,6 +155,7 @@ impl Member {
         }
         let log = File::options().create(true).append(true).open(self.log())?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        #[cfg(target_os = "linux")]
         // SAFETY: a single call that touches no memory. The signal is sent when the spawning thread ends, which is the
         // main thread.
         unsafe {
@@ -247,18 +249,7 @@ impl Member {
         if !full {
             return Ok(fs::remove_file(&ballast)?);
         }
-        let file = File::create(&ballast)?;
-        let mut step: i64 = 64 << 20;
-        let mut size = 0;
-        while step >= 64 << 10 {
-            // SAFETY: the file descriptor is open.
-            let done = unsafe { libc::fallocate(std::os::fd::AsRawFd::as_raw_fd(&file), 0, size, step) };
-            match done {
-                0 => size += step,
-                _ => step /= 2,
-            }
-        }
-        Ok(())
+        fill_disk(&File::create(&ballast)?)
     }
 
     fn clock(&self) -> PathBuf {
@@ -309,4 +300,25 @@ pub fn certificates(program: &Path, folder: &Path, addresses: &[String]) -> anyh
     let out = command.output()?;
     ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     Ok(())
+}
+
+/// Grows `file` until its disk is full.
+#[cfg(target_os = "linux")]
+fn fill_disk(file: &File) -> anyhow::Result<()> {
+    let mut step: i64 = 64 << 20;
+    let mut size = 0;
+    while step >= 64 << 10 {
+        // SAFETY: the file descriptor is open.
+        let done = unsafe { libc::fallocate(std::os::fd::AsRawFd::as_raw_fd(file), 0, size, step) };
+        match done {
+            0 => size += step,
+            _ => step /= 2,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn fill_disk(_file: &File) -> anyhow::Result<()> {
+    bail!("filling a disk needs Linux")
 }

@@ -117,6 +117,12 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
         PARTS.iter().for_each(|part| println!("{part}: test"));
         return Ok(ExitCode::SUCCESS);
     }
+    if !cfg!(target_os = "linux") {
+        PARTS
+            .iter()
+            .for_each(|part| println!("test {part} ... ignored, the simulation needs Linux"));
+        return Ok(ExitCode::SUCCESS);
+    }
     if let Some(seed) = requested.seed {
         return one(requested, seed, nodes);
     }

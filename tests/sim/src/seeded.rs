@@ -2,13 +2,15 @@
 //!
 //! The standard library, and every crate, asks the C library for both. A symbol of the program goes before one of a
 //! shared library, so the two functions here answer in its place: hash maps, ids, election times and wake-up orders
-//! then come from the seed, and time passes only as the simulation says.
+//! then come from the seed, and time passes only as the simulation says. Other systems than Linux have other
+//! sources of randomness, so the simulation does not run there.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Seconds since the epoch when a simulation begins.
+#[cfg(target_os = "linux")]
 const BEGIN: u64 = 1_700_000_000;
 
 static ON: AtomicBool = AtomicBool::new(false);
@@ -35,6 +37,7 @@ pub fn set_ahead(seconds: i64) {
 }
 
 /// SplitMix64.
+#[cfg(target_os = "linux")]
 fn next() -> u64 {
     let state = &mut *STATE.lock();
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -49,6 +52,7 @@ fn next() -> u64 {
 /// # Safety
 ///
 /// As the C library says: `time` points to a `timespec` that may be written.
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
     let of_cpu = matches!(clock, libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID);
@@ -74,6 +78,7 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
 /// # Safety
 ///
 /// As the C library says: `len` bytes at `buffer` may be written.
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut libc::c_void, len: libc::size_t, flags: libc::c_uint) -> libc::ssize_t {
     if !ON.load(Ordering::SeqCst) {
