@@ -30,6 +30,7 @@ const MAX_GROUPS: usize = 100_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CatalogState {
     store: Option<Uuid>,
+    pub(super) store_version: u32,
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
     namespaces: OrdMap<String, Arc<Namespace>>,
@@ -49,7 +50,6 @@ pub struct CatalogState {
 
 /// The next number of each kind of identity. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct NextIds {
     namespace: u32,
     database: u32,
@@ -76,24 +76,19 @@ impl Default for NextIds {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rows {
-    #[serde(default)]
     store: Option<Uuid>,
+    store_version: u32,
     members: Vec<Arc<Member>>,
-    #[serde(default)]
     banned: Vec<NodeId>,
     namespaces: Vec<Arc<Namespace>>,
     databases: Vec<Arc<Database>>,
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
     groups: Vec<(String, NamespaceId)>,
-    #[serde(default)]
     dropped: Dropped,
-    #[serde(default)]
     users: Vec<Arc<User>>,
-    #[serde(default)]
     sign_ins: SignIns,
     next: NextIds,
-    #[serde(default)]
     first_producer_id: i64,
     version: u64,
 }
@@ -102,6 +97,7 @@ impl From<&CatalogState> for Rows {
     fn from(s: &CatalogState) -> Self {
         Self {
             store: s.store,
+            store_version: s.store_version,
             members: s.members.values().cloned().collect(),
             banned: s.banned.iter().copied().collect(),
             namespaces: s.namespaces.values().cloned().collect(),
@@ -123,6 +119,7 @@ impl From<Rows> for CatalogState {
     fn from(r: Rows) -> Self {
         Self {
             store: r.store,
+            store_version: r.store_version,
             members: r.members.into_iter().map(|m| (m.broker, m)).collect(),
             banned: r.banned.into_iter().collect(),
             namespaces: r.namespaces.into_iter().map(|n| (n.name.clone(), n)).collect(),
@@ -151,7 +148,7 @@ impl From<Rows> for CatalogState {
 }
 
 impl CatalogState {
-    /// Grows with every change.
+    /// Grows with every change. It is not the [store version](Self::store_version).
     pub fn version(&self) -> u64 {
         self.version
     }

@@ -110,6 +110,7 @@ impl CatalogState {
             }
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
             MemberCommand::MarkLost { range } => self.change_range(range, |row| row.lost = true),
+            MemberCommand::RaiseVersion { to, members } => self.raise_version(to, &members)?,
         }
         match self.lacking_role() {
             Some(role) if lacked.is_none() => Err(CatalogError::InvalidValue(format!(
@@ -252,7 +253,7 @@ impl CatalogState {
             return Err(CatalogError::InvalidValue(format!("there is no range {range}")));
         }
         self.change_range(range, |row| {
-            if !row.moved && row.founders() != voters {
+            if !row.moved && row.founders != voters {
                 row.moved = true;
                 row.founders = Vec::new();
             }
