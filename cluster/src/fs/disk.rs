@@ -1,6 +1,8 @@
 //! The real file system.
 
-use super::{DirEntry, File, FileSystem, Lock, Pages, VolumeSpace, VolumeSync};
+use super::{DirEntry, File, FileSystem, Lock, VolumeSpace};
+#[cfg(target_os = "linux")]
+use super::{Pages, VolumeSync};
 use std::fs;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsRawFd, RawFd};
