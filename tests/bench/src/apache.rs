@@ -23,9 +23,9 @@ pub fn kafka_home(repository: &Path) -> Result<PathBuf> {
     Ok(home)
 }
 
-/// Starts `nodes` KRaft nodes, the first on `port`, as Kafka ships: answers do not wait for a sync. Several replicate
-/// every partition, and answer once two of them have a record.
-pub fn start_kafka(home: &Path, dir: &Path, nodes: u16, port: u16) -> Result<Brokers> {
+/// Starts `nodes` KRaft nodes, the first on `port`, as Kafka ships but for the lines in `settings`. Several nodes
+/// replicate every partition, and answer once the replicas in sync have a record.
+pub fn start_kafka(home: &Path, dir: &Path, nodes: u16, port: u16, settings: &str) -> Result<Brokers> {
     fs::create_dir_all(dir)?;
     let logging = dir.join("log4j2.xml");
     fs::write(
@@ -34,12 +34,12 @@ pub fn start_kafka(home: &Path, dir: &Path, nodes: u16, port: u16) -> Result<Bro
          <Loggers><Root level=\"warn\"><AppenderRef ref=\"c\"/></Root></Loggers></Configuration>",
     )?;
     let classpath = format!("{}/libs/*", home.display());
-    let (mut brokers, mut logs) = (Brokers::default(), Vec::new());
+    let mut brokers = Brokers::default();
     for n in 0..nodes {
         let own = dir.join(n.to_string());
         fs::create_dir_all(&own)?;
         let properties = own.join("server.properties");
-        fs::write(&properties, server_properties(&own, nodes, port, n))?;
+        fs::write(&properties, server_properties(&own, nodes, port, n) + settings)?;
         let mut format = Command::new("java");
         let format = format.args(["-cp", &classpath, "kafka.tools.StorageTool", "format"]);
         let format = format.args(["-t", "tessaridbBenchPeerNode", "-c"]).arg(&properties);
@@ -57,10 +57,9 @@ pub fn start_kafka(home: &Path, dir: &Path, nodes: u16, port: u16) -> Result<Bro
             .arg(format!("-Dlog4j2.configurationFile={}", logging.display()))
             .args(["-cp", &classpath, "kafka.Kafka"])
             .arg(&properties);
-        logs.push(own.join("log"));
         brokers.start(command, &own.join("log"), port + n)?;
     }
-    brokers.wait(&logs)?;
+    brokers.wait()?;
     Ok(brokers)
 }
 
@@ -69,6 +68,7 @@ fn server_properties(dir: &Path, nodes: u16, first: u16, n: u16) -> String {
         .map(|n| format!("{}@127.0.0.1:{}", n + 1, first + 1000 + n))
         .collect();
     let (id, port, controller) = (n + 1, first + n, first + 1000 + n);
+    // The two delays are short so that a deleted topic is gone before the next workload begins.
     format!(
         "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={}\n\
          listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
@@ -76,7 +76,8 @@ fn server_properties(dir: &Path, nodes: u16, first: u16, n: u16) -> String {
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
          inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\noffsets.topic.replication.factor={nodes}\n\
          default.replication.factor={nodes}\nmin.insync.replicas={}\n\
-         group.initial.rebalance.delay.ms=0\nauto.create.topics.enable=false\n",
+         group.initial.rebalance.delay.ms=0\nauto.create.topics.enable=false\n\
+         log.initial.task.delay.ms=1000\nlog.segment.delete.delay.ms=500\n",
         voters.join(","),
         dir.join("data").display(),
         nodes / 2 + 1,

@@ -74,6 +74,8 @@ pub fn consumer(bootstrap: &str, own: &[String]) -> Result<Client> {
         ("queued.max.messages.kbytes", "131072"),
         ("queued.min.messages", "1000000"),
         ("fetch.wait.max.ms", "500"),
+        // By default, a full queue pauses fetching for a second, which is longer than some rounds.
+        ("fetch.queue.backoff.ms", "10"),
     ];
     let client = Client::open(false, bootstrap, &base, own)?;
     // SAFETY: a live consumer handle.

@@ -14,7 +14,9 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
     let limit = Duration::from_secs(load.seconds);
     let (mut got, mut bytes, mut first) = (0u64, 0u64, 0.0);
     while got < load.records && start.elapsed() < limit {
-        let n = client.receive(100, 10_000, |value| bytes += value.len() as u64);
+        // A batch that cannot fill up would wait for its timeout.
+        let most = (load.records - got).min(10_000) as usize;
+        let n = client.receive(100, most, |value| bytes += value.len() as u64);
         if got == 0 && n > 0 {
             // Rates count from the first record: librdkafka itself waits about half a second before its first fetch.
             first = start.elapsed().as_secs_f64();

@@ -1,6 +1,6 @@
 //! What it costs to be answered by a member that does not lead.
 
-use crate::meter::round;
+use crate::meter::{median, round};
 use crate::peer::{Brokers, node_id, script, start_tessaridb};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -48,7 +48,7 @@ impl Hop {
             forwarded.push(self.produce(&brokers, "forwarded")?);
             row(&format!("AT '127.0.0.1:{}'", KAFKA + leader))?;
         }
-        let (direct, forwarded) = (median(direct), median(forwarded));
+        let (direct, forwarded) = median(direct).zip(median(forwarded)).context("no rounds")?;
         let percent = round(forwarded / direct * 100.0, 0);
         println!("\ndirect {direct} MB/s, forwarded {forwarded} MB/s: {percent} %");
         drop(brokers);
@@ -90,9 +90,4 @@ fn leader(binary: &Path) -> Result<u16> {
         ensure!(start.elapsed() < Duration::from_secs(60), "no leader: {reported}");
         std::thread::sleep(Duration::from_millis(50));
     }
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }

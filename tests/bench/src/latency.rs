@@ -15,6 +15,7 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
     let warm = (load.records / 10).min(200);
     let mut times = Vec::with_capacity(load.records as usize);
     let mut meter = Meter::start(&load.pid);
+    let deadline = now_ns() + load.seconds * 1_000_000_000;
     for i in 0..load.records + warm {
         if i == warm {
             meter = Meter::start(&load.pid);
@@ -26,6 +27,7 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
             "the queue is full"
         );
         while delivered().0 + delivered().1 <= i {
+            anyhow::ensure!(now_ns() < deadline, "not finished after {} s", load.seconds);
             client.poll(1000);
         }
         if i >= warm {

@@ -5,12 +5,14 @@
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
 
+mod admin;
 mod apache;
 mod client;
 mod compare;
 mod consume;
 mod disk;
 mod e2e;
+mod failover;
 mod hop;
 mod latency;
 mod meter;

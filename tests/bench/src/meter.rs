@@ -12,13 +12,19 @@ pub struct Usage {
     pub written: f64,
 }
 
+/// CPU seconds of a process, from its clock: the ticks in /proc are too coarse for short intervals.
+pub fn cpu_seconds(pid: u32) -> Option<f64> {
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: each call only writes to the variable that it is given.
+    let read = unsafe {
+        libc::clock_getcpuclockid(pid as libc::pid_t, &mut clock) == 0 && libc::clock_gettime(clock, &mut time) == 0
+    };
+    read.then_some(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
+}
+
 /// Reads /proc; `None` once the process is gone.
 pub fn usage(pid: u32) -> Option<Usage> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let fields: Vec<&str> = stat[stat.rfind(')')? + 2..].split(' ').collect();
-    // SAFETY: sysconf has no preconditions.
-    let hz = unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64;
-    let ticks = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let number = |key: &str| -> f64 {
@@ -27,7 +33,7 @@ pub fn usage(pid: u32) -> Option<Usage> {
             .unwrap_or(0.0)
     };
     Some(Usage {
-        cpu_s: ticks / hz,
+        cpu_s: cpu_seconds(pid)?,
         rss_mb: number("VmRSS:") / 1024.0,
         peak_mb: number("VmHWM:") / 1024.0,
         written: number("write_bytes:"),
@@ -53,6 +59,10 @@ pub struct Meter(Option<(Vec<u32>, Usage)>);
 impl Meter {
     /// Starts counting.
     pub fn start(pids: &[u32]) -> Self {
+        for pid in pids {
+            // Resets the peak of resident memory, so that earlier runs do not count.
+            let _ = std::fs::write(format!("/proc/{pid}/clear_refs"), "5");
+        }
         Self(usage_of(pids).map(|before| (pids.to_vec(), before)))
     }
 
@@ -61,7 +71,7 @@ impl Meter {
         let Some((pids, before)) = &self.0 else { return };
         let Some(after) = usage_of(pids) else { return };
         let cpu = after.cpu_s - before.cpu_s;
-        into.insert("broker_cpu_s".into(), json!(round(cpu, 2)));
+        into.insert("broker_cpu_s".into(), json!(round(cpu, 3)));
         if bytes > 0.0 {
             into.insert("broker_cpu_s_per_gb".into(), json!(round(cpu / (bytes / 1e9), 2)));
             into.insert(
@@ -94,4 +104,11 @@ pub fn percentiles(mut ns: Vec<u64>, into: &mut Map<String, Value>) {
 pub fn round(v: f64, digits: i32) -> f64 {
     let scale = 10f64.powi(digits);
     (v * scale).round() / scale
+}
+
+/// The median; `None` without values.
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let upper = values.get(values.len() / 2)?;
+    Some((values[(values.len() - 1) / 2] + upper) / 2.0)
 }

@@ -8,37 +8,43 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long anything may take to be ready.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Running brokers of one cluster.
-#[derive(Default)]
-pub struct Brokers {
-    processes: Vec<Child>,
-    addresses: Vec<String>,
+/// One process, and what is needed to start it again.
+struct Broker {
+    process: Child,
+    command: Command,
+    address: String,
+    log: PathBuf,
 }
 
-impl Drop for Brokers {
+impl Drop for Broker {
     fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
+/// Running brokers of one cluster.
+#[derive(Default)]
+pub struct Brokers(Vec<Broker>);
+
 impl Brokers {
-    /// Process ids.
+    /// Process ids, in the order of the addresses in [`Self::bootstrap`].
     pub fn pids(&self) -> Vec<u32> {
-        self.processes.iter().map(Child::id).collect()
+        self.0.iter().map(|broker| broker.process.id()).collect()
     }
 
     /// Where clients connect.
     pub fn bootstrap(&self) -> String {
-        self.addresses.join(",")
+        let addresses: Vec<&str> = self.0.iter().map(|broker| broker.address.as_str()).collect();
+        addresses.join(",")
     }
 
     /// Starts one more, which is to listen on `port`.
     pub fn start(&mut self, mut command: Command, log: &Path, port: u16) -> Result<()> {
+        let address = format!("127.0.0.1:{port}");
+        ensure!(TcpStream::connect(&address).is_err(), "{address} is in use");
         let out = File::create(log)?;
         let process = command
             .stdin(Stdio::null())
@@ -46,18 +52,35 @@ impl Brokers {
             .stderr(out)
             .spawn()
             .with_context(|| format!("{command:?}"))?;
-        self.processes.push(process);
-        self.addresses.push(format!("127.0.0.1:{port}"));
+        self.0.push(Broker {
+            process,
+            command,
+            address,
+            log: log.to_path_buf(),
+        });
         Ok(())
     }
 
-    /// Waits until all listen. If a process ends, the error contains its log.
-    pub fn wait(&mut self, logs: &[PathBuf]) -> Result<()> {
+    /// Starts the brokers that have ended again, and waits until all listen.
+    pub fn restart_ended(&mut self) -> Result<()> {
+        for broker in &mut self.0 {
+            if broker.process.try_wait()?.is_some() {
+                broker.process = broker.command.spawn()?;
+            }
+        }
+        self.wait()
+    }
+
+    /// Waits until all listen. If a process ends, the error names its log.
+    pub fn wait(&mut self) -> Result<()> {
         let start = Instant::now();
-        for ((process, address), log) in self.processes.iter_mut().zip(&self.addresses).zip(logs) {
-            while TcpStream::connect(address).is_err() {
+        for Broker {
+            process, address, log, ..
+        } in &mut self.0
+        {
+            while TcpStream::connect(address.as_str()).is_err() {
                 if let Some(status) = process.try_wait()? {
-                    bail!("ended with {status}: {}", fs::read_to_string(log).unwrap_or_default());
+                    bail!("a broker ended with {status}: see {}", log.display());
                 }
                 ensure!(start.elapsed() < TIMEOUT, "nothing listens on {address}");
                 std::thread::sleep(Duration::from_millis(20));
@@ -89,7 +112,7 @@ pub fn start_tessaridb(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: 
         let done = command.arg("certs").arg(dir).args(["--node", "node"]).output()?;
         ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     }
-    let (mut brokers, mut logs) = (Brokers::default(), Vec::new());
+    let mut brokers = Brokers::default();
     for n in 0..nodes {
         let own = if nodes > 1 {
             dir.join(n.to_string())
@@ -104,10 +127,9 @@ pub fn start_tessaridb(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: 
             command.arg("--cluster-key").arg(dir.join("node.key"));
             command.arg("--cluster-authority").arg(dir.join("ca.pem"));
         }
-        logs.push(own.join("log"));
         brokers.start(command, &own.join("log"), kafka + n)?;
     }
-    brokers.wait(&logs)?;
+    brokers.wait()?;
     if nodes > 1 {
         for n in 0..nodes {
             let (at, id) = (peer_address(http, n), node_id(n));

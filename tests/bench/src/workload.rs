@@ -1,6 +1,6 @@
 //! What to do to a broker.
 
-use crate::{consume, e2e, latency, produce, startup};
+use crate::{consume, e2e, failover, latency, produce, startup};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
@@ -17,6 +17,8 @@ pub enum Mode {
     E2e,
     /// From process start to the first acknowledged record.
     Startup,
+    /// From `kill -9` of a leader to the next acknowledged record. Needs a `--pid` for each address of `--bootstrap`.
+    Failover,
 }
 
 /// One workload.
@@ -72,6 +74,7 @@ impl Load {
             Mode::Latency => latency::run(self),
             Mode::E2e => e2e::run(self),
             Mode::Startup => startup::run(self),
+            Mode::Failover => failover::run(self),
         }
     }
 

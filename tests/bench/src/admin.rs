@@ -1,0 +1,53 @@
+//! Metadata and deletion of topics, outside of any measurement.
+
+use crate::peer::TIMEOUT;
+use anyhow::{Result, anyhow, ensure};
+use futures::executor::block_on;
+use rdkafka::admin::{AdminClient, AdminOptions};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use std::time::{Duration, Instant};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+fn connect(bootstrap: &str) -> Result<AdminClient<DefaultClientContext>> {
+    Ok(ClientConfig::new().set("bootstrap.servers", bootstrap).create()?)
+}
+
+/// Waits until the first partition has a replica in sync at each address of `bootstrap`. Returns its leader's address.
+pub fn leader_once_in_sync(bootstrap: &str, topic: &str) -> Result<String> {
+    let (admin, start) = (connect(bootstrap)?, Instant::now());
+    let leader = || {
+        let metadata = admin.inner().fetch_metadata(Some(topic), REQUEST_TIMEOUT).ok()?;
+        let partition = metadata.topics().first()?.partitions().first()?;
+        let leader = metadata.brokers().iter().find(|b| b.id() == partition.leader())?;
+        (partition.isr().len() == bootstrap.split(',').count()).then(|| format!("{}:{}", leader.host(), leader.port()))
+    };
+    loop {
+        if let Some(address) = leader() {
+            return Ok(address);
+        }
+        ensure!(start.elapsed() < TIMEOUT, "the replicas of {topic} are not in sync");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Deletes all records of a topic.
+pub fn delete_records(bootstrap: &str, topic: &str, partitions: u32) -> Result<()> {
+    let mut ends = TopicPartitionList::new();
+    for partition in 0..partitions as i32 {
+        ends.add_partition_offset(topic, partition, Offset::End)?;
+    }
+    let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
+    block_on(connect(bootstrap)?.delete_records(&ends, &options))?;
+    Ok(())
+}
+
+/// Deletes a topic.
+pub fn delete_topic(bootstrap: &str, topic: &str) -> Result<()> {
+    let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
+    for result in block_on(connect(bootstrap)?.delete_topics(&[topic], &options))? {
+        result.map_err(|(topic, code)| anyhow!("DeleteTopics {topic}: {code}"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! One workload on all subjects: the warm-up, the measured rounds, and the clean-up.
+
+use super::Compare;
+use super::machine::{await_deletions, disk_gb, evict, settle, total_cpu, touch};
+use super::report::{OTHERS, Series};
+use super::subject::{Kind, Subject};
+use super::warm_up::is_warm;
+use super::workloads::Workload;
+use crate::meter::round;
+use crate::workload::Mode;
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use std::time::Instant;
+
+/// No round starts while the subjects' folders take more, which leaves 2 GB of 30 for the round itself.
+const DISK_LIMIT_GB: f64 = 28.0;
+/// A warm-up ends when it has written this much, so that the measured rounds still fit on the disk.
+const WARM_UP_LIMIT_GB: f64 = 6.0;
+/// tessaridb has no JIT compiler. These rounds create the topic, and fill buffers and the first log files.
+const TESSARIDB_WARM_UP_ROUNDS: usize = 2;
+/// Each round of Kafka takes a session timeout and the start of a JVM.
+const FAILOVER_ROUNDS: usize = 3;
+
+/// Runs one workload.
+pub struct Rounds<'a> {
+    /// The command line.
+    pub options: &'a Compare,
+    /// What to run.
+    pub workload: &'a Workload,
+    /// All running subjects, also those that skip the workload.
+    pub subjects: &'a mut [Subject],
+}
+
+impl Rounds<'_> {
+    /// Returns a series for each subject that takes part. A subject that fails drops out, and the others go on.
+    pub fn run(mut self) -> Vec<Series> {
+        let mut all = Vec::new();
+        for index in 0..self.subjects.len() {
+            let kind = self.subjects[index].kind;
+            if self.takes_part(kind) {
+                let mut series = Series::new(kind);
+                series.error = self.warm_up(index, &mut series).err().map(|error| format!("{error:#}"));
+                all.push((index, series));
+            }
+        }
+        let rounds = match self.workload.mode {
+            Mode::Failover => self.options.rounds.min(FAILOVER_ROUNDS),
+            _ => self.options.rounds,
+        };
+        for number in 0..rounds {
+            // The order rotates, so that each subject is first in turn.
+            for turn in 0..all.len() {
+                let position = (number + turn) % all.len();
+                let (index, series) = &mut all[position];
+                if series.error.is_none() {
+                    match self.round(*index, "measured") {
+                        Ok(result) => series.measured.push(result),
+                        Err(error) => series.error = Some(format!("{error:#}")),
+                    }
+                }
+            }
+        }
+        for (index, series) in &all {
+            if let Err(error) = self.subjects[*index].delete(self.workload) {
+                eprintln!("{}: the topic was not deleted: {error:#}", series.kind.title());
+            }
+        }
+        await_deletions(&self.options.dir);
+        all.into_iter().map(|(_, series)| series).collect()
+    }
+
+    fn takes_part(&self, kind: Kind) -> bool {
+        // Kafka's failover waits for a timeout, which neither a sync nor a warm-up changes.
+        let redundant = self.workload.mode == Mode::Failover && kind == Kind::KafkaSync;
+        !redundant && (self.workload.with_kafka || !kind.is_kafka())
+    }
+
+    fn records(&self) -> u64 {
+        let (one, several) = self.workload.records;
+        let records = if self.options.nodes == 1 { one } else { several };
+        ((records as f64 * self.options.scale) as u64).max(100)
+    }
+
+    fn warm_up(&mut self, index: usize, series: &mut Series) -> Result<()> {
+        let subject = &self.subjects[index];
+        match self.workload.mode {
+            Mode::Failover => return Ok(()),
+            Mode::Consume => drop(subject.load(self.workload, Mode::Produce, self.records())?),
+            _ => {}
+        }
+        let (start, gb_before) = (Instant::now(), disk_gb(&subject.dir));
+        loop {
+            series.warm_up.push(self.round(index, "warm-up")?);
+            let warm = if series.kind.is_kafka() {
+                is_warm(&self.workload.figures()[0], &series.warm_up)
+            } else {
+                series.warm_up.len() == TESSARIDB_WARM_UP_ROUNDS
+            };
+            if warm {
+                return Ok(());
+            }
+            if start.elapsed().as_secs() >= self.options.warm_up_seconds
+                || disk_gb(&self.subjects[index].dir) - gb_before >= WARM_UP_LIMIT_GB
+            {
+                series.hit_bound = true;
+                return Ok(());
+            }
+        }
+    }
+
+    /// Runs one round on a quiet machine, logs it, and leaves the machine quiet.
+    fn round(&mut self, index: usize, phase: &str) -> Result<Value> {
+        let used = disk_gb(&self.options.dir);
+        ensure!(
+            used < DISK_LIMIT_GB,
+            "the subjects take {used:.0} GB of disk: lower --scale or --rounds"
+        );
+        let (workload, subject) = (self.workload, &self.subjects[index]);
+        let others = self.pids(|other| other.kind != subject.kind);
+        touch(self.options.touch_mib << 20);
+        let (start, cpu_before) = (Instant::now(), total_cpu(&others));
+        let result = subject.load(workload, workload.mode, self.records());
+        let cores = (total_cpu(&others) - cpu_before) / start.elapsed().as_secs_f64();
+        if workload.mode == Mode::Failover {
+            self.subjects[index].recover(workload)?;
+        }
+        settle(&self.pids(|_| true));
+        let subject = &self.subjects[index];
+        if workload.mode == Mode::Produce {
+            evict(&subject.dir);
+        }
+        let mut result = result?;
+        result[OTHERS] = json!(round(cores.abs(), 3));
+        result["disk_gb"] = json!(round(used, 1));
+        let seconds = start.elapsed().as_secs_f64();
+        eprintln!(
+            "{}, {}, {phase}, {seconds:.1} s: {result}",
+            workload.id,
+            subject.kind.title()
+        );
+        Ok(result)
+    }
+
+    fn pids(&self, wanted: impl Fn(&Subject) -> bool) -> Vec<u32> {
+        let subjects = self.subjects.iter().filter(|subject| wanted(subject));
+        subjects.flat_map(|subject| subject.brokers.pids()).collect()
+    }
+}
