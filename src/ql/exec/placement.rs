@@ -84,25 +84,8 @@ mod tests {
         }
     }
 
-    /// The partition of a key according to librdkafka's `murmur2_random`.
-    fn librdkafka(key: &str, partitions: u32) -> u32 {
-        let null = std::ptr::null_mut();
-        // SAFETY: the partitioner reads only the key's bytes and ignores the topic and opaque pointers.
-        let partition = unsafe {
-            rdkafka::bindings::rd_kafka_msg_partitioner_murmur2_random(
-                null,
-                key.as_ptr().cast(),
-                key.len(),
-                partitions as i32,
-                null.cast(),
-                null.cast(),
-            )
-        };
-        partition as u32
-    }
-
     #[test]
-    fn a_thousand_keys_land_where_java_and_librdkafka_put_them() {
+    fn a_thousand_keys_land_where_java_puts_them() {
         let java = include_str!("../../../tests/data/placement/java.tsv");
         let mut keys = 0;
         for line in java.lines() {
@@ -114,7 +97,6 @@ mod tests {
             for (partitions, java) in [(3, of_3), (12, of_12), (1000, of_1000)] {
                 let ours = partition_of(text.as_bytes(), partitions);
                 assert_eq!(ours.to_string(), java, "{key} of {partitions}");
-                assert_eq!(ours, librdkafka(key, partitions), "{key} of {partitions}");
             }
             keys += 1;
         }

@@ -100,3 +100,32 @@ fn all_partitioners_agree() {
         .collect();
     assert_eq!(stored, java, "BY and Java");
 }
+
+/// The partition of a key according to librdkafka's `murmur2_random`.
+fn librdkafka(key: &str, partitions: u32) -> u32 {
+    let null = std::ptr::null_mut();
+    // SAFETY: the partitioner reads only the key's bytes and ignores the topic and opaque pointers.
+    let partition = unsafe {
+        rdkafka::bindings::rd_kafka_msg_partitioner_murmur2_random(
+            null,
+            key.as_ptr().cast(),
+            key.len(),
+            partitions as i32,
+            null.cast(),
+            null.cast(),
+        )
+    };
+    partition as u32
+}
+
+/// The broker's unit tests compare its own partitioner with the same file.
+#[test]
+fn librdkafka_puts_a_thousand_keys_where_java_does() {
+    let java = include_str!("../../data/placement/java.tsv");
+    assert_eq!(java.lines().count(), 1000);
+    for line in java.lines() {
+        let (key, placed) = line.split_once('\t').expect("columns");
+        let ours = [3, 12, 1000].map(|partitions| librdkafka(key, partitions).to_string());
+        assert_eq!(ours.join("\t"), placed, "{key}");
+    }
+}

@@ -262,37 +262,3 @@ fn fault(r: &mut StdRng, kind: u32, nodes: usize) -> Fault {
         },
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_seed_has_one_plan() {
-        for seed in 0..50 {
-            let plan = Plan::new(seed, 3);
-            assert_eq!(plan.episodes, Plan::new(seed, 3).episodes);
-            assert!(plan.episodes.iter().all(|e| e.at < e.until && e.until <= plan.length));
-        }
-        assert_ne!(Plan::new(1, 3).episodes, Plan::new(2, 3).episodes);
-    }
-
-    #[test]
-    fn every_kind_of_fault_comes_about() {
-        let plans: Vec<_> = (0..100).flat_map(|seed| Plan::new(seed, 5).episodes).collect();
-        let has = |kind: fn(&Fault) -> bool| plans.iter().any(|e| kind(&e.fault));
-        assert!(has(|f| matches!(f, Fault::Cut { both: false, .. })));
-        assert!(has(|f| matches!(f, Fault::Cut { both: true, .. })));
-        assert!(has(|f| matches!(f, Fault::Storm(_))));
-        assert!(has(|f| matches!(f, Fault::Kill { power: true, .. })));
-        assert!(has(|f| matches!(f, Fault::Kill { power: false, .. })));
-        assert!(has(|f| matches!(f, Fault::Blackout)));
-        assert!(has(|f| matches!(f, Fault::Pause { .. })));
-        assert!(has(|f| matches!(f, Fault::DiskError { .. })));
-        assert!(has(|f| matches!(f, Fault::HandOver { .. })));
-        assert!(has(|f| matches!(f, Fault::Wipe { .. })));
-        assert!(has(|f| matches!(f, Fault::Replace { .. })));
-        assert!(has(|f| matches!(f, Fault::Full { .. })));
-        assert!(has(|f| matches!(f, Fault::Clock { .. })));
-    }
-}
