@@ -1,11 +1,10 @@
 //! The example in the README: the first produce and consume of a client, and the same records in TessariQL.
 
-use super::stock::piped;
 use crate::support::install;
 use crate::support::paths;
 use crate::support::process::Process;
+use crate::support::program::piped;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::process::Command;
 
 #[test]

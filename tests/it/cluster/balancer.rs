@@ -13,7 +13,6 @@ pub(crate) mod haproxy;
 mod history;
 
 use crate::support::acknowledged::{next, watermarks};
-use crate::support::install;
 use crate::support::paths;
 use crate::support::process::{Certificates, Process, TIMEOUT, free_port, http};
 use crate::support::requests;
@@ -232,7 +231,7 @@ fn batches_of(port: u16) -> String {
     for partition in 0..PARTITIONS {
         let mut next = 0;
         loop {
-            let answer = kafka_wire::fetch_from(&mut wire, TOPIC, partition, next);
+            let answer = requests::fetch_from(&mut wire, TOPIC, partition, next);
             let mut records = &answer.records.unwrap_or_default()[..];
             if answer.error_code != 0 || records.is_empty() {
                 break;

@@ -2,7 +2,6 @@
 
 use crate::support::paths;
 use chaos::{Plan, Tools};
-use std::path::PathBuf;
 use std::time::Duration;
 
 #[test]

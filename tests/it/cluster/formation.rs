@@ -1,7 +1,7 @@
 //! Stores that are formed, changed and recovered with TessariQL.
 
 use crate::support::cluster::{Cluster, held, led, metadata, node_id};
-use crate::support::process::{Process, TIMEOUT, free_port};
+use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, produce};
 use crate::support::wire::Wire;
 use std::time::Instant;

@@ -3,7 +3,6 @@
 use crate::support::docs::{code, page, sections};
 use crate::support::paths;
 use crate::support::program::Program;
-use std::path::Path;
 use std::process::Command;
 
 /// Runs the commands unchanged, in their own network namespace, because the page uses fixed ports.

@@ -4,7 +4,6 @@
 use crate::support::paths;
 use differential::tessari::Tessari;
 use differential::{allowed, recording, run};
-use std::path::Path;
 
 #[test]
 fn answers_are_kafkas_or_differ_for_a_reason() {

@@ -7,7 +7,6 @@ use crate::support::process::{Process, free_port, http_get};
 use crate::support::requests::{batch, create, produce_one};
 use crate::support::wire::Wire;
 use std::fs::File;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 

@@ -315,10 +315,7 @@ fn counters_show_what_clients_do() {
         assert!(start.elapsed() < TIMEOUT);
     }
     assert_eq!(
-        metric(
-            &node,
-            "tessaridb_kafka_request_seconds_bucket{le=\"+Inf\",api=\"Produce\"}"
-        ),
+        node.metric("tessaridb_kafka_request_seconds_bucket{le=\"+Inf\",api=\"Produce\"}"),
         5
     );
     assert!(node.metric("tessaridb_kafka_received_bytes_total") > 5 * batch(1).len() as u64);

@@ -217,7 +217,7 @@ impl Cluster {
     }
 
     /// The leaders of a topic's partitions, in order. Partitions without a leader are left out.
-    fn leaders(reported: &str) -> Vec<String> {
+    pub fn leaders(reported: &str) -> Vec<String> {
         reported
             .match_indices("leader: '")
             .map(|(at, _)| reported[at + 9..at + 41].to_owned())

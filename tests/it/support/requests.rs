@@ -2,10 +2,10 @@
 
 use crate::support::process::{Process, TIMEOUT};
 use crate::support::wire::Wire;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use differential::batch::Codec as Compression;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -13,7 +13,6 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::time::{Duration, Instant};
-use tessaridb::kafka::TABLE;
 use tessaridb::record::{BatchBuilder, NewRecord, batch_crc};
 use uuid::Uuid;
 

@@ -4,7 +4,6 @@ use crate::support::docs::{code, page, sections};
 use crate::support::install;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 

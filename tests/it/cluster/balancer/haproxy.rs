@@ -4,7 +4,7 @@ use crate::support::install::unpacked;
 use crate::support::paths;
 use crate::support::process::{TIMEOUT, free_port, http_get};
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;

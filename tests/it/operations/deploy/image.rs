@@ -2,7 +2,6 @@
 
 use super::{file, image_tag, output, parse_config, python, text};
 use crate::support::paths;
-use std::path::Path;
 use std::process::Command;
 use tessaridb::config::{Config, Task};
 

@@ -21,7 +21,8 @@ impl LocalCluster {
         command
             .arg(folder)
             .arg("--free-ports")
-            .args(["--binary", paths::broker()]);
+            .arg("--binary")
+            .arg(paths::broker());
         let mut script = Program::start(&mut command);
         script.until("Ctrl-C stops all");
         Self { script }
