@@ -42,13 +42,12 @@ use crate::http;
 use crate::log::Logs;
 use crate::ql::exec::{Engine, Settings};
 use anyhow::Context;
-use cluster::catalog::{
-    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogMachine, CatalogReply, SUPPORTED_STORE_VERSION,
-};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogMachine, CatalogReply};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs;
 use cluster::ids::{BrokerId, NodeId, SYSTEM_RANGE};
 use cluster::membership::Membership;
+use cluster::peer::SUPPORTED_STORE_VERSION;
 use cluster::raft::{ProposeError, Range, RangeHost, Start};
 use cluster::routes::Routes;
 use folder::{Folder, metadata_store, node_id, write_ahead_log};

@@ -35,4 +35,3 @@ pub use replica::{
 };
 pub use sign_ins::MAX_NAMES as MAX_SIGN_IN_NAMES;
 pub use state::{CatalogState, MAX_PARTITIONS, MAX_REPLICAS};
-pub use version::SUPPORTED_STORE_VERSION;

@@ -45,7 +45,7 @@ const SRC: Table = &[
 const CLUSTER: Table = &[
     ("membership", "catalog clock ids peer planted raft routes"),
     // Any member can propose declarations: they are forwarded.
-    ("catalog", "forward ids machine meta planted raft"),
+    ("catalog", "forward ids machine meta peer planted raft"),
     ("forward", "ids machine peer raft routes"),
     ("routes", "ids raft"),
     ("raft", "fs ids machine peer planted threads wal"),

@@ -150,9 +150,10 @@ impl Machine for CatalogMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::{MemberCommand, SUPPORTED_STORE_VERSION};
+    use crate::catalog::MemberCommand;
     use crate::fs::MemoryFs;
     use crate::ids::NodeId;
+    use crate::peer::SUPPORTED_STORE_VERSION;
     use std::path::Path;
 
     #[test]

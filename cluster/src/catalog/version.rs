@@ -16,9 +16,7 @@ use super::replica::{MemberCommand, MemberPhase};
 use super::state::CatalogState;
 use crate::ids::NodeId;
 use crate::machine::NewerVersion;
-
-/// The newest store version that this build supports. It supports all lower ones, too.
-pub const SUPPORTED_STORE_VERSION: u32 = 1;
+use crate::peer::SUPPORTED_STORE_VERSION;
 
 /// Refuses a store version that this build does not support.
 pub(super) fn check_supported(version: u32) -> Result<(), NewerVersion> {

@@ -9,13 +9,11 @@ use super::listen::listen;
 use super::overview::{Overview, overview};
 use super::status::status;
 use super::steps::{Replica, Step, next_step};
-use crate::catalog::{
-    Catalog, CatalogCommand, CatalogState, MemberCommand, ReportedAddresses, SUPPORTED_STORE_VERSION,
-};
+use crate::catalog::{Catalog, CatalogCommand, CatalogState, MemberCommand, ReportedAddresses};
 use crate::clock::{self, Clock};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
-use crate::peer::Peers;
 use crate::peer::proto::MemberLoad;
+use crate::peer::{Peers, SUPPORTED_STORE_VERSION};
 use crate::raft::{RangeHost, RangeProgress};
 use crate::routes::{MemberStatus, Routes};
 use futures::future::join_all;

@@ -1,12 +1,12 @@
 //! Hello: how nodes introduce themselves.
 
+use super::SUPPORTED_STORE_VERSION;
 use super::caller_check::{CallerCheck, PROTOCOL_NEWEST, PROTOCOL_OLDEST, common_version};
 use super::dial::{PeerError, Peers};
 use super::leadership::LeadershipFeed;
 use super::proto::membership_client::MembershipClient;
 use super::proto::membership_server::Membership;
 use super::proto::{HelloReply, HelloRequest, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
-use crate::catalog::SUPPORTED_STORE_VERSION;
 use crate::ids::NodeId;
 use bytes::Bytes;
 use futures::stream::BoxStream;
