@@ -49,10 +49,16 @@ impl fmt::Debug for Content {
     }
 }
 
+/// Like `Vec::resize`, which sets one byte at a time in a test build.
+fn resize(file: &mut Vec<u8>, len: usize) {
+    file.truncate(len);
+    file.extend_from_slice(&vec![0; len - file.len()]);
+}
+
 fn overwrite(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if file.len() < end {
-        file.resize(end, 0);
+        resize(file, end);
     }
     file[offset..end].copy_from_slice(bytes);
 }
@@ -68,7 +74,7 @@ impl Content {
             match change {
                 Change::SetLen(len) => {
                     if random.random() {
-                        self.durable.resize(len, 0);
+                        resize(&mut self.durable, len);
                     }
                 }
                 Change::Write { offset, bytes } => {
@@ -91,7 +97,7 @@ impl Content {
     pub fn end_sync(&mut self, succeeded: bool) {
         for change in self.unsynced.drain(..).filter(|_| succeeded) {
             match change {
-                Change::SetLen(len) => self.durable.resize(len, 0),
+                Change::SetLen(len) => resize(&mut self.durable, len),
                 Change::Write { offset, bytes } => overwrite(&mut self.durable, offset, &bytes),
             }
         }
@@ -164,8 +170,10 @@ impl File for MemoryFile {
         if count_down(&mut state.faults.write_error) {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
-        let mut bytes: Vec<u8> = bufs.iter().flat_map(|buf| buf.iter().copied()).collect();
-        if state.faults.short_writes && bytes.len() > 1 {
+        let mut bytes = bufs.iter().map(|buf| &**buf).collect::<Vec<_>>().concat();
+        let end = offset as usize + bytes.len();
+        let is_atomic = end <= self.content.lock().bytes.len() && offset as usize % SECTOR + bytes.len() <= SECTOR;
+        if state.faults.short_writes && bytes.len() > 1 && !is_atomic {
             let n = state.random.random_range(1..=bytes.len());
             bytes.truncate(n);
         }
@@ -199,7 +207,7 @@ impl File for MemoryFile {
         self.alive(state)?;
         self.check_capacity(state, len as usize)?;
         let content = &mut *self.content.lock();
-        content.bytes.resize(len as usize, 0);
+        resize(&mut content.bytes, len as usize);
         content.unsynced.push(Change::SetLen(len as usize));
         Ok(())
     }
