@@ -77,6 +77,15 @@ groups:
           description: Lower a topic's retention, delete records, drop a topic or enlarge the disk.
           runbook: docs/operations.md#when-the-disk-is-full
 
+      - alert: TessaridbDamagedSegments
+        expr: tessaridb_damaged_segments > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged segments that it could not repair."
+          description: Its log names the files and the reason. Check its disk, and that the other copies are up.
+          runbook: docs/operations.md#respond-to-an-alert
+
       - alert: TessaridbDiskAlmostFull
         expr: tessaridb_disk_free_bytes < 10 * tessaridb_disk_headroom_bytes
         for: 10m

@@ -37,7 +37,9 @@ mod read;
 mod readers;
 mod remote;
 mod remote_wait;
+mod repair;
 mod retention;
+mod scrub;
 mod snapshot;
 mod topics;
 mod wakeups;
@@ -66,7 +68,7 @@ use wakeups::Wakeups;
 
 pub use append::AppendTotals;
 pub use batch_run::{BatchQuery, BatchRun};
-pub use checkpoint::{forget_range, given_up, log_checkpoints, range_marker};
+pub use checkpoint::{forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use cluster::peer::proto::Position;
 pub use declare::{DeclarationTarget, LiveMembers};
 pub use fetch::{FetchFrom, Fetched};
@@ -326,6 +328,8 @@ impl Broker {
         });
         tokio::spawn(retention::run(Arc::downgrade(&broker), broker.stop.clone()));
         tokio::spawn(compaction::run(Arc::downgrade(&broker), broker.stop.clone()));
+        let scrubber = scrub::run(Arc::downgrade(&broker.logs), broker.metrics.clone());
+        tokio::spawn(broker.stop.clone().run_until_cancelled_owned(scrubber));
         broker.serve_members();
         broker
     }

@@ -91,6 +91,7 @@ pub enum Task {
     Certs(Certs),
     Ready(Ready),
     Status(Status),
+    Check(Check),
     UnsafeRecover(UnsafeRecover),
     Connect(Connect),
 }
@@ -104,9 +105,17 @@ pub struct Connect {
     pub arguments: Vec<OsString>,
 }
 
+/// Verify every file in the folder of a stopped node, and change nothing: status 0 if all are sound, 1 if not.
+#[derive(Clone, Debug, Args)]
+pub struct Check {
+    /// Folder of the stopped node.
+    #[arg(value_name = "PATH")]
+    pub path: PathBuf,
+}
+
 /// Continue a store from this stopped node alone, after a majority of its members was lost for good.
 ///
-/// UNSAFE: data that only the lost members had is gone, even if it was acknowledged. Without --lost nothing is changed:
+/// UNSAFE: data that only the lost members had is gone, even if it was acknowledged. Without a flag nothing is changed:
 /// the command prints what this node holds of each range, to compare it with other surviving nodes.
 #[derive(Clone, Debug, Args)]
 pub struct UnsafeRecover {
@@ -117,6 +126,11 @@ pub struct UnsafeRecover {
     /// A member whose folder is lost for good: its name or node id. Can be repeated.
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub lost: Vec<String>,
+
+    /// Take the write-ahead log and the checkpoint as they are, although the log's end or an anchor is lost. Only for the
+    /// last copy: the writes at the lost end are given up.
+    #[arg(long)]
+    pub accept_files: bool,
 }
 
 /// Check whether a node is ready: status 0 if it is, 1 if it is not or can't be reached.

@@ -26,8 +26,10 @@ mod partition;
 mod piece;
 mod reader;
 mod recovery;
+mod repair;
 mod rewrite;
 mod scan;
+mod scrub;
 mod segment;
 mod shared;
 mod tail;
@@ -42,6 +44,8 @@ pub use compaction::Compaction;
 pub use logs::Logs;
 pub use partition::{ClientTraffic, PartitionLog};
 pub use piece::{Piece, Slice};
+pub use repair::{Repair, RepairStart};
+pub use scrub::Scrubbed;
 pub use shared::LogHealth;
 
 use crate::record::{BatchHeader, HEADER_LEN, empty_batch};
@@ -145,6 +149,8 @@ pub struct LogCheckpoint {
     pub segment: Option<Offset>,
     /// Its length in bytes.
     pub segment_len: u64,
+    /// Append time of its last batch, which reveals an index that has lost entries. `i64::MAX` if unknown.
+    pub last_append_ms: i64,
     /// Leader epochs with their start offsets, oldest first.
     pub epochs: Vec<(i32, Offset)>,
     /// The segments with extents: base offset, and how many more bytes readers get than the segment file has.

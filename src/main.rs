@@ -50,6 +50,14 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             println!("ready");
         }
         Some(Task::Status(status)) => return show_status(status),
+        Some(Task::Check(what)) => {
+            let faults = node::check(config, &what.path)?;
+            faults.iter().for_each(|fault| println!("{fault}"));
+            if !faults.is_empty() {
+                return Ok(1);
+            }
+            println!("all files are sound");
+        }
         Some(Task::UnsafeRecover(what)) => print!("{}", node::recover(what)?),
         Some(Task::Connect(connect)) => return Err(become_connector(connect)),
         None if config.is_node() => node::run(config)?,

@@ -69,6 +69,8 @@ metrics! {
         disk_headroom_bytes: Gauge,
         /// 1 while records are refused because the disk is full.
         disk_full: Gauge,
+        /// Segments of this member that are known to be damaged, and not yet repaired.
+        damaged_segments: Gauge,
         /// Size of the write-ahead log, from the oldest entry that is still needed.
         write_ahead_log_bytes: Gauge,
         /// Time that a write to the write-ahead log takes, without its sync.
@@ -109,6 +111,14 @@ metrics! {
         compaction_removed_bytes: Counter,
         /// Compactions of a partition on this member that failed.
         compaction_failures: Counter,
+        /// Bytes of this member's records that the scrubber has verified.
+        scrubbed_bytes: Counter,
+        /// Times that the scrubber has verified all records of this member.
+        scrub_rounds: Counter,
+        /// Damaged segments of this member that were repaired from other copies.
+        repaired_segments: Counter,
+        /// Bytes that repairs fetched from other copies.
+        repair_fetched_bytes: Counter,
         /// Records appended.
         appended_records: Counter,
         /// Batches appended.
@@ -424,7 +434,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 10 + 8 + 9 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 11 + 8 + 13 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! The composition root: starts all modules in order, and stops them in the opposite order.
 //!
 //! ```text
-//!   folder, lock, node id -> write-ahead log -> metadata store -> system range -> catalog
-//!     -> partition logs -> broker -> peers -> join the store -> sign-in -> data ranges -> groups -> TessariQL
-//!     -> protocol servers -> ready
+//!   folder, lock, node id -> write-ahead log -> metadata store -> partition logs -> system range -> catalog
+//!     -> broker -> peers -> join the store -> sign-in -> data ranges -> groups -> TessariQL -> protocol servers -> ready
 //! ```
 //!
 //! A node with an empty folder may be a member that lost its disk. So before anything is opened, `bootstrap` decides
 //! whether the node may create a store. A node without declarations joins another store on request: everything is
-//! stopped, the folder is emptied, and the node starts again and waits for that store's catalog.
+//! stopped, the folder is emptied, and the node starts again and waits for that store's catalog. A member with a
+//! damaged folder takes the same path: see `rejoin`.
 //!
 //! To stop: transfer leadership, report "not ready", refuse new connections, finish running requests, close ranges and
 //! files.
@@ -16,6 +16,7 @@
 mod adoption;
 mod advertise;
 mod bootstrap;
+mod check;
 mod cluster_metrics;
 mod collector;
 mod folder;
@@ -26,16 +27,19 @@ mod peering;
 mod ports;
 pub mod ranges;
 mod recover;
+mod rejoin;
 mod script;
 mod serve;
 mod settings;
+mod storage;
 mod topic_metrics;
 
+pub use check::check;
 pub use recover::recover;
 pub use script::shell;
 
 use crate::auth::{Auth, AuthConfig};
-use crate::broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, admit, log_checkpoints};
+use crate::broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, admit};
 use crate::config::Config;
 use crate::groups::Coordinator;
 use crate::http;
@@ -50,13 +54,14 @@ use cluster::membership::Membership;
 use cluster::peer::SUPPORTED_STORE_VERSION;
 use cluster::raft::{ProposeError, Range, RangeHost, Start};
 use cluster::routes::Routes;
-use folder::{Folder, metadata_store, node_id, write_ahead_log};
+use folder::{Folder, identify};
 use load::LoadMeter;
 use peering::{ClusterLinks, PeerPort, Peering};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use storage::{Storage, mark_damage};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -105,16 +110,13 @@ impl Node {
         reason: &http::NotReadyReason,
     ) -> anyhow::Result<Self> {
         let Folder { files, dir, lock } = Folder::claim(config)?;
-        // First finish an interrupted adoption. Open the log before the id: a node with an id but no log has lost its
-        // log.
+        // First finish an interrupted adoption.
         let adopted = adoption::adopted(&*files, &dir)?;
-        let wal = write_ahead_log(&*files, &dir)?;
-        let id = node_id(&*files, &dir, config.node_id)?;
+        let id = identify(&*files, &dir, config.node_id).map_err(mark_damage)?;
         let peering = port.map(|port| Peering::new(port, id, adopted));
-        let settings = settings::host(config);
         let peers = peering.as_ref().map(|peering| peering.peers.clone());
-        let host = RangeHost::open_with_peers(files.clone(), &wal, id, settings, peers.clone()).await?;
-        let meta = metadata_store(files.clone(), &dir, &host)?;
+        let storage = Storage::open(files.clone(), &dir, id, config, peers.clone()).await;
+        let Storage { host, meta, logs } = storage.map_err(mark_damage)?;
 
         if let Some(peering) = &peering {
             let mut all = CatalogMachine::open(meta.clone())?;
@@ -127,12 +129,6 @@ impl Node {
         let system = host.start(SYSTEM_RANGE, Box::new(machine), start).await?;
         let catalog = Catalog::new(source, system.clone());
 
-        ranges::remove_rest(&host, &meta).await?;
-        let logs = Logs::open(
-            files.clone(),
-            settings::log(config, &dir, &host),
-            log_checkpoints(&meta)?,
-        )?;
         let routes = Routes::new(id);
         routes.follow(&system);
         let forward = Forward::new(ForwardParts {
@@ -193,7 +189,7 @@ impl Node {
             max_message_bytes: config.kafka.max_message_bytes,
             kafka_database: config.kafka.kafka_database.clone(),
         };
-        let load = LoadMeter::start(host.clone(), clock, &broker);
+        let load = LoadMeter::start(host.clone(), &logs, clock, &broker);
         if let Some(membership) = &membership {
             membership.report_load(load.source());
         }

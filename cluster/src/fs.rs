@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   wal, meta, partition logs ---> FileSystem ---> Disk      (std + libc)
+//!                                             |--> Overlay   (keeps all changes in memory)
 //!                                             \--> MemoryFs  (feature `testing`: faults, crashes)
 //! ```
 //!
 //! All calls block. After a crash, the following survives:
 //!
 //! * bytes and length of a file: as of its last successful `sync_data`; of later changes any part, in any order;
+//! * a write over existing bytes within one sector of 512 bytes: all of it or nothing;
 //! * names (create, rename, remove): as of the last `sync_dir` of their directory; of later changes any prefix.
 //!
 //! A [`VolumeSync`] syncs all files and directories. After an error of any sync, earlier writes may be lost even though
@@ -16,6 +18,7 @@
 mod disk;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
+mod overlay;
 mod pages;
 #[cfg(test)]
 mod tests;
@@ -23,6 +26,7 @@ mod tests;
 pub use disk::Disk;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryFs;
+pub use overlay::Overlay;
 pub use pages::{PAGE, Pages};
 
 use std::fmt::Debug;
@@ -213,15 +217,28 @@ pub fn replace(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<(
     let mut name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
     name.push(".tmp");
     let draft = dir.join(name);
-    match fs.remove(&draft) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
+    remove_if_exists(fs, &draft)?;
     let file = fs.create(&draft)?;
     file.write_all_at(content, 0)?;
     file.sync_data()?;
     fs.rename(&draft, path)?;
     fs.sync_dir(dir)
+}
+
+/// Whether a file or a directory exists.
+pub fn exists(fs: &dyn FileSystem, path: &Path) -> io::Result<bool> {
+    let entries = fs.list(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
+    Ok(entries
+        .iter()
+        .any(|entry| path.file_name() == Some(entry.name.as_ref())))
+}
+
+/// Removes a file, if it exists.
+pub fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
+    match fs.remove(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Reads a whole file. `InvalidData` if it is longer than `limit` bytes.

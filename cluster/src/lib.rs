@@ -13,6 +13,7 @@
 //!   fs: the only code that touches files (real, and faulty in memory for tests)
 //! ```
 
+mod anchor;
 pub mod catalog;
 pub mod clock;
 pub mod forward;

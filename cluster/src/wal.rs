@@ -39,9 +39,11 @@ mod writer;
 
 pub use extents::{Extent, Extents};
 pub use group::GroupLog;
+pub use recover::reset_anchor;
 pub use segment::Space;
 
-use crate::fs::FileSystem;
+use crate::anchor::{Anchor, AnchorPoint};
+use crate::fs::{self, FileSystem};
 use crate::histogram::DurationHistogram;
 use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
@@ -244,6 +246,26 @@ struct WalShared {
 }
 
 impl Wal {
+    /// Begins a new log in the empty folder `dir`, durably. From now on, [`Self::check_exists`] notices if all of it is
+    /// lost.
+    pub fn create(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+        files.create_dir(dir)?;
+        Anchor::create(files, dir, AnchorPoint::first()).map(drop)
+    }
+
+    /// Checks that [`Self::open`] would not take the log in `dir` for a new one.
+    ///
+    /// # Errors
+    /// [`OpenError::Corrupt`] if its anchor or its folder is missing.
+    pub fn check_exists(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
+        for path in [dir, &Anchor::path(dir)] {
+            if !fs::exists(files, path)? {
+                return Err(OpenError::Corrupt(format!("{} is missing", path.display())));
+            }
+        }
+        Ok(())
+    }
+
     /// Opens the log in `dir`, creating it if missing, and recovers all groups. Blocks while reading.
     pub fn open(files: Arc<dyn FileSystem>, dir: &Path, config: WalConfig) -> Result<Self, OpenError> {
         if !(64 << 10..2 << 30).contains(&config.segment_bytes) {
@@ -252,7 +274,12 @@ impl Wal {
             ));
         }
         files.create_dir(dir)?;
-        let Recovered { segments, tail, groups } = recover::recover(files, dir, &config)?;
+        let Recovered {
+            segments,
+            tail,
+            anchor,
+            groups,
+        } = recover::recover(files, dir, &config)?;
         let shared = Arc::new(WalShared {
             config,
             segments: Arc::new(segments),
@@ -267,7 +294,7 @@ impl Wal {
             times: WalTimes::default(),
             fatal: watch::channel(None).0,
         });
-        *shared.writer.lock() = Some(Writer::new(shared.clone(), tail, groups)?);
+        *shared.writer.lock() = Some(Writer::new(shared.clone(), tail, anchor, groups)?);
         let writing = shared.clone();
         let thread = threads::spawn("wal", move || writing.run_writer())?;
         Ok(Self {

@@ -4,7 +4,7 @@
 //!   table            key                                      value
 //!   range_markers    range u32                                the range's marker
 //!   partition_logs   range u32 | topic u64 | index u32        version u8 | log_start i64 | log_end i64 | segment i64 (-1: none)
-//!                                                             | segment_len u64 | count u32 | count x (epoch i32 | offset i64)
+//!                                                             | segment_len u64 | last_append_ms i64 | count u32 | count x (epoch i32 | offset i64)
 //!                                                             | if it has extents: count u32 | count x (segment i64 | bytes u64)
 //!   producers        range u32 | topic u64 | index u32        version u8 | producer table
 //!   positions        range u32 | namespace u32 | reader       version u8 | the reader's positions and, for a group, its metadata
@@ -15,13 +15,15 @@
 //! Each write is atomic, and its rows belong to the applied index in the range's marker. A row that a write leaves out
 //! has not changed since the write before. All integers are big-endian.
 
+use super::command::RangeCommand;
 use super::encoding::{BinaryValue, Malformed, decode, get_bytes, put_bytes};
 use super::positions::{Positions, Reader};
 use super::producers::ProducerTable;
-use crate::log::LogCheckpoint;
+use crate::log::{LogCheckpoint, Logs};
 use bytes::Bytes;
-use cluster::ids::{NamespaceId, PartitionId, RangeId, TopicId};
+use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::meta::{Change, MetaError, MetaStore};
+use cluster::raft::RangeHost;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use tokio_util::sync::CancellationToken;
@@ -39,13 +41,14 @@ const SNAPSHOT_VERSION: u8 = 2;
 const STATE: [&str; 4] = [LOGS, PRODUCERS, POSITIONS, DROPPED];
 
 impl BinaryValue for LogCheckpoint {
-    const MIN_LEN: usize = 40;
+    const MIN_LEN: usize = 48;
 
     fn put(&self, out: &mut Vec<u8>) {
         self.log_start.put(out);
         self.log_end.put(out);
         self.segment.put(out);
         self.segment_len.put(out);
+        self.last_append_ms.put(out);
         self.epochs.put(out);
         self.extent_bytes.put(out);
     }
@@ -56,6 +59,7 @@ impl BinaryValue for LogCheckpoint {
             log_end: BinaryValue::get(input)?,
             segment: BinaryValue::get(input)?,
             segment_len: BinaryValue::get(input)?,
+            last_append_ms: BinaryValue::get(input)?,
             epochs: BinaryValue::get(input)?,
             extent_bytes: BinaryValue::get(input)?,
         })
@@ -153,6 +157,21 @@ pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoi
     let rows = meta.scan(LOGS, &[])?.into_iter();
     rows.map(|(key, value)| Ok((partition_of(&key)?, versioned(&value).map_err(MetaError::corrupt)?)))
         .collect()
+}
+
+/// Repeats the deletions of records since the last checkpoints, without starting the ranges. Afterwards the logs have a
+/// file for each of their offsets, unless it is lost.
+pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
+    for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
+        host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {
+            if let Ok(RangeCommand::TrimLogStart(trims)) = RangeCommand::decode(&command.head) {
+                let stored = trims.into_iter().filter_map(|(id, to)| Some((logs.get(id)?, to)));
+                stored.for_each(|(log, to)| log.trim(to));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Collects the rows of one checkpoint.

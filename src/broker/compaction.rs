@@ -2,16 +2,23 @@
 //!
 //! Every member compacts its own copy, so copies may have different gaps. Only tombstones need coordination. A member
 //! that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the deleted
-//! key for ever. So a tombstone stays until every member of the range has compacted past it.
+//! key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
+//! that has left the range and not yet deleted it, because that member may return.
+//!
+//! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
+//! they were written, which a read barrier on the catalog proves.
+//!
+//! The same task repairs damaged segments, because both replace segments.
 
 use super::Broker;
 use super::ranges::{LocalRange, partitions_of};
+use super::repair;
 use super::retention::ROLLS;
 use crate::log::{Compaction, Offset, PartitionLog};
-use cluster::catalog::{Cleanup, Topic};
-use cluster::ids::{PartitionId, RangeId};
+use cluster::catalog::{Cleanup, MemberPhase, Topic};
+use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::threads;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,13 +37,18 @@ const MAX_KEYS: usize = 900_000;
 /// Most bytes read per second, so that clients keep most of the disk.
 const BYTES_PER_SECOND: f64 = 200e6;
 
+/// The answer for [`PartitionLog::compacted_end`] of a member without a copy.
+const NO_COPY: Offset = -1;
+
 pub(super) async fn run(broker: Weak<Broker>, stop: CancellationToken) {
     let Some(interval) = broker.upgrade().map(|b| b.config.retention_interval.min(INTERVAL)) else {
         return;
     };
     let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
+    let mut repairs = repair::Repairs::default();
     while stop.run_until_cancelled(sleep(interval)).await.is_some() {
         let Some(broker) = broker.upgrade() else { return };
+        stop.run_until_cancelled(repairs.run(&broker)).await;
         failed.retain(|_, at| at.elapsed() < BACKOFF);
         for (range, held) in broker.ranges.all().iter() {
             stop.run_until_cancelled(broker.compact_range(*range, held, &mut failed))
@@ -64,24 +76,44 @@ impl Broker {
             .filter(|(_, log)| log.has_expired_tombstones(self.passed_ms()));
         let expired = expired.map(|(id, _)| *id).collect();
         let everywhere = self.compacted_everywhere(range, held, expired).await;
-        for (id, log) in logs {
-            // The topic may have changed while earlier partitions were compacted.
-            let topic = self.catalog.view().topic_by_id(id.topic).cloned();
-            let Some(topic) = topic.filter(|topic| topic.cleanup.policy.compacts() && !failed.contains_key(&id)) else {
+        let rules = |id: PartitionId, up_to| {
+            let topic = self.compacted_topic(id)?;
+            Some(self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(0)))
+        };
+        let mut due = Vec::new();
+        for (id, log) in logs.into_iter().filter(|(id, _)| !failed.contains_key(id)) {
+            let Some(topic) = self.compacted_topic(id) else {
                 continue;
             };
-            let rules = self.compaction_rules(&topic, everywhere.get(&id).copied().unwrap_or(0));
-            let segment_ms = topic.cleanup.segment_ms.unwrap_or(Cleanup::SEGMENT_MS);
-            let max_age_ms = segment_ms.min(rules.max_lag_ms.unwrap_or(u64::MAX));
-            log.roll_if(self.now_ms(), Some(max_age_ms), topic.cleanup.segment_bytes);
-            if !log.may_compact(&rules) {
+            let cleanup = &topic.cleanup;
+            let segment_ms = cleanup.segment_ms.unwrap_or(Cleanup::SEGMENT_MS);
+            let max_age_ms = segment_ms.min(cleanup.max_lag_ms.unwrap_or(u64::MAX));
+            log.roll_if(self.now_ms(), Some(max_age_ms), cleanup.segment_bytes);
+            let up_to = log.log_end();
+            let Some(rules) = rules(id, up_to).filter(|rules| log.may_compact(rules)) else {
                 continue;
+            };
+            let planned = log.clone();
+            if threads::blocking(move || planned.is_compaction_due(&rules))
+                .await
+                .unwrap_or(false)
+            {
+                due.push((id, log, up_to));
             }
-            match self.compact(log, rules, held.clone()).await {
+        }
+        if !due.is_empty()
+            && let Err(error) = self.catalog.read_barrier().await
+        {
+            return tracing::info!(%range, %error, "compaction waits for the catalog");
+        }
+        for (id, log, up_to) in due {
+            // Read after the barrier, and again for each partition, because a pass takes time.
+            let Some(rules) = rules(id, up_to) else { continue };
+            match self.compact(log, rules, held).await {
                 Ok(removed) => drop(self.metrics.compaction_removed_bytes.inc_by(removed)),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    tracing::warn!(topic = topic.name, partition = id.index, %error, "compaction failed, will retry");
+                    tracing::warn!(partition = %id, %error, "compaction failed, will retry");
                     self.metrics.compaction_failures.inc();
                     failed.insert(id, Instant::now());
                 }
@@ -89,29 +121,45 @@ impl Broker {
         }
     }
 
-    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: Arc<LocalRange>) -> io::Result<u64> {
-        let (stop, logs) = (self.stop.clone(), self.logs.clone());
-        let compact = move || {
-            let reserve = reserve(logs.free_bytes()?, held.range.headroom());
-            log.compact(&rules, &|bytes| {
-                threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
-                match logs.free_bytes()? {
-                    _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
-                    free if free < reserve => Err(io::ErrorKind::StorageFull.into()),
-                    _ => Ok(()),
-                }
-            })
-        };
-        threads::blocking(compact).await?
+    /// The topic of a partition, if it is compacted now.
+    fn compacted_topic(&self, id: PartitionId) -> Option<Arc<Topic>> {
+        let topic = self.catalog.view().topic_by_id(id.topic).cloned();
+        topic.filter(|topic| topic.cleanup.policy.compacts())
     }
 
-    fn compaction_rules(&self, topic: &Topic, compacted_everywhere: Offset) -> Compaction {
+    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> io::Result<u64> {
+        let pace = self.rewrite_pace(held).await?;
+        threads::blocking(move || log.compact(&rules, &pace)).await?
+    }
+
+    /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when the
+    /// node stops or disk space runs out.
+    pub(super) async fn rewrite_pace(
+        &self,
+        held: &LocalRange,
+    ) -> io::Result<impl Fn(usize) -> io::Result<()> + Clone + Send + use<>> {
+        let (stop, logs, range) = (self.stop.clone(), self.logs.clone(), held.range.clone());
+        let measured = logs.clone();
+        let reserve = threads::blocking(move || measured.free_bytes().map(|free| reserve(free, range.headroom())));
+        let reserve = reserve.await??;
+        Ok(move |bytes: usize| {
+            threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
+            match logs.free_bytes()? {
+                _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
+                free if free < reserve => Err(io::ErrorKind::StorageFull.into()),
+                _ => Ok(()),
+            }
+        })
+    }
+
+    fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {
         let cleanup = &topic.cleanup;
         // Retention deletes whole segments, so merging must not make them too large for it.
         let share = |limit: Option<u64>| limit.filter(|_| cleanup.policy.deletes()).map(|limit| limit / ROLLS);
         let tombstone_ms = cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
         Compaction {
             now_ms: self.passed_ms(),
+            up_to,
             min_dirty_ratio: cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO),
             min_lag_ms: cleanup.min_lag_ms.unwrap_or(0),
             max_lag_ms: cleanup.max_lag_ms,
@@ -124,7 +172,7 @@ impl Broker {
         }
     }
 
-    /// The offsets up to which all members of the range have compacted these partitions. Empty if a member does not
+    /// The offsets up to which all copies of these partitions are compacted. Empty if a member does not
     /// answer.
     async fn compacted_everywhere(
         &self,
@@ -135,37 +183,43 @@ impl Broker {
         if partitions.is_empty() {
             return HashMap::new();
         }
-        let members = || {
-            // Raft knows the members that are leaving, and the catalog those that will join.
-            let (mut members, catalog) = (held.range.members(), self.catalog.view());
-            members.extend(
-                catalog
-                    .ranges()
-                    .filter(|row| row.id == range)
-                    .flat_map(|row| &row.voters),
-            );
-            members.remove(&self.node);
+        let replicas = self.replicas(range, held);
+        let mut queried = replicas.clone();
+        let catalog = self.catalog.view();
+        let members = catalog.members().filter(|member| member.phase == MemberPhase::Joined);
+        queried.extend(
             members
-        };
-        let queried = members();
+                .filter_map(|member| member.node)
+                .filter(|node| *node != self.node),
+        );
         let mut least: Vec<Offset> = partitions.iter().map(|id| self.compacted_end(*id)).collect();
-        for node in &queried {
-            let Some(ends) = self.compacted_ends_remote(*node, &partitions).await else {
+        for node in queried {
+            let Some(ends) = self.compacted_ends_remote(node, &partitions).await else {
                 return HashMap::new();
             };
-            least
-                .iter_mut()
-                .zip(ends)
-                .for_each(|(least, end)| *least = end.min(*least));
+            for (least, end) in least.iter_mut().zip(ends) {
+                // A replica without a copy is about to fetch one.
+                if end != NO_COPY || replicas.contains(&node) {
+                    *least = end.min(*least);
+                }
+            }
         }
-        match members() == queried {
-            true => partitions.into_iter().zip(least).collect(),
-            false => HashMap::new(),
+        if self.replicas(range, held) != replicas {
+            return HashMap::new();
         }
+        partitions.into_iter().zip(least).collect()
     }
 
-    /// See [`PartitionLog::compacted_end`].
+    /// The other members of a range. Raft knows those that are leaving, and the catalog those that will join.
+    pub(super) fn replicas(&self, range: RangeId, held: &LocalRange) -> BTreeSet<NodeId> {
+        let mut replicas = held.range.members();
+        replicas.extend(self.catalog.view().range(range).iter().flat_map(|row| &row.voters));
+        replicas.remove(&self.node);
+        replicas
+    }
+
+    /// See [`PartitionLog::compacted_end`]. [`NO_COPY`] without a log.
     pub(super) fn compacted_end(&self, id: PartitionId) -> Offset {
-        self.logs.get(id).map_or(0, |log| log.compacted_end())
+        self.logs.get(id).map_or(NO_COPY, |log| log.compacted_end())
     }
 }

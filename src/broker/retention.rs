@@ -46,16 +46,28 @@ impl Broker {
             for topic in topics.into_iter().filter(|topic| catalog.was_dropped(*topic)) {
                 self.drop_in_range(range, topic).await;
             }
-            let (catalog, logs) = (catalog.clone(), self.logs.clone());
-            // Reads index files, so run it on a blocking thread.
-            let expired = cluster::threads::blocking(move || expired(&catalog, &logs, range, now_ms)).await;
-            for trims in expired.unwrap_or_default().chunks(TRIMS) {
+            if self.expired(range, now_ms).await.is_empty() {
+                continue;
+            }
+            // This node may not know yet that a retention was raised.
+            if let Err(error) = self.catalog.read_barrier().await {
+                tracing::info!(%range, %error, "retention waits for the catalog");
+                continue;
+            }
+            for trims in self.expired(range, now_ms).await.chunks(TRIMS) {
                 if let Err(error) = self.trim(range, trims.to_vec()).await {
                     tracing::info!(%range, %error, "retention failed, will retry");
                     break;
                 }
             }
         }
+    }
+
+    async fn expired(&self, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
+        let (catalog, logs) = (self.catalog.view(), self.logs.clone());
+        // Reads index files, so run it on a blocking thread.
+        let expired = cluster::threads::blocking(move || expired(&catalog, &logs, range, now_ms));
+        expired.await.unwrap_or_default()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   a pass over the partitions of a fetch, DiskAccess::Avoid --> all in memory: answer
-//!     ^                  some cold: warm() reads and verifies them on a blocking thread
+//!     ^                  some cold: warm() reads them on a blocking thread
 //!     +---------------------+
 //! ```
 //!
@@ -40,7 +40,7 @@ pub struct ColdRead {
 }
 
 impl Broker {
-    /// Loads the data of these reads into the page cache and verifies its checksums, on a blocking thread.
+    /// Loads the data of these reads into the page cache, on a blocking thread.
     pub async fn warm(&self, reads: Vec<ColdRead>) {
         // The semaphore is never closed.
         let Ok(_turn) = self.cold_reads.acquire().await else {

@@ -33,6 +33,8 @@ const READ_BYTES: usize = 1 << 20;
 pub struct Compaction {
     /// The time since the epoch.
     pub now_ms: i64,
+    /// Segments that end behind this offset are left alone.
+    pub up_to: Offset,
     /// The share of dirty bytes from which a pass is due, 0 to 1.
     pub min_dirty_ratio: f64,
     /// Segments with a younger record are left alone.
@@ -97,8 +99,15 @@ impl KeyTable {
 
 impl PartitionLogState {
     fn compacted_end(&self) -> Offset {
-        let ends = self.segments.iter().map(|segment| segment.marks.compacted_end);
-        ends.max().unwrap_or(0)
+        let mut end = 0;
+        for (number, segment) in self.segments.iter().enumerate() {
+            end = segment.marks.compacted_end.max(end);
+            // Later segments may be compacted further, if a repair has brought old records back into this one.
+            if end < self.segment_end(number) {
+                break;
+            }
+        }
+        end
     }
 
     fn candidates(&self, rules: &Compaction) -> Vec<Candidate> {
@@ -113,7 +122,7 @@ impl PartitionLogState {
                 .is_some_and(|first| rules.removes(first, self.log_end)),
         });
         candidates
-            .take_while(|segment| segment.end <= self.checkpoint_end)
+            .take_while(|segment| segment.end <= self.checkpoint_end.min(rules.up_to))
             .collect()
     }
 }
@@ -147,6 +156,11 @@ impl PartitionLog {
             || segments.iter().any(|s| s.has_removable_tombstone)
     }
 
+    /// Whether [`Self::compact`] has work. Blocks on index files.
+    pub fn is_compaction_due(self: &Arc<Self>, rules: &Compaction) -> bool {
+        !CompactionPass::new(self, rules, &|_| Ok(())).plan().0.is_empty()
+    }
+
     /// Runs a pass if one is due, and returns the bytes saved. Blocks; calls must not overlap. `pace` is called with the
     /// size of each read. It may wait, and its error ends the pass.
     ///
@@ -154,32 +168,11 @@ impl PartitionLog {
     /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. A batch that can't be
     /// decoded is an error, too: its keys would outlive their tombstones. Segments rewritten before the error stay so.
     pub fn compact(self: &Arc<Self>, rules: &Compaction, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<u64> {
-        let mut segments = self.state.lock().candidates(rules);
-        let mut pass = CompactionPass {
-            log: self,
-            rules,
-            pace,
-            keys: KeyTable::default(),
-            end: self.compacted_end().max(self.log_start()),
-            log_end: self.log_end(),
-        };
-        if let Some(young) = segments.iter().position(|segment| pass.is_young(segment)) {
-            segments.truncate(young);
-        }
-        let is_overdue = |lag| {
-            self.append_ms(pass.end)
-                .is_some_and(|oldest| is_older(oldest, rules.now_ms, lag))
-        };
-        let min_ratio = match rules.max_lag_ms.is_some_and(is_overdue) {
-            true => 0.0,
-            false => rules.min_dirty_ratio,
-        };
-        match segments.last() {
-            Some(last) if is_dirty_enough(&segments, pass.end, min_ratio) => {
-                pass.read_keys(last.end)?;
-                segments.retain(|segment| segment.id.base < pass.end);
-            }
-            _ => segments.retain(|segment| segment.has_removable_tombstone),
+        let mut pass = CompactionPass::new(self, rules, pace);
+        let (mut segments, dirty_end) = pass.plan();
+        if let Some(dirty_end) = dirty_end {
+            pass.read_keys(dirty_end)?;
+            segments.retain(|segment| segment.id.base < pass.end);
         }
         let (mut rest, mut saved) = (&segments[..], 0);
         while !rest.is_empty() {
@@ -201,7 +194,42 @@ struct CompactionPass<'a> {
     log_end: Offset,
 }
 
-impl CompactionPass<'_> {
+impl<'a> CompactionPass<'a> {
+    fn new(log: &'a Arc<PartitionLog>, rules: &'a Compaction, pace: &'a dyn Fn(usize) -> io::Result<()>) -> Self {
+        Self {
+            log,
+            rules,
+            pace,
+            keys: KeyTable::default(),
+            end: log.compacted_end().max(log.log_start()),
+            log_end: log.log_end(),
+        }
+    }
+
+    /// The segments to rewrite, and the end of their dirty part. `None` if only tombstones are removed.
+    fn plan(&self) -> (Vec<Candidate>, Option<Offset>) {
+        let (log, rules) = (self.log, self.rules);
+        let mut segments = log.state.lock().candidates(rules);
+        if let Some(young) = segments.iter().position(|segment| self.is_young(segment)) {
+            segments.truncate(young);
+        }
+        let is_overdue = |lag| {
+            log.append_ms(self.end)
+                .is_some_and(|oldest| is_older(oldest, rules.now_ms, lag))
+        };
+        let min_ratio = if rules.max_lag_ms.is_some_and(is_overdue) {
+            0.0
+        } else {
+            rules.min_dirty_ratio
+        };
+        let dirty_end = segments.last().map(|last| last.end);
+        if is_dirty_enough(&segments, self.end, min_ratio) {
+            return (segments, dirty_end);
+        }
+        segments.retain(|segment| segment.has_removable_tombstone);
+        (segments, None)
+    }
+
     fn is_young(&self, segment: &Candidate) -> bool {
         let Compaction { now_ms, min_lag_ms, .. } = *self.rules;
         let is_old = |newest| is_older(newest, now_ms, min_lag_ms);

@@ -25,6 +25,12 @@ impl Epochs {
         }
     }
 
+    /// Epoch of the batch that begins at `offset`. The first batch may begin before the log start.
+    pub fn at(&self, offset: Offset) -> Option<i32> {
+        let begun = self.list.partition_point(|(_, first)| *first <= offset);
+        self.list.get(begun.saturating_sub(1)).map(|(epoch, _)| *epoch)
+    }
+
     /// Epoch of the newest batch.
     pub fn latest(&self) -> Option<i32> {
         self.list.last().map(|(epoch, _)| *epoch)

@@ -7,16 +7,23 @@
 //! The batch's checksum also reveals a damaged reference.
 
 use super::partition::PartitionLog;
-use super::scan::check_crc;
+use super::scan::compare_crc;
 use super::{Piece, ReadError};
 use crate::record::HEADER_LEN;
 use bytes::{Buf, Bytes};
 use cluster::fs::File;
 use cluster::wal::Extent;
+use crc_fast::{CrcAlgorithm, Digest};
 use std::io;
 use std::sync::Arc;
 
 pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
+
+/// Bytes per read while an extent is verified. They stay in the processor's cache.
+const VERIFY_STEP: usize = 128 << 10;
+
+/// A batch's checksum covers everything from this byte on.
+const CHECKED_FROM: usize = 21;
 
 const MAGIC_AT: usize = 16;
 const MAGIC: u8 = 0x82;
@@ -75,13 +82,15 @@ impl PartitionLog {
     pub(super) fn verify_extent(&self, reference: &Reference, file: &dyn File) -> Result<(), ReadError> {
         let Extent { position, len, .. } = reference.extent;
         let verify = || {
-            if u64::from(position) + u64::from(len) > file.len()? {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+            let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+            digest.update(&reference.head[CHECKED_FROM..]);
+            let mut buffer = vec![0; VERIFY_STEP.min(len as usize)];
+            for done in (0..len as usize).step_by(VERIFY_STEP) {
+                let step = &mut buffer[..VERIFY_STEP.min(len as usize - done)];
+                file.read_exact_at(step, u64::from(position) + done as u64)?;
+                digest.update(step);
             }
-            let mut batch = vec![0; HEADER_LEN + len as usize];
-            batch[..HEADER_LEN].copy_from_slice(&reference.head);
-            file.read_exact_at(&mut batch[HEADER_LEN..], position.into())?;
-            check_crc(&batch).map_err(io::Error::other)
+            compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)
         };
         verify().map_err(|error| self.damaged_extent(reference.extent, &error))
     }
@@ -104,7 +113,14 @@ impl PartitionLog {
     /// The offset below which the partition needs no extents. Compaction copies the batches that it keeps.
     pub(super) fn first_needed_extent(&self) -> super::Offset {
         let state = self.state.lock();
-        let rewritten = state.segments.iter().map_while(|segment| segment.rewrite).last();
-        rewritten.map_or(state.log_start, |rewrite| rewrite.end.max(state.log_start))
+        let mut needed = state.log_start;
+        for segment in &state.segments {
+            // A missing segment may have references, too.
+            match segment.rewrite.filter(|_| segment.base <= needed) {
+                Some(rewrite) => needed = needed.max(rewrite.end),
+                None => break,
+            }
+        }
+        needed
     }
 }

@@ -56,13 +56,19 @@ impl FileCache {
         if let Some(file) = self.opened(id) {
             return Ok(file);
         }
+        let file = self.open_again(id)?;
+        self.keep(id, &file);
+        Ok(file)
+    }
+
+    /// Opens a file by its name and checks its header, even if it is open already.
+    pub fn open_again(&self, id: FileId) -> io::Result<Arc<dyn File>> {
         let path = self.path(id);
         let file = self.with_room(|| self.fs.open(&path))?;
         let mut head = [0; FILE_HEADER as usize];
         file.read_exact_at(&mut head, 0)?;
         id.check_header(&head)
             .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display())))?;
-        self.keep(id, &file);
         Ok(file)
     }
 
@@ -90,6 +96,11 @@ impl FileCache {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             done => done,
         }
+    }
+
+    /// Truncates a file, whatever its header says.
+    pub fn cut(&self, id: FileId, len: u64) -> io::Result<()> {
+        self.with_room(|| self.fs.open(&self.path(id)))?.set_len(len)
     }
 
     /// Renames a file. That is durable after [`Self::sync_dir`].

@@ -95,6 +95,26 @@ impl Logs {
         self.partitions.read().get(&id).cloned()
     }
 
+    /// The logs of all partitions, in the order of their ids.
+    pub fn all(&self) -> Vec<Arc<PartitionLog>> {
+        let mut all: Vec<_> = self.partitions.read().values().cloned().collect();
+        all.sort_by_key(|log| log.id);
+        all
+    }
+
+    /// One offset in each segment that is known to be damaged. Reads and [`PartitionLog::scrub`] find them.
+    pub fn damaged(&self) -> Vec<(Arc<PartitionLog>, Offset)> {
+        let known = self.shared.damaged.lock().clone();
+        let still_stored = |((id, segment), offset)| {
+            let log = self.get(id).filter(|log| log.log_start() <= offset);
+            if log.is_none() {
+                self.shared.damaged.lock().remove(&(id, segment));
+            }
+            Some((log?, offset))
+        };
+        known.into_iter().filter_map(still_stored).collect()
+    }
+
     /// Removes a partition and deletes its files in the background. Readers that hold pieces are not affected. The same
     /// id may store records again only after a checkpoint without it is durable.
     pub fn drop_partition(&self, id: PartitionId) {

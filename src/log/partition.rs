@@ -182,6 +182,11 @@ impl PartitionLog {
         self.shared.appended(queue.then(|| self.clone()));
     }
 
+    /// The partition.
+    pub fn id(&self) -> PartitionId {
+        self.id
+    }
+
     /// First offset of the log.
     pub fn log_start(&self) -> Offset {
         self.state.lock().log_start
@@ -335,6 +340,9 @@ impl PartitionLog {
             log_end: state.log_end,
             segment: last.map(|s| s.base),
             segment_len: last.map_or(0, |s| s.len),
+            last_append_ms: last
+                .and_then(|s| s.times)
+                .map_or(i64::MAX, |times| times.last_append_ms),
             epochs: state.epochs.list.clone(),
             extent_bytes: with_extents.map(|s| (s.base, s.extent_bytes)).collect(),
         }

@@ -1,13 +1,13 @@
 //! Reads whole batches from segment files and the tail. No lock is held during file access.
 //!
-//! Data that this process wrote is served unverified while it stays in the page cache. All other data is verified once,
-//! on its first read, and the verified ranges are remembered. Clients check every batch anyway.
+//! Each read of a file verifies the batches that it returns. An earlier check proves nothing: the system may have
+//! dropped the pages since, and read them again for another reader. Many clients check no checksum.
 
+use super::epochs::Epochs;
 use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::{Cursor, PartitionLog, PartitionLogState};
 use super::scan::{BatchLocation, BatchScanner, Damage, WINDOW};
-use super::segment::ByteRanges;
 use super::{Offset, Piece, ReadError, Slice};
 use cluster::fs::File;
 use std::sync::Arc;
@@ -30,8 +30,7 @@ pub(super) struct SegmentView {
     /// Number of entries in the index file. `pending` has the rest.
     pub indexed: u64,
     pending: Vec<IndexEntry>,
-    own_from: u64,
-    verified: ByteRanges,
+    epochs: Epochs,
 }
 
 /// Why a read of a file ended.
@@ -40,7 +39,7 @@ enum Stop {
     End,
     /// No more batches are admitted.
     Full,
-    /// The next batch must be read from the disk or verified first.
+    /// The next batch must be read from the disk first.
     Cold,
 }
 
@@ -63,15 +62,17 @@ impl PartitionLogState {
             end: (segment.written, end),
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
             pending: segment.pending.clone(),
-            own_from: segment.own_from,
-            verified: segment.verified.clone(),
+            epochs: self.epochs.clone(),
         })
     }
 }
 
 impl SegmentView {
-    fn is_verified(&self, batch: &BatchLocation) -> bool {
-        batch.position >= self.own_from || self.verified.covers(batch.position, batch.end())
+    /// How far into the file a read of `bytes` from position `start` on may get.
+    fn reach(&self, start: u64, bytes: usize) -> u64 {
+        // The index finds an earlier batch, and a read looks at the header of the next batch, too.
+        let len = bytes.saturating_add(2 * WINDOW) as u64;
+        start.saturating_add(len).min(self.end.0)
     }
 
     /// The part of the index file that is needed to find the requested offset: (from, to). `None` if its position is
@@ -90,12 +91,12 @@ impl PartitionLog {
         Ok(slice.unwrap_or_default())
     }
 
-    /// [`Self::read`] for async workers: returns what is in memory and verified. `None` if that is nothing.
+    /// [`Self::read`] for async workers: returns what is in memory. `None` if that is nothing.
     pub fn read_warm(&self, from: Offset, max_bytes: usize, first_whole: bool) -> Result<Option<Slice>, ReadError> {
         self.read_if(from, max_bytes, first_whole, false)
     }
 
-    /// Loads and verifies what [`Self::read_warm`] then returns. Blocks on the disk.
+    /// Loads what [`Self::read_warm`] then returns. Blocks on the disk.
     pub fn warm(&self, from: Offset, max_bytes: usize) {
         // On an error, the next read meets it again and reports it.
         let _ = self.read(from, max_bytes, true);
@@ -115,8 +116,8 @@ impl PartitionLog {
                 }
             }
         };
-        // The read may have skipped bytes that `is_warm` needs: those of batches that were verified earlier, and those
-        // behind references, which take less space than `max_bytes`.
+        // The read may have skipped bytes that `is_warm` needs: those behind references, which take less space than
+        // `max_bytes`.
         if let Some(range) = view.index_range() {
             load(FileKind::Index, range);
         }
@@ -139,19 +140,22 @@ impl PartitionLog {
                 return Err(out_of_range(&state, from));
             }
         }
-        if let Err(error @ ReadError::Storage { .. }) = &read {
-            tracing::error!(partition = %self.id, %error, "stored records can't be read");
-        }
-        read
+        read.map_err(|(offset, error)| {
+            if let ReadError::Storage { .. } = error {
+                self.note_damage(offset, &error);
+            }
+            error
+        })
     }
 
+    /// An error has the offset at which the read failed. That is behind `from` if fillers lie between.
     fn read_segments(
         &self,
         from: Offset,
         max_bytes: usize,
         first_whole: bool,
         may_wait: bool,
-    ) -> Result<Option<Slice>, ReadError> {
+    ) -> Result<Option<Slice>, (Offset, ReadError)> {
         let mut slice = Slice {
             next: from,
             ..Slice::default()
@@ -160,7 +164,7 @@ impl PartitionLog {
             let view = {
                 let state = &mut *self.state.lock();
                 if slice.bytes == 0 && !state.dropped && !(state.log_start..=state.log_end).contains(&from) {
-                    return Err(out_of_range(state, from));
+                    return Err((from, out_of_range(state, from)));
                 }
                 let full = slice.bytes >= max_bytes && !(first_whole && slice.bytes == 0);
                 if full || !(state.log_start..state.log_end).contains(&slice.next) {
@@ -185,7 +189,7 @@ impl PartitionLog {
                 Ok(Stop::Cold) => return Ok((slice.bytes > 0).then_some(slice)),
                 // Return the good data. The next read, from the damaged batch on, reports the error.
                 Err(_) if slice.bytes > 0 => return Ok(Some(slice)),
-                Err(error) => return Err(error),
+                Err(error) => return Err((slice.next, error)),
             }
         }
     }
@@ -200,8 +204,10 @@ impl PartitionLog {
         may_wait: bool,
     ) -> Result<Stop, ReadError> {
         let file = self.open_segment(view.id)?;
-        let mut scanner = BatchScanner::new(&*file, self.seek(view), view.end);
-        let (mut added, mut end, mut verified_from) = (0, 0, None);
+        let start = self.seek(view);
+        let mut scanner = BatchScanner::new(&*file, start, view.end);
+        scanner.read_ahead_to(view.reach(start.0, max_bytes.saturating_sub(slice.bytes)));
+        let (mut added, mut end) = (0, 0);
         let stop = loop {
             // The next header may lie far behind the bytes that are known to be in memory.
             if slice.bytes > 0 && slice.bytes >= max_bytes {
@@ -213,7 +219,9 @@ impl PartitionLog {
             if batch.last < view.at {
                 continue;
             }
-            if !batch.is_filler {
+            if batch.is_filler {
+                scanner.verify(&batch).map_err(|damage| self.damaged(view.id, damage))?;
+            } else {
                 if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, max_bytes, first_whole) {
                     break Stop::Full;
                 }
@@ -221,29 +229,21 @@ impl PartitionLog {
                     break Stop::Cold;
                 }
             }
-            if !view.is_verified(&batch) {
-                verified_from.get_or_insert(batch.position);
-            }
             slice.next = batch.last + 1;
             (added, end) = (added + 1, batch.end());
         };
         if added > 0 {
-            let state = &mut *self.state.lock();
             let cursor = Cursor {
                 offset: slice.next,
                 segment: view.id,
                 position: end,
             };
-            state.set_cursor(view.at, cursor);
-            if let (Some(from), Some(segment)) = (verified_from, state.segment(view.id)) {
-                // Later bytes were not verified. They must be, once they are read back from the disk.
-                segment.verified.add(from, end.min(view.own_from));
-            }
+            self.state.lock().set_cursor(view.at, cursor);
         }
         Ok(stop)
     }
 
-    /// Adds a batch of the segment `file` to `slice`. Returns `false` if that needs the disk, unless the caller
+    /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if that needs the disk, unless the caller
     /// `may_wait`.
     fn add_batch(
         &self,
@@ -254,30 +254,27 @@ impl PartitionLog {
         slice: &mut Slice,
         may_wait: bool,
     ) -> Result<bool, ReadError> {
-        let is_verified = view.is_verified(batch);
-        if !is_verified && !may_wait {
-            return Ok(false);
+        let damaged = |damage| self.damaged(view.id, damage);
+        // The batch's checksum leaves this field out.
+        if let Some(epoch) = view.epochs.at(batch.base).filter(|epoch| *epoch != batch.leader_epoch) {
+            let (position, why) = (
+                batch.position,
+                format!("leader epoch {}, expected {epoch}", batch.leader_epoch),
+            );
+            return Err(damaged(Damage { position, why }));
         }
         if let Some(reference) = &batch.reference {
             let Some(file) = self.open_extent(reference.extent, may_wait)? else {
                 return Ok(false);
             };
-            if !is_verified || !reference.is_cached(&*file) {
-                if is_verified {
-                    self.left_page_cache(view.id);
-                }
-                if !may_wait {
-                    return Ok(false);
-                }
-                self.verify_extent(reference, &*file)?;
+            if !may_wait && !reference.is_cached(&*file) {
+                return Ok(false);
             }
+            self.verify_extent(reference, &*file)?;
             reference.pieces(file).into_iter().for_each(|piece| slice.push(piece));
             return Ok(true);
         }
-        let damaged = |damage| self.damaged(view.id, damage);
-        if !is_verified {
-            scanner.verify(batch).map_err(damaged)?;
-        }
+        scanner.verify(batch).map_err(damaged)?;
         // Between fillers, each small batch would need a system call of its own.
         slice.push(match view.id.rewrite.is_some() && batch.size < WINDOW {
             true => Piece::Memory(scanner.load(batch).map_err(damaged)?),
@@ -290,13 +287,6 @@ impl PartitionLog {
         Ok(true)
     }
 
-    /// Notes that bytes of a segment are read back from the disk. They must be verified.
-    fn left_page_cache(&self, id: SegmentId) {
-        if let Some(segment) = self.state.lock().segment(id) {
-            segment.own_from = segment.own_from.max(segment.written);
-        }
-    }
-
     /// Whether `bytes` of a segment from the requested offset on are likely in memory.
     fn is_warm(&self, view: &SegmentView, bytes: usize) -> bool {
         let is_cached = |kind, (from, to): (u64, u64)| {
@@ -304,19 +294,13 @@ impl PartitionLog {
             file.is_some_and(|file| file.is_cached(from, to.saturating_sub(from)))
         };
         let index_is_cached = view.index_range().is_none_or(|range| is_cached(FileKind::Index, range));
-        let is_warm = index_is_cached && is_cached(FileKind::Segment, self.segment_range(view, bytes));
-        if !is_warm {
-            self.left_page_cache(view.id);
-        }
-        is_warm
+        index_is_cached && is_cached(FileKind::Segment, self.segment_range(view, bytes))
     }
 
     /// The part of the segment file that a read of `bytes` from the requested offset on may touch: (from, to).
     fn segment_range(&self, view: &SegmentView, bytes: usize) -> (u64, u64) {
         let (start, _) = self.seek(view);
-        // The index finds an earlier batch, and a read looks at the header of the next batch, too.
-        let len = bytes.saturating_add(2 * WINDOW) as u64;
-        (start, start.saturating_add(len).min(view.end.0))
+        (start, view.reach(start, bytes))
     }
 
     /// Position and offset of a batch at or before the requested offset.

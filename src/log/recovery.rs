@@ -3,7 +3,7 @@
 //! A trim or the installation of a snapshot deletes files before the next checkpoint, and a replay repeats it. So the
 //! first segments of a log may be missing, or all of them. Until the replay has deleted their records, reads of these
 //! fail. If it never does, the files were lost. A missing active segment after an existing one, or one shorter than its
-//! checkpoint, is damage in any case: recovery fails.
+//! checkpoint, is damage in any case: recovery fails. Other damage is left to reads and repairs.
 //!
 //! Compaction replaces only segments that a checkpoint covers. If a crash leaves both, the new segment counts.
 
@@ -94,6 +94,8 @@ impl Listing {
             let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
             let is_needed = match rewrite {
                 Some(rewrite) => rewrite.end > log_start,
+                // A checkpoint without a segment for its records: the files were lost, and are back now.
+                None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
             };
             // An index without its segment is left over from a removal.
@@ -109,13 +111,19 @@ impl Listing {
                     return Err(damaged(files, id, &why));
                 }
                 if len > checkpoint.segment_len {
-                    files.open(id)?.set_len(checkpoint.segment_len)?;
+                    files.cut(id, checkpoint.segment_len)?;
                 }
-                open_active(files, id, (checkpoint.segment_len, log_end), indexed, index_interval)?
-            } else if len <= FILE_HEADER {
-                return Err(damaged(files, id, "empty"));
+                let end = (checkpoint.segment_len, log_end);
+                match open_active(files, id, end, checkpoint.last_append_ms, indexed, index_interval) {
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                        tracing::error!(%partition, %error, "the newest segment is damaged: appends go to a new one");
+                        Segment::found(base, checkpoint.segment_len, 0)
+                    }
+                    opened => opened?,
+                }
             } else {
-                Segment::found(base, len, indexed)
+                // If the file has lost even its header, reads report that.
+                Segment::found(base, len.max(FILE_HEADER), indexed)
             };
             segment.rewrite = rewrite;
             match rewrite {
@@ -217,11 +225,12 @@ fn corrupt(why: String) -> io::Error {
 }
 
 /// Opens the active segment, which ends at this position and offset. Truncates its index, and scans the batches after
-/// the last index entry.
+/// the last index entry. `InvalidData` if one of the two files is damaged.
 fn open_active(
     files: &FileCache,
     id: FileId,
     end: (u64, Offset),
+    last_append_ms: i64,
     indexed: u64,
     index_interval: u32,
 ) -> io::Result<Segment> {
@@ -231,24 +240,9 @@ fn open_active(
         kind: FileKind::Index,
         ..id
     };
-    let last = truncate_index(files, index_id, &mut segment)?.unwrap_or_else(|| {
-        tracing::warn!(
-            file = index_id.name(),
-            "the index is missing or damaged; rebuilt without append times"
-        );
-        // Treat the batches as new, so that retention keeps them.
-        let first = IndexEntry {
-            offset: id.segment.base,
-            position: FILE_HEADER,
-            append_ms: i64::MAX,
-            max_before: i64::MIN,
-        };
-        segment.pending.push(first);
-        first
-    });
-    if segment.indexed > 0 {
-        segment.first_append_ms = index::entry(files, index_id, 0).ok().map(|first| first.append_ms);
-    }
+    let last = truncate_index(files, index_id, &mut segment)?.filter(|last| last.append_ms == last_append_ms);
+    let last = last.ok_or_else(|| damaged(files, index_id, "missing, damaged or too short"))?;
+    segment.first_append_ms = index::entry(files, index_id, 0).ok().map(|first| first.append_ms);
     segment.last_entry = last.position;
     let file = files.open(id)?;
     let mut max_timestamp = last.max_before;

@@ -19,11 +19,10 @@ use std::sync::Arc;
 const BUFFER: usize = 256 << 10;
 
 /// A new segment in the making. Its files are deleted unless it is committed.
-pub(super) struct SegmentDraft<'a> {
-    log: &'a Arc<PartitionLog>,
+pub(super) struct SegmentDraft {
+    log: Arc<PartitionLog>,
     /// The first of the segments that it replaces.
     first: SegmentId,
-    /// The offset after the last batch so far.
     next: Offset,
     end: Offset,
     segment: Segment,
@@ -31,13 +30,13 @@ pub(super) struct SegmentDraft<'a> {
     committed: bool,
 }
 
-impl<'a> SegmentDraft<'a> {
+impl SegmentDraft {
     /// Begins the replacement of the segments `old`, at least one, which end before the offset `end`.
-    pub fn new(log: &'a Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> io::Result<Self> {
+    pub fn new(log: &Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> io::Result<Self> {
         let generations = old.iter().filter_map(|id| id.rewrite).map(|old| old.generation);
         let generation = generations.max().unwrap_or(0) + 1;
         let draft = Self {
-            log,
+            log: log.clone(),
             first: old[0],
             next: old[0].base,
             end,
@@ -56,12 +55,17 @@ impl<'a> SegmentDraft<'a> {
         Ok(draft)
     }
 
+    /// The offset after the last batch so far.
+    pub fn next(&self) -> Offset {
+        self.next
+    }
+
     /// Adds a batch, and fillers for the offsets before it.
     pub fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
         self.fill(batch.base_offset, batch.append_ms);
         self.add(batch);
         match self.buffer.len() >= BUFFER {
-            true => self.log.shared.while_open(|| self.write()),
+            true => self.log.shared.clone().while_open(|| self.write()),
             false => Ok(()),
         }
     }
@@ -103,7 +107,8 @@ impl<'a> SegmentDraft<'a> {
         self.fill(self.end, append_ms);
         self.segment.close(self.end);
         self.segment.marks = marks;
-        let (log, shared) = (self.log, &self.log.shared);
+        let log = self.log.clone();
+        let shared = &log.shared;
         let [draft, name] = [FileKind::Draft, FileKind::Segment].map(|kind| log.file(self.segment.id(), kind));
         shared.while_open(|| {
             self.write()?;
@@ -153,9 +158,9 @@ impl<'a> SegmentDraft<'a> {
     }
 }
 
-impl Drop for SegmentDraft<'_> {
+impl Drop for SegmentDraft {
     fn drop(&mut self) {
-        let (log, id) = (self.log, self.segment.id());
+        let (log, id) = (&self.log, self.segment.id());
         for kind in [FileKind::Draft, FileKind::Index]
             .into_iter()
             .filter(|_| !self.committed)

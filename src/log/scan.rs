@@ -20,6 +20,7 @@ pub(super) struct BatchLocation {
     pub base: Offset,
     pub last: Offset,
     pub max_timestamp: i64,
+    pub leader_epoch: i32,
     /// The batch has no records: see [`StampedBatch::fillers`](super::StampedBatch::fillers).
     pub is_filler: bool,
     /// Set if the records are in the write-ahead log.
@@ -44,7 +45,12 @@ pub(super) struct Damage {
 
 /// Verifies the checksum of a whole batch. The error says what is wrong.
 pub(super) fn check_crc(batch: &[u8]) -> Result<(), String> {
-    match (record::batch_crc(batch), (&batch[17..]).get_u32()) {
+    compare_crc(batch, record::batch_crc(batch))
+}
+
+/// Compares a checksum with the one in a batch's header.
+pub(super) fn compare_crc(head: &[u8], crc: u32) -> Result<(), String> {
+    match (crc, (&head[17..]).get_u32()) {
         (crc, expected) if crc == expected => Ok(()),
         (crc, expected) => Err(format!("checksum {crc:08x}, but the batch header has {expected:08x}")),
     }
@@ -59,6 +65,8 @@ pub(super) struct BatchScanner<'a> {
     window_at: u64,
     /// Read size.
     ahead: usize,
+    /// Bytes behind this position are read only when they are needed.
+    ahead_to: u64,
 }
 
 impl<'a> BatchScanner<'a> {
@@ -71,7 +79,13 @@ impl<'a> BatchScanner<'a> {
             window: Vec::new(),
             window_at: 0,
             ahead: WINDOW,
+            ahead_to: end.0,
         }
+    }
+
+    /// Limits reading ahead to the part of the file that the caller expects in memory.
+    pub fn read_ahead_to(&mut self, position: u64) {
+        self.ahead_to = position;
     }
 
     /// Returns the next batch, or `None` at the end.
@@ -116,6 +130,7 @@ impl<'a> BatchScanner<'a> {
             base: expected,
             last: next - 1,
             max_timestamp: header.max_timestamp,
+            leader_epoch: header.leader_epoch,
             is_filler: header.record_count == 0 && len == HEADER_LEN as u64,
             reference,
             size,
@@ -140,8 +155,12 @@ impl<'a> BatchScanner<'a> {
     fn read(&mut self, position: u64, need: usize) -> Result<&[u8], Damage> {
         let window = self.window_at..=self.window_at + self.window.len() as u64;
         if !window.contains(&position) || !window.contains(&(position + need as u64)) {
-            let len = (need.max(self.ahead) as u64).min(self.end.0 - position);
-            self.window.resize(len as usize, 0);
+            let ahead = (self.ahead as u64).min(self.ahead_to.saturating_sub(position));
+            let len = ahead.max(need as u64).min(self.end.0 - position);
+            if self.window.len() < len as usize {
+                self.window = vec![0; len as usize];
+            }
+            self.window.truncate(len as usize);
             self.window_at = position;
             if let Err(error) = self.file.read_exact_at(&mut self.window, position) {
                 self.window.clear();

@@ -7,9 +7,6 @@
 use super::format::{CompactionMarks, FILE_HEADER, IndexEntry, Rewrite, SegmentId};
 use super::{Offset, StampedBatch};
 
-/// Maximal number of verified ranges per segment. Beyond it, the smallest is dropped and verified again when needed.
-const MAX_RANGES: usize = 32;
-
 #[derive(Default)]
 pub(super) struct Segment {
     /// Offset of the first record.
@@ -43,11 +40,6 @@ pub(super) struct Segment {
     pub index_dirty: bool,
     /// Write-back was started up to here.
     pub write_back_to: u64,
-    /// Bytes from here on were written by this process and stayed in the page cache, as far as known. Earlier bytes are
-    /// verified on their first read.
-    pub own_from: u64,
-    /// Verified ranges before `own_from`.
-    pub verified: ByteRanges,
 }
 
 /// A segment's newest append time and largest timestamp.
@@ -64,7 +56,6 @@ impl Segment {
             base,
             len: FILE_HEADER,
             write_back_to: FILE_HEADER,
-            own_from: FILE_HEADER,
             ..Self::default()
         }
     }
@@ -77,7 +68,6 @@ impl Segment {
             indexed,
             closed: true,
             write_back_to: len,
-            own_from: len,
             ..Self::new(base)
         }
     }
@@ -138,63 +128,5 @@ impl Segment {
     /// Whether everything is written and nothing can follow.
     pub fn is_settled(&self) -> bool {
         self.closed && self.written == self.len && self.pending.is_empty()
-    }
-}
-
-/// Sorted, disjoint byte ranges.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ByteRanges {
-    list: Vec<(u64, u64)>,
-}
-
-impl ByteRanges {
-    /// Whether `from..to` is covered.
-    pub fn covers(&self, from: u64, to: u64) -> bool {
-        self.list.iter().any(|(start, end)| *start <= from && to <= *end)
-    }
-
-    /// Adds `from..to`.
-    pub fn add(&mut self, mut from: u64, mut to: u64) {
-        self.list.retain(|(start, end)| {
-            let apart = *end < from || *start > to;
-            if !apart {
-                from = from.min(*start);
-                to = to.max(*end);
-            }
-            apart
-        });
-        let at = self.list.partition_point(|(start, _)| *start < from);
-        self.list.insert(at, (from, to));
-        if self.list.len() > MAX_RANGES
-            && let Some(least) = (0..self.list.len()).min_by_key(|n| self.list[*n].1 - self.list[*n].0)
-        {
-            self.list.remove(least);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_merge() {
-        let mut ranges = ByteRanges::default();
-        assert!(!ranges.covers(10, 20));
-        ranges.add(10, 20);
-        ranges.add(30, 40);
-        assert_eq!(ranges.list, [(10, 20), (30, 40)]);
-        assert!(ranges.covers(10, 20) && ranges.covers(32, 33));
-        for (from, to) in [(5, 50), (9, 20), (15, 31), (30, 41), (20, 30)] {
-            assert!(!ranges.covers(from, to), "{from}..{to}");
-        }
-        ranges.add(20, 30);
-        assert_eq!(ranges.list, [(10, 40)]);
-        assert!(ranges.covers(15, 31));
-        for n in 0..100 {
-            ranges.add(100 + n * 10, 105 + n * 10);
-        }
-        assert_eq!(ranges.list.len(), MAX_RANGES);
-        assert!(ranges.list.contains(&(10, 40)));
     }
 }

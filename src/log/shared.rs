@@ -2,13 +2,14 @@
 //! threads.
 
 use super::LogConfig;
+use super::Offset;
 use super::files::FileCache;
 use super::format::SegmentId;
 use super::partition::PartitionLog;
 use cluster::ids::PartitionId;
 use cluster::threads::WakeSignal;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -47,6 +48,8 @@ pub(super) struct LogContext {
     pub config: LogConfig,
     pub files: FileCache,
     pub health: watch::Sender<LogHealth>,
+    /// Known damage: for each partition and segment's base offset, the first offset that can't be read.
+    pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
     /// One sync job at a time.
     pub syncing: Mutex<()>,
     /// Read while compaction touches files, so that closing can wait for it.
@@ -102,6 +105,7 @@ impl LogContext {
             config,
             files,
             health: watch::Sender::default(),
+            damaged: Mutex::default(),
             syncing: Mutex::default(),
             compacting: RwLock::default(),
             unwritten: AtomicUsize::new(0),

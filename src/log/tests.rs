@@ -5,6 +5,7 @@ mod damage;
 mod extents;
 mod faults;
 mod model;
+mod repair;
 mod small;
 mod store;
 

@@ -203,11 +203,15 @@ impl PartitionLog {
         let index = self.file(id, FileKind::Index);
         let last = view.indexed.checked_sub(1);
         let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
-        let last = last.unwrap_or_else(|| IndexEntry {
+        // Without the index's closing entry, the last append time is unknown. The next segment's first one is an upper
+        // bound. That also holds if a segment between the two is lost, whose records must not expire with this one.
+        let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
+        let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
+        let last_append_ms = last_append_ms.unwrap_or(i64::MAX);
+        let last = last.unwrap_or(IndexEntry {
             offset: id.base,
             position: FILE_HEADER,
-            // Without an index, batches have no append time. The next segment's first one is an upper bound.
-            append_ms: self.append_ms(end).unwrap_or(i64::MAX),
+            append_ms: last_append_ms,
             max_before: i64::MIN,
         });
         let mut max_timestamp = last.max_before;
@@ -219,7 +223,7 @@ impl PartitionLog {
             }
         }
         let times = SegmentTimes {
-            last_append_ms: last.append_ms,
+            last_append_ms,
             max_timestamp,
         };
         if let Some(segment) = self.state.lock().segment(id) {

@@ -12,7 +12,7 @@ use super::partition::PartitionLog;
 use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, Slice, StampedBatch};
-use crate::record::{BatchHeader, split_batches};
+use crate::record::split_batches;
 use bytes::{Buf, BufMut, Bytes};
 use std::io;
 use std::sync::Arc;
@@ -74,20 +74,13 @@ impl PartitionLog {
     /// # Errors
     ///
     /// `InvalidData` if the chunk does not continue the log. Valid batches before the damage are appended.
-    pub fn append_chunk(self: &Arc<Self>, mut chunk: Bytes, to: Offset) -> io::Result<Offset> {
-        let cut = |_| malformed("truncated");
-        if chunk.try_get_u8().map_err(cut)? != VERSION {
-            return Err(malformed("written by a newer version"));
-        }
-        let log_start = chunk.try_get_i64().map_err(cut)?;
-        let count = chunk.try_get_u32().map_err(cut)? as usize;
-        if count > chunk.len() / PER_BATCH {
-            return Err(malformed("a count that exceeds the input"));
-        }
-        let mut heads = chunk.split_to(count * PER_BATCH);
-        let first = match chunk.is_empty() {
-            true => log_start.min(to),
-            false => BatchHeader::parse(&chunk).map_err(malformed)?.base_offset,
+    pub fn append_chunk(self: &Arc<Self>, chunk: Bytes, to: Offset) -> io::Result<Offset> {
+        let (log_start, batches) = decode_chunk(chunk)?;
+        let mut batches = batches.peekable();
+        let first = match batches.peek() {
+            Some(Ok(batch)) => batch.base_offset,
+            Some(Err(_)) => self.log_end(),
+            None => log_start.min(to),
         };
         if first > self.log_end() && log_start > self.log_end() {
             // The next append begins there.
@@ -96,21 +89,15 @@ impl PartitionLog {
             (state.log_start, state.log_end) = (first, first);
             state.epochs = Epochs::default();
         }
-        for batch in split_batches(chunk) {
-            let (header, batch) = batch.map_err(malformed)?;
-            let log_end = self.log_end();
-            let next = header.base_offset.saturating_add(header.offset_count());
-            if header.base_offset != log_end || !(log_end + 1..=to).contains(&next) {
-                let why = format!(
-                    "offsets {}..{next}, expected {log_end} to {to} at most",
-                    header.base_offset
-                );
-                return Err(malformed(why));
+        for batch in batches {
+            let (batch, log_end) = (batch?, self.log_end());
+            let (base, next) = (batch.base_offset, batch.last_offset + 1);
+            if base != log_end || next > to {
+                return Err(malformed(format!(
+                    "offsets {base}..{next}, expected {log_end} to {to} at most"
+                )));
             }
-            check_crc(&batch).map_err(|why| malformed(format!("the batch at offset {log_end} has {why}")))?;
-            let append_ms = heads.try_get_i64().map_err(cut)?;
-            heads.advance(PER_BATCH - 8);
-            self.append(StampedBatch::stored(&header, &batch, append_ms));
+            self.append(batch);
         }
         Ok(self.log_end())
     }
@@ -122,6 +109,32 @@ impl PartitionLog {
         state.epochs = Epochs { list: epochs };
         state.epochs.trim(state.log_start);
     }
+}
+
+/// The log start of a chunk's sender, and the chunk's batches. Each is verified, and has at least one offset.
+pub(super) fn decode_chunk(mut chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io::Result<StampedBatch>>)> {
+    let cut = |_| malformed("truncated");
+    if chunk.try_get_u8().map_err(cut)? != VERSION {
+        return Err(malformed("written by a newer version"));
+    }
+    let log_start = chunk.try_get_i64().map_err(cut)?;
+    let count = chunk.try_get_u32().map_err(cut)? as usize;
+    if count > chunk.len() / PER_BATCH {
+        return Err(malformed("a count that exceeds the input"));
+    }
+    let mut heads = chunk.split_to(count * PER_BATCH);
+    let batches = split_batches(chunk).map(move |batch| {
+        let (header, batch) = batch.map_err(malformed)?;
+        let base = header.base_offset;
+        if base.checked_add(header.offset_count()).is_none_or(|next| next <= base) {
+            return Err(malformed(format!("the batch at offset {base} has invalid offsets")));
+        }
+        check_crc(&batch).map_err(|why| malformed(format!("the batch at offset {base} has {why}")))?;
+        let append_ms = heads.try_get_i64().map_err(cut)?;
+        heads.advance(PER_BATCH - 8);
+        Ok(StampedBatch::stored(&header, &batch, append_ms))
+    });
+    Ok((log_start, batches))
 }
 
 fn encode(log_start: Offset, batches: &[StampedBatch]) -> Bytes {
@@ -140,6 +153,6 @@ fn encode(log_start: Offset, batches: &[StampedBatch]) -> Bytes {
     out.into()
 }
 
-fn malformed(why: impl ToString) -> io::Error {
+pub(super) fn malformed(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }

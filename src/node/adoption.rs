@@ -7,11 +7,13 @@
 //! The file is one line of text: magic, version, state (`joining` until the folder is empty, then `joined`), the
 //! store's id, and the CRC-32C of the text before it.
 
-use super::folder::{META, with_checksum};
+use super::folder::{META, META_ANCHOR, with_checksum};
+use super::storage::damage;
 use anyhow::Context;
 use cluster::catalog::Catalog;
 use cluster::fs::{self, FileSystem};
 use cluster::ids::NodeId;
+use cluster::wal::Wal;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,47 +29,78 @@ fn line(step: &str, store: Uuid) -> String {
 }
 
 /// The store with other members that this folder belongs to; `None` for a single-node store. Completes an interrupted
-/// adoption.
+/// adoption. A damaged file counts as a missing one: the catalog knows the store, too, and [`record_store`] writes it
+/// again.
 pub(super) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
+    match read(files, dir) {
+        Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),
+        Ok(found) => Ok(found.map(|(_, store)| store)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(%error, "ignoring the file with the store's id");
+            Ok(None)
+        }
+        Err(error) => Err(error).with_context(|| dir.join(FILE).display().to_string()),
+    }
+}
+
+/// Fails if the file is damaged.
+pub(super) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    read(files, dir).map(drop)
+}
+
+/// The state and the store in the file. `None` if it is missing.
+fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, Uuid)>> {
     let path = dir.join(FILE);
     let text = match fs::read(files, &path, 256) {
-        Ok(text) => String::from_utf8_lossy(&text).into_owned(),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(e).with_context(|| path.display().to_string()),
+        text => String::from_utf8_lossy(&text?).into_owned(),
     };
-    let mut words = text.strip_prefix(MAGIC).unwrap_or_default().split_whitespace();
-    let (step, store) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    match Uuid::try_parse(store) {
-        Ok(store) if line(JOINED, store) == text => Ok(Some(store)),
-        Ok(store) if line(JOINING, store) == text => {
-            adopt(files, dir, store)?;
-            Ok(Some(store))
-        }
-        _ => anyhow::bail!("{} is damaged, or of another version ({step})", path.display()),
-    }
+    let store = text.rsplit(' ').nth(1).and_then(|store| Uuid::try_parse(store).ok());
+    let mut lines = store.into_iter().flat_map(|store| [(JOINED, store), (JOINING, store)]);
+    let found = lines.find(|(step, store)| line(step, *store) == text);
+    found
+        .map(Some)
+        .ok_or_else(|| damage(format!("{} is damaged", path.display())))
 }
 
 /// Whether the folder contains a store that the node created itself.
 pub(super) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = files.list(dir).with_context(|| dir.display().to_string())?;
-    Ok(entries.iter().any(|entry| entry.name == META))
+    Ok(entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
 }
 
 /// Empties a folder, so that its node can join `store`. No process may have the folder open.
 pub(super) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
     let path = dir.join(FILE);
     fs::replace(files, &path, line(JOINING, store).as_bytes())?;
-    files.remove_dir(&dir.join("wal"))?;
-    // Create an empty log: a node without this folder would count as one that lost its log.
-    files.create_dir(&dir.join("wal"))?;
-    files.remove_dir(&dir.join("topics"))?;
-    match files.remove(&dir.join(META)) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e.into()),
-        Ok(()) | Err(_) => {}
+    for folder in ["wal", "topics"] {
+        empty(files, &dir.join(folder))?;
+    }
+    Wal::create(files, &dir.join("wal"))?;
+    for name in [META, META_ANCHOR] {
+        fs::remove_if_exists(files, &dir.join(name))?;
     }
     files.sync_dir(dir)?;
     fs::replace(files, &path, line(JOINED, store).as_bytes())?;
     Ok(())
+}
+
+/// Removes the content of a folder, durably. The folder stays, because it may be a mount point or a link to another
+/// disk.
+fn empty(files: &dyn FileSystem, folder: &Path) -> io::Result<()> {
+    let entries = match files.list(folder) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries.iter().filter(|entry| entry.name != "lost+found") {
+        let path = folder.join(&entry.name);
+        if entry.is_dir {
+            files.remove_dir(&path)
+        } else {
+            files.remove(&path)
+        }?;
+    }
+    files.sync_dir(folder)
 }
 
 /// Writes the `cluster` file of a node that created its store, once the store has other members. Run it in its own
@@ -127,7 +160,7 @@ mod tests {
         let files = folder();
         assert_eq!(adopted(&files, Path::new("/d")).unwrap(), None);
         adopt(&files, Path::new("/d"), STORE).unwrap();
-        assert_eq!(names(&files), ["cluster", "node", "wal"]);
+        assert_eq!(names(&files), ["cluster", "node", "topics", "wal", "wal.anchor"]);
         assert_eq!(adopted(&files, Path::new("/d")).unwrap(), Some(STORE));
     }
 
@@ -136,16 +169,27 @@ mod tests {
         let files = folder();
         fs::replace(&files, Path::new("/d/cluster"), line(JOINING, STORE).as_bytes()).unwrap();
         assert_eq!(adopted(&files, Path::new("/d")).unwrap(), Some(STORE));
-        assert_eq!(names(&files), ["cluster", "node", "wal"]);
+        assert_eq!(names(&files), ["cluster", "node", "topics", "wal", "wal.anchor"]);
     }
 
     #[test]
-    fn a_damaged_file_is_refused() {
+    fn a_log_on_another_disk_stays_there() {
+        let (dir, other_disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(other_disk.path(), dir.path().join("wal")).unwrap();
+        std::fs::write(other_disk.path().join("00000000.wal"), "old").unwrap();
+        adopt(&fs::Disk, dir.path(), STORE).unwrap();
+        assert_eq!(dir.path().join("wal").read_link().unwrap(), other_disk.path());
+        assert_eq!(other_disk.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_damaged_file_empties_nothing() {
         let files = folder();
         let mut bad = line(JOINED, STORE);
         bad.replace_range(30..31, "z");
         fs::replace(&files, Path::new("/d/cluster"), bad.as_bytes()).unwrap();
-        assert!(adopted(&files, Path::new("/d")).is_err());
+        assert!(verify(&files, Path::new("/d")).is_err());
+        assert_eq!(adopted(&files, Path::new("/d")).unwrap(), None);
         assert_eq!(names(&files).len(), 5, "nothing is removed");
     }
 }

@@ -10,7 +10,7 @@
 //! ```
 
 use super::adoption;
-use super::folder::{Folder, node_id, write_ahead_log};
+use super::folder::{Folder, identify};
 use super::peering::{PeerPort, Peering, named};
 use crate::config::Config;
 use crate::http::NotReadyReason;
@@ -39,8 +39,7 @@ pub(super) async fn settle(
     if adoption::adopted(files, dir)?.is_some() || (claimed.is_none() && adoption::has_begun(files, dir)?) {
         return Ok(());
     }
-    write_ahead_log(files, dir)?;
-    let id = node_id(files, dir, config.node_id)?;
+    let id = identify(files, dir, config.node_id)?;
     let waiting = Peering::new(port.share()?, id, None).wait(id)?;
     let claim = async {
         match claimed {

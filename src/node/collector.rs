@@ -26,6 +26,7 @@ impl Node {
             node.disk_free_bytes.set(space.free as i64);
             node.disk_headroom_bytes.set(space.headroom as i64);
             node.disk_full.set(space.full.into());
+            node.damaged_segments.set(logs.damaged().len() as i64);
             node.write_ahead_log_bytes.set(host.log_span() as i64);
             let [arriving, requests, responses] = budget.usage();
             for (name, (used, limit)) in [

@@ -1,18 +1,20 @@
 //! The folder of a store: its format number, its lock, and the node's id.
 
+use super::storage::damage;
 use crate::config::Config;
 use anyhow::Context;
 use cluster::fs::{self, Disk, FileSystem};
 use cluster::ids::NodeId;
-use cluster::meta::MetaStore;
+use cluster::meta::{Change, MetaStore};
 use cluster::raft::RangeHost;
+use cluster::wal::Wal;
 use std::cmp::Ordering;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 /// The folder of a store, locked by this process.
 pub struct Folder {
@@ -39,8 +41,13 @@ impl Folder {
         Self::claim_at(dir)
     }
 
-    /// Like [`Self::claim`], for any folder.
-    pub fn claim_at(dir: &Path) -> anyhow::Result<Self> {
+    /// Like [`Self::claim`], for any folder that has a store.
+    pub fn claim_existing(dir: &Path) -> anyhow::Result<Self> {
+        anyhow::ensure!(is_store(&Disk, dir)?, "{} has no node", dir.display());
+        Self::claim_at(dir)
+    }
+
+    fn claim_at(dir: &Path) -> anyhow::Result<Self> {
         check_format(dir)?;
         let dir = dir.to_path_buf();
         let files: Arc<dyn FileSystem> = Arc::new(Disk);
@@ -70,7 +77,10 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(e) => return Err(e).with_context(|| format!("can't read {}", dir.display())),
     };
-    if entries.iter().any(|entry| entry.name == NODE) {
+    if entries
+        .iter()
+        .any(|entry| entry.name == NODE || AFTER_NODE.contains(&&*entry.name))
+    {
         return Ok(true);
     }
     match entries.iter().find(|entry| !BEFORE_NODE.contains(&&*entry.name)) {
@@ -87,80 +97,119 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
 const NODE: &str = "node";
 /// Entries that a folder may have before its first node: leftovers of an interrupted first start, and those of a new
 /// file system.
-const BEFORE_NODE: [&str; 4] = ["lock", "wal", "node.tmp", "lost+found"];
+const BEFORE_NODE: [&str; 6] = ["lock", "wal", "wal.anchor", "wal.anchor.tmp", "node.tmp", "lost+found"];
+/// Files that a folder has only if it had a node.
+const AFTER_NODE: [&str; 3] = ["cluster", META, META_ANCHOR];
 
-/// Creates the write-ahead log's folder for a new node. Call it before the node gets its id.
+/// The id of the folder's node. A new folder gets an empty write-ahead log, and then `wanted` or a random id.
 ///
 /// # Errors
-/// The node has an id but no log. Without its log it would forget its data and its votes.
-pub fn write_ahead_log(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<PathBuf> {
-    let wal = dir.join("wal");
-    let entries = files.list(dir).with_context(|| dir.display().to_string())?;
-    let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-    if has("wal") {
-        return Ok(wal);
+/// As [`existing_node_id`], or the id differs from `wanted`.
+pub fn identify(files: &dyn FileSystem, dir: &Path, wanted: Option<NodeId>) -> anyhow::Result<NodeId> {
+    if !is_store(files, dir)? {
+        let id = wanted.unwrap_or_else(NodeId::random);
+        Wal::create(files, &dir.join("wal"))?;
+        replace_node_id(files, dir, id, None)?;
+        return Ok(id);
     }
-    anyhow::ensure!(
-        !has(NODE),
-        "{} is missing. It had this node's latest data and votes. Restore it, or drop the node from \
-         its store and start it on an empty folder",
-        wal.display()
-    );
-    files.create_dir(&wal)?;
-    files.sync_dir(dir)?;
-    Ok(wal)
+    let ids = read_node(files, dir)?;
+    if let Some(wanted) = wanted.filter(|wanted| !ids.contains(wanted)) {
+        anyhow::bail!("{} holds node {}, not {wanted}", dir.display(), ids[0]);
+    }
+    Ok(ids[0])
+}
+
+/// The id of the node that a folder has.
+///
+/// # Errors
+/// Damage: the id can't be read, or the write-ahead log is missing. Without its log, the node would forget its data and
+/// its votes.
+pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<NodeId> {
+    Ok(read_node(files, dir)?[0])
+}
+
+/// The node's id, and the one that `--node-id` may name in its place.
+fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
+    let path = dir.join(NODE);
+    let content = match fs::read(files, &path, MAX_NODE_BYTES) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            return Err(damage(format!("{} is missing", path.display())).into());
+        }
+        content => content.with_context(|| path.display().to_string())?,
+    };
+    let ids = parse_node(dir, &content)?.ok_or_else(|| damage(format!("{} is damaged", path.display())))?;
+    Wal::check_exists(files, &dir.join("wal"))?;
+    Ok(ids)
+}
+
+/// Gives the folder another id. `configured`: the value of `--node-id`, which stays valid for this folder.
+pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
+    let line = node_line(FORMAT, [id, configured.unwrap_or(id)]);
+    fs::replace(files, &dir.join(NODE), line.as_bytes())
 }
 
 /// The file with the metadata store.
 pub const META: &str = "meta.redb";
+/// The anchor of the metadata store.
+pub const META_ANCHOR: &str = "meta.anchor";
 
 /// Opens the metadata store. A new node gets a new one.
 ///
 /// # Errors
-/// The file is missing, but the write-ahead log no longer has the entries that its checkpoint covers.
-pub fn metadata_store(files: Arc<dyn FileSystem>, dir: &Path, host: &RangeHost) -> anyhow::Result<Arc<MetaStore>> {
+/// Damage: the store fails its checks or belongs to another node. Or it is missing, but the write-ahead log no longer
+/// has the entries that its checkpoint covers.
+pub fn metadata_store(
+    files: Arc<dyn FileSystem>,
+    dir: &Path,
+    host: &RangeHost,
+    node: NodeId,
+) -> anyhow::Result<Arc<MetaStore>> {
     let path = dir.join(META);
-    let entries = files.list(dir).with_context(|| dir.display().to_string())?;
-    anyhow::ensure!(
-        !host.needs_checkpoint() || entries.iter().any(|entry| entry.name == META),
-        "{} is missing. It had this node's last checkpoint. Restore it, or drop the node from its store and start it on \
-         an empty folder",
-        path.display()
-    );
+    if host.needs_checkpoint() && !fs::exists(&*files, &path)? {
+        return Err(damage(format!("{} is missing", path.display())).into());
+    }
     let meta = MetaStore::open(files, &path).with_context(|| path.display().to_string())?;
+    let id = node.0.to_be_bytes();
+    match meta.get(NODE, b"id")? {
+        None => meta.write(vec![Change::put(NODE, *b"id", id)])?,
+        Some(stored) if stored == id => {}
+        Some(_) => {
+            let why = format!(
+                "{} and {} belong to different nodes",
+                path.display(),
+                dir.join(NODE).display()
+            );
+            return Err(damage(why).into());
+        }
+    }
     Ok(Arc::new(meta))
 }
 
-/// The file has one line of text: magic, [`FORMAT`], id, and the CRC-32C of the text before it. Every format must keep
+/// The file has one line of text: magic, [`FORMAT`], two ids, and the CRC-32C of the text before it. Every format must keep
 /// the magic, the number and the checksum in their places, so that other builds can tell it from damage.
 const NODE_MAGIC: &str = "tessaridb-node";
 /// Most bytes that are read of the file.
 const MAX_NODE_BYTES: u64 = 4096;
 
-fn node_line(format: u32, id: NodeId) -> String {
-    with_checksum(format!("{NODE_MAGIC} {format} {id}"))
+fn node_line(format: u32, [id, configured]: [NodeId; 2]) -> String {
+    with_checksum(format!("{NODE_MAGIC} {format} {id} {configured}"))
 }
 
-/// The id in the content of the `node` file.
+/// The ids in the content of the `node` file. `None` if it is damaged.
 ///
 /// # Errors
-/// The content is damaged, or the folder has another format.
-fn parse_node(dir: &Path, content: &[u8]) -> anyhow::Result<NodeId> {
-    let damaged = || {
-        format!(
-            "{} is damaged. Restore it, or drop the node from its store and start it on an empty folder",
-            dir.join(NODE).display()
-        )
-    };
+/// The folder has another format.
+fn parse_node(dir: &Path, content: &[u8]) -> anyhow::Result<Option<[NodeId; 2]>> {
     let line = String::from_utf8_lossy(content);
-    let (format, id) = line
+    let fields = line
         .rsplit_once(' ')
         .filter(|(text, _)| with_checksum((*text).to_owned()) == line)
         .and_then(|(text, _)| text.strip_prefix(NODE_MAGIC)?.trim_start().split_once(' '))
-        .with_context(damaged)?;
-    let format: u32 = format.parse().ok().with_context(damaged)?;
+        .and_then(|(format, ids)| Some((format.parse::<u32>().ok()?, ids)));
+    let Some((format, ids)) = fields else { return Ok(None) };
+    let parse = |(id, configured): (&str, &str)| Some([id.parse().ok()?, configured.parse().ok()?]);
     let (age, advice) = match format.cmp(&FORMAT) {
-        Ordering::Equal => return id.parse().ok().with_context(damaged),
+        Ordering::Equal => return Ok(ids.split_once(' ').and_then(parse)),
         Ordering::Less => (
             "an older",
             "Start this build on an empty folder. To keep the data, serve the old folder with the build that wrote it, \
@@ -194,23 +243,6 @@ pub fn with_checksum(text: String) -> String {
     format!("{text} {crc:08x}\n")
 }
 
-/// The id in the folder, or a new one. Fails if it differs from `wanted`.
-pub fn node_id(files: &dyn FileSystem, dir: &Path, wanted: Option<NodeId>) -> anyhow::Result<NodeId> {
-    let path = dir.join(NODE);
-    match fs::read(files, &path, MAX_NODE_BYTES) {
-        Ok(content) => match (parse_node(dir, &content)?, wanted) {
-            (id, Some(wanted)) if wanted != id => anyhow::bail!("{} holds node {id}, not {wanted}", dir.display()),
-            (id, _) => Ok(id),
-        },
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let id = wanted.unwrap_or_else(NodeId::random);
-            fs::replace(files, &path, node_line(FORMAT, id).as_bytes())?;
-            Ok(id)
-        }
-        Err(e) => Err(e).with_context(|| path.display().to_string()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,7 +267,7 @@ mod tests {
             RangeHost::open(files.clone(), wal, NodeId(1), config).await.unwrap()
         };
         let host = open().await;
-        let meta = metadata_store(files.clone(), dir, &host).unwrap();
+        let meta = metadata_store(files.clone(), dir, &host, NodeId(1)).unwrap();
         let machine = Box::new(CatalogMachine::open(meta).unwrap());
         host.start(SYSTEM_RANGE, machine, Start::Bootstrap).await.unwrap();
         until("the log is purged", || host.needs_checkpoint()).await;
@@ -244,7 +276,9 @@ mod tests {
 
         files.remove(&dir.join(META)).unwrap();
         let host = open().await;
-        let refused = metadata_store(files.clone(), dir, &host).unwrap_err().to_string();
+        let refused = metadata_store(files.clone(), dir, &host, NodeId(1))
+            .unwrap_err()
+            .to_string();
         assert!(refused.starts_with("/d/meta.redb is missing"), "{refused}");
         let is_meta = |entry: &fs::DirEntry| entry.name == META;
         assert!(!files.list(dir).unwrap().iter().any(is_meta), "no empty one is made");
@@ -253,15 +287,23 @@ mod tests {
 
     #[test]
     fn a_node_that_lost_its_log_does_not_start() {
-        let dir = tempfile::tempdir().unwrap();
-        let wal = write_ahead_log(&Disk, dir.path()).unwrap();
-        assert!(wal.is_dir(), "before the id");
-        node_id(&Disk, dir.path(), None).unwrap();
-        assert_eq!(write_ahead_log(&Disk, dir.path()).unwrap(), wal);
-        std::fs::remove_dir(&wal).unwrap();
-        let refused = write_ahead_log(&Disk, dir.path()).unwrap_err().to_string();
-        assert!(refused.contains("wal is missing"), "{refused}");
-        assert!(!wal.exists());
+        for lost in ["wal", "wal.anchor"] {
+            let dir = tempfile::tempdir().unwrap();
+            identify(&Disk, dir.path(), None).unwrap();
+            std::fs::rename(dir.path().join(lost), dir.path().join("elsewhere")).unwrap();
+            let refused = identify(&Disk, dir.path(), None).unwrap_err().to_string();
+            assert!(refused.contains(&format!("{lost} is missing")), "{refused}");
+            assert!(!dir.path().join(lost).exists());
+        }
+    }
+
+    #[test]
+    fn a_replaced_node_accepts_its_configured_id_and_keeps_the_new_one() {
+        let (dir, configured) = (tempfile::tempdir().unwrap(), Some(NodeId(7)));
+        identify(&Disk, dir.path(), configured).unwrap();
+        replace_node_id(&Disk, dir.path(), NodeId(8), configured).unwrap();
+        assert_eq!(identify(&Disk, dir.path(), configured).unwrap(), NodeId(8));
+        assert!(identify(&Disk, dir.path(), Some(NodeId(9))).is_err());
     }
 
     #[test]
@@ -281,7 +323,7 @@ mod tests {
         drop(claim(&["--create"]).unwrap());
         drop(claim(&["--kafka", "127.0.0.1:0"]).unwrap());
         assert!(claim(&[]).is_err(), "nothing was opened there yet");
-        node_id(&Disk, &store, None).unwrap();
+        identify(&Disk, &store, None).unwrap();
         drop(claim(&[]).unwrap());
     }
 
@@ -301,7 +343,7 @@ mod tests {
     fn a_folder_of_another_format_is_refused_before_it_is_locked() {
         for (format, advice) in [(FORMAT - 1, "on an empty folder"), (FORMAT + 1, "Upgrade")] {
             let dir = tempfile::tempdir().unwrap();
-            std::fs::write(dir.path().join(NODE), node_line(format, NodeId(7))).unwrap();
+            std::fs::write(dir.path().join(NODE), node_line(format, [NodeId(7); 2])).unwrap();
             let refused = Folder::claim_at(dir.path()).map(drop).unwrap_err().to_string();
             assert!(
                 refused.contains(&format!("it has format {format}")) && refused.contains(advice),
@@ -314,10 +356,10 @@ mod tests {
     #[test]
     fn a_node_keeps_its_id_and_notices_damage() {
         let dir = tempfile::tempdir().unwrap();
-        let id = node_id(&Disk, dir.path(), None).unwrap();
-        assert_eq!(node_id(&Disk, dir.path(), None).unwrap(), id);
+        let id = identify(&Disk, dir.path(), None).unwrap();
+        assert_eq!(identify(&Disk, dir.path(), None).unwrap(), id);
         assert!(
-            node_id(&Disk, dir.path(), Some(NodeId(7)))
+            identify(&Disk, dir.path(), Some(NodeId(7)))
                 .unwrap_err()
                 .to_string()
                 .contains("holds node")
@@ -328,7 +370,7 @@ mod tests {
             let mut damaged = line.clone();
             damaged[at] ^= 1;
             std::fs::write(&path, &damaged).unwrap();
-            let refused = node_id(&Disk, dir.path(), None).unwrap_err().to_string();
+            let refused = identify(&Disk, dir.path(), None).unwrap_err().to_string();
             assert!(refused.contains("is damaged"), "byte {at}: {refused}");
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::broker::{AppendTotals, Broker};
 use crate::connections::TrafficMeter;
+use crate::log::Logs;
 use crate::metrics::BrokerMetrics;
 use cluster::clock::Clock;
 use cluster::membership::LoadSource;
@@ -9,8 +10,8 @@ use cluster::peer::proto::MemberLoad;
 use cluster::raft::RangeHost;
 use parking_lot::Mutex;
 use std::fs;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,6 +22,7 @@ const RECENT: Duration = Duration::from_secs(10);
 pub struct LoadMeter {
     started: Instant,
     host: RangeHost,
+    logs: Weak<Logs>,
     clock: Arc<Clock>,
     appends: Arc<AppendTotals>,
     /// Shared with the broker, so that the load agrees with `/metrics`.
@@ -58,11 +60,12 @@ impl RecentAppends {
 
 impl LoadMeter {
     /// Needs a tokio runtime.
-    pub fn start(host: RangeHost, clock: Arc<Clock>, broker: &Broker) -> Arc<Self> {
+    pub fn start(host: RangeHost, logs: &Arc<Logs>, clock: Arc<Clock>, broker: &Broker) -> Arc<Self> {
         let started = Instant::now();
         let meter = Arc::new(Self {
             started,
             host,
+            logs: Arc::downgrade(logs),
             clock,
             appends: broker.append_totals(),
             metrics: broker.metrics().clone(),
@@ -122,6 +125,7 @@ impl LoadMeter {
             uptime_ms: self.started.elapsed().as_millis() as u64,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_off: self.clock.is_wrong(),
+            damaged_segments: self.logs.upgrade().map_or(0, |logs| logs.damaged().len() as u64),
         }
     }
 }
@@ -142,7 +146,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn appended_records_are_counted_like_the_metrics() {
         let store = Store::new().await;
-        let meter = LoadMeter::start(store.host.clone(), Arc::default(), &store.broker);
+        let meter = LoadMeter::start(store.host.clone(), &store.logs, Arc::default(), &store.broker);
         // As if another member had forwarded them.
         store.broker.metrics().appended_records.inc_by(7);
         store.broker.metrics().appended_bytes.inc_by(700);

@@ -8,16 +8,18 @@
 //! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
 //! continued alone, there would be two stores.
 
-use super::folder::{Folder, metadata_store, node_id};
+use super::folder::{Folder, META, existing_node_id, metadata_store};
 use super::runtime;
 use crate::broker::range_marker;
 use crate::config::UnsafeRecover;
 use anyhow::{Context, anyhow, bail, ensure};
 use cluster::catalog::CatalogMachine;
+use cluster::fs::{FileSystem, Overlay};
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::machine::Machine;
-use cluster::meta::MetaStore;
+use cluster::meta::{self, MetaStore};
 use cluster::raft::{HostConfig, RangeHost, SurvivingReplica};
+use cluster::wal;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -28,18 +30,32 @@ use std::sync::Arc;
 /// The folder is in use, has no node, or can't be read or written; a member is unknown; this node is listed as lost; or
 /// a range without a majority has another surviving voter.
 pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
-    ensure!(what.path.join("node").exists(), "{} has no node", what.path.display());
-    let Folder { files, dir, lock } = Folder::claim_at(&what.path)?;
-    let node = node_id(&*files, &dir, None)?;
-    let report = runtime()?.block_on(async {
+    let folder = Folder::claim_existing(&what.path)?;
+    if what.accept_files {
+        // The anchors are reset before anything can be checked, so try it on a view first.
+        recover_in(Arc::new(Overlay::new(folder.files.clone())), what)?;
+    }
+    recover_in(folder.files.clone(), what)
+}
+
+fn recover_in(files: Arc<dyn FileSystem>, what: &UnsafeRecover) -> anyhow::Result<String> {
+    let dir = &what.path;
+    if what.accept_files {
+        wal::reset_anchor(&*files, &dir.join("wal"))?;
+        meta::reset_anchor(&files, &dir.join(META)).context(META)?;
+    }
+    let node = existing_node_id(&*files, dir)?;
+    runtime()?.block_on(async {
         let host = RangeHost::open(files.clone(), &dir.join("wal"), node, HostConfig::default()).await?;
-        let meta = metadata_store(files, &dir, &host)?;
-        let report = Recovery::new(&host, node, &meta)?.continue_alone(&what.lost).await;
+        let meta = metadata_store(files, dir, &host, node)?;
+        let recovery = Recovery::new(&host, node, &meta)?;
+        let mut report = recovery.continue_alone(&what.lost).await;
+        if what.accept_files && report.is_ok() {
+            report = recovery.raise_terms().await.and(report);
+        }
         host.shutdown().await;
         report
-    });
-    drop(lock);
-    report
+    })
 }
 
 struct Recovery<'a> {
@@ -86,6 +102,35 @@ impl<'a> Recovery<'a> {
             lost.insert(id);
         }
         Ok(lost)
+    }
+
+    /// The lost end of the log may have had votes. Terms are leader epochs, so none may be used twice.
+    ///
+    /// # Errors
+    /// A range has another voter. This node must not return to it with writes forgotten.
+    async fn raise_terms(&self) -> anyhow::Result<()> {
+        for range in self.host.ranges_in_log() {
+            let marker = self.marker(range)?;
+            let voters = self.host.surviving_replica(range, marker.as_deref())?.voters;
+            let others: Vec<NodeId> = voters
+                .iter()
+                .flatten()
+                .copied()
+                .filter(|voter| *voter != self.node)
+                .collect();
+            if let Some(other) = others.first() {
+                bail!(
+                    "{} also has a replica on {}, so this is not the last copy. Start this node on an empty folder, or \
+                     name the members that are lost for good with --lost. Nothing was changed",
+                    title(range),
+                    self.name(*other)
+                );
+            }
+            if voters.iter().any(|set| !set.is_empty()) {
+                self.host.force_sole_voter(range, marker.as_deref()).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn continue_alone(&self, members: &[String]) -> anyhow::Result<String> {

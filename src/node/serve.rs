@@ -4,7 +4,9 @@ use super::adoption;
 use super::folder::Folder;
 use super::peering::{ClusterLinks, PeerPort};
 use super::ports::{bind, listen, reserve};
-use super::{Node, advertise, bootstrap, name_check, settings};
+use super::rejoin::rejoin;
+use super::storage::Damaged;
+use super::{Node, advertise, bootstrap, check, name_check, settings};
 use crate::config::{Config, Listen};
 use crate::connections::{MemoryBudget, Port};
 use crate::descriptors;
@@ -34,6 +36,8 @@ pub(super) enum StopReason {
     Wanted(Uuid),
     /// Members of another store treat the node as their own.
     Claimed(Uuid),
+    /// The member can no longer write, and its folder is damaged.
+    Damaged,
 }
 
 /// Serves until the node is stopped. Restarts the node when it joins another store.
@@ -44,6 +48,7 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
         let (reason, has_declarations) = serve_once(config, claimed.take(), &mut signals).await?;
         match reason {
             StopReason::Signal => return Ok(()),
+            StopReason::Damaged => {}
             _ if has_declarations => tracing::warn!(
                 "another store requested this node, but it has declarations by now: it keeps its own store"
             ),
@@ -76,14 +81,8 @@ async fn serve_once(
     let announced = announced_addresses(config, http, kafka);
     let lacks_address = kafka.is_some() && announced.kafka.is_none();
     let port = PeerPort::bind(&config.cluster, announced).await?;
-    let open = async {
-        if let Some(port) = &port {
-            bootstrap::settle(config, port, claimed, &reason).await?;
-        }
-        Node::open_with_peers(config, port, &reason).await
-    };
     let node = tokio::select! {
-        node = Box::pin(open) => node?,
+        node = Box::pin(open(config, port, claimed, &reason)) => node?,
         signal = next(signals) => {
             tracing::info!(signal, "stopped before the node was ready");
             return Ok((StopReason::Signal, false));
@@ -119,11 +118,38 @@ async fn serve_once(
     }
     servers.stop(&node).await;
     let has_declarations = has_declarations(&node.broker.catalog().view(), node.id);
+    let is_member = links.is_some() && node.broker.catalog().view().members().nth(1).is_some();
     node.close().await;
+    if let Err(error) = &end
+        && is_member
+        && check::is_damaged(config).await?
+    {
+        tracing::error!("{error:#}");
+        return Ok((StopReason::Damaged, has_declarations));
+    }
     if let Ok(StopReason::Signal) = end {
         tracing::info!("stopped");
     }
     Ok((end?, has_declarations))
+}
+
+/// Opens the node. A member with a damaged folder first returns as a new node.
+async fn open(
+    config: &Config,
+    port: Option<PeerPort>,
+    claimed: Option<Uuid>,
+    reason: &NotReadyReason,
+) -> anyhow::Result<Node> {
+    let Some(port) = port else {
+        return Node::open_with_peers(config, None, reason).await;
+    };
+    bootstrap::settle(config, &port, claimed, reason).await?;
+    loop {
+        match Box::pin(Node::open_with_peers(config, Some(port.share()?), reason)).await {
+            Err(error) if error.is::<Damaged>() => rejoin(config, &port, error, reason).await?,
+            opened => return opened,
+        }
+    }
 }
 
 async fn next([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {

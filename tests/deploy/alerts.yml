@@ -11,6 +11,7 @@ tests:
       - {series: 'tessaridb_unreachable_members{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_under_replicated_partitions{job="tessaridb", instance="a"}', values: 5x500}
       - {series: 'tessaridb_replication_lag_bytes{job="tessaridb", instance="a"}', values: 0+10000000x500}
+      - {series: 'tessaridb_damaged_segments{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_disk_full{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="a"}', values: 500000000000-500000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 1000000000x500}
@@ -31,6 +32,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="TessaridbConnectionsRefused"}', value: 1}
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}
+          - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
           - {labels: '{alertname="TessaridbDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFillsWithinADay"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFull"}', value: 1}

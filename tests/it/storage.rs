@@ -1,6 +1,7 @@
 //! What a node keeps on its disk.
 
 mod compaction;
+mod damage;
 mod files;
 mod full_disk;
 mod kill;

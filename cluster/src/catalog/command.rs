@@ -129,6 +129,8 @@ impl From<Option<&User>> for Requester {
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
 pub enum CatalogCommand {
+    /// Changes nothing. See [`Catalog::read_barrier`](super::Catalog::read_barrier).
+    ReadBarrier,
     /// Gives the store its identity, unless it has one.
     InitializeStore {
         store: Uuid,

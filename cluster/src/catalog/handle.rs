@@ -98,6 +98,19 @@ impl Catalog {
         Ok((index, outcome?))
     }
 
+    /// Waits until [`Catalog::view`] contains every change that was committed before this call. Call it before
+    /// deleting anything by a topic's settings: a member's catalog may be far behind.
+    ///
+    /// # Errors
+    /// The catalog has no leader, or this node does not catch up in time.
+    pub async fn read_barrier(&self) -> Result<(), CatalogFailure> {
+        let (index, _) = self.propose_at(CatalogCommand::ReadBarrier).await?;
+        if *self.shared.applied.borrow() < index {
+            return Err(ProposeError::Unknown("this node's catalog lags behind").into());
+        }
+        Ok(())
+    }
+
     /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log. Fails if the node stops
     /// first.
     pub async fn wait_applied(&self, index: u64) -> Result<(), CatalogStopped> {

@@ -267,6 +267,10 @@ impl CatalogState {
 impl CatalogState {
     /// Applies one command. If it is refused, the state does not change.
     pub fn apply(&mut self, command: CatalogCommand) -> Result<CatalogReply, CatalogError> {
+        // A new version would wake all readers, and make the next checkpoint write the whole catalog.
+        if let CatalogCommand::ReadBarrier = command {
+            return Ok(CatalogReply::Done);
+        }
         let mut next = self.clone();
         let reply = next.apply_command(command)?;
         next.check_owner_left(self)?;
@@ -284,6 +288,7 @@ impl CatalogState {
                 }
                 return Ok(CatalogReply::Store(*self.store.get_or_insert(store)));
             }
+            CatalogCommand::ReadBarrier => {}
             CatalogCommand::JoinNode { node } => return self.join(node).map(CatalogReply::Broker),
             CatalogCommand::DefineNamespace {
                 name,

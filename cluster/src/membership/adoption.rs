@@ -94,9 +94,12 @@ fn judge(
     }
 }
 
-/// Whether the other members have all data of a node: a majority of every range that it should hold.
+/// Whether the other members have all data of a node: a majority of every range that it should hold. A range that
+/// was moved may still have its only copy there.
 fn is_replaceable(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Result<(), String> {
-    let mut given = state.ranges().filter(|row| !row.lost && row.voters.contains(&node));
+    let mut given = state
+        .ranges()
+        .filter(|row| !row.lost && (row.moved || row.voters.contains(&node)));
     let has_majority = |range| {
         let report = seen.range(range);
         report.is_some_and(|report| report.in_sync().len() * 2 > report.voters().count())

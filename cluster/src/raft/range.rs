@@ -178,6 +178,12 @@ impl Range {
         Ok(self.submit(command).await?.await?.answer)
     }
 
+    /// Asks for a checkpoint of this copy, and does not wait for it. Does nothing while one is being written.
+    pub async fn request_checkpoint(&self) {
+        // It fails only if the range has stopped.
+        let _ = self.raft().trigger().snapshot().await;
+    }
+
     /// Free disk space below which records are refused, in bytes.
     pub fn headroom(&self) -> u64 {
         self.inner.wal.space().headroom

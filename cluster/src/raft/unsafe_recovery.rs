@@ -9,7 +9,7 @@ use super::state_machine::decode_marker;
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
 use crate::ids::{NodeId, RangeId};
-use crate::machine::{EntryPosition, Machine};
+use crate::machine::{EntryPosition, Machine, Payload};
 use crate::wal::{self, GroupLog};
 use openraft::{EntryPayload, Membership};
 use std::collections::BTreeSet;
@@ -66,7 +66,25 @@ impl RangeHost {
     /// # Errors
     /// The log or the marker can't be read, or a newer version wrote it.
     pub fn apply_all(&self, range: RangeId, machine: &mut dyn Machine) -> Result<(), HostError> {
-        let checkpoint = machine.recovered().map(|marker| decode_marker(&marker)).transpose()?;
+        let marker = machine.recovered();
+        self.each_command(range, marker.as_deref(), |at, command| {
+            machine.apply(at, command).map(drop).map_err(io::Error::other)
+        })?;
+        machine.applied();
+        Ok(())
+    }
+
+    /// Visits the commands behind the checkpoint with this marker, committed or not. Blocks on files.
+    ///
+    /// # Errors
+    /// The log or the marker can't be read, or `visit` fails.
+    pub fn each_command(
+        &self,
+        range: RangeId,
+        marker: Option<&[u8]>,
+        mut visit: impl FnMut(EntryPosition, Payload) -> io::Result<()>,
+    ) -> Result<(), HostError> {
+        let checkpoint = marker.map(decode_marker).transpose()?;
         let covered = checkpoint.and_then(|checkpoint| checkpoint.last_log_id);
         each(&self.group(range), covered.map(from_raft), |entry| {
             let at = EntryPosition {
@@ -74,11 +92,10 @@ impl RangeHost {
                 index: entry.id.index,
             };
             if let wal::Body::Normal(command) = entry.body {
-                machine.apply(at, command).map_err(io::Error::other)?;
+                visit(at, command)?;
             }
             Ok(())
         })?;
-        machine.applied();
         Ok(())
     }
 

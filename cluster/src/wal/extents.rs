@@ -3,33 +3,35 @@
 //!
 //! ```text
 //!   wal/<name>.wal --Raft releases it--> no extent claimed: the log reuses the file
-//!                                   \--> else: wal/extents/<seq>.data --sweeps punch holes--> deleted with its last extent
+//!                                   \--> else: wal/extents/<seq>-<sum>.data --sweeps punch holes--> deleted with its last extent
 //!
 //!   wal/extents/<seq>.list       the extents of the segment, with their partitions and offsets
 //! ```
 //!
 //! A list is durable before a checkpoint refers to its extents, and Raft releases a segment only after that checkpoint.
-//! So a segment with needed extents is never reused, not even after a crash.
+//! So a segment with needed extents is never reused, not even after a crash. A segment whose list is damaged is kept
+//! whole.
 
 mod list;
+mod sums;
 mod sweep;
 
 use super::segment::WalSegment;
 use crate::fs::{File, FileSystem};
 use crate::ids::PartitionId;
 use crate::threads::WakeSignal;
-use list::Claim;
+use list::{Claim, ListSum};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::{fmt, io};
+use sums::Sums;
 
 /// Number of files that stay open after their last reader.
 const OPEN_FILES: usize = 128;
 
-const DATA: &str = "data";
-const LIST: &str = "list";
+const LIST_SUFFIX: &str = ".list";
 
 /// Consecutive bytes in a segment of the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,11 +71,11 @@ struct ExtentState {
     stopped: bool,
 }
 
-#[derive(Default)]
 struct ExtentFile {
     /// Its name in the log's folder; `None` once it was moved from there.
     wal_name: Option<String>,
-    claimed: bool,
+    /// The durable part of its list. `None`: the list is damaged.
+    sum: Option<ListSum>,
     /// All readers share one handle, so that the sweeper can tell whether there are any.
     handle: Option<Weak<dyn File>>,
 }
@@ -84,8 +86,26 @@ impl ExtentFile {
     }
 }
 
+impl ExtentState {
+    /// Whether a segment may have extents.
+    fn is_claimed(&self, seq: u64) -> bool {
+        let is_listed = |file: &ExtentFile| file.sum != Some(ListSum::default());
+        self.files.get(&seq).is_some_and(is_listed) || self.unlisted.contains_key(&seq)
+    }
+
+    /// The sums of the segments in the log's folder that have a list.
+    fn sums(&self) -> Sums {
+        let listed = self
+            .files
+            .iter()
+            .filter(|(_, file)| file.sum != Some(ListSum::default()));
+        let in_log = listed.filter(|(_, file)| file.wal_name.is_some());
+        in_log.map(|(seq, file)| (*seq, file.sum)).collect()
+    }
+}
+
 impl Extents {
-    /// Finds the files with extents. `segments`: those in the log's folder, by seq. Reads no list.
+    /// Finds the files with extents. `segments`: those in the log's folder, by seq. Reads only their lists.
     pub(super) fn recover<'a>(
         fs: Arc<dyn FileSystem>,
         wal_dir: &Path,
@@ -103,24 +123,21 @@ impl Extents {
         extents.fs.create_dir(&extents.dir)?;
         segments.for_each(|(seq, segment)| extents.add_segment(seq, segment));
         let entries = extents.fs.list(&extents.dir)?;
-        let numbers = |extension: &'static str| {
-            entries.iter().filter_map(move |entry| {
-                let (seq, _) = entry.name.split_once('.').filter(|(_, found)| *found == extension)?;
-                Some((seq.parse::<u64>().ok()?, entry.len))
-            })
-        };
-        let mut files = std::mem::take(&mut extents.state.lock().files);
-        for (seq, _) in numbers(DATA) {
-            files.entry(seq).or_default();
+        let mut state = std::mem::take(&mut *extents.state.lock());
+        // This replaces a second file of the same segment in the log's folder, which may be incomplete.
+        for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
+            let (wal_name, handle) = (None, None);
+            state.files.insert(seq, ExtentFile { wal_name, sum, handle });
         }
-        for (seq, len) in numbers(LIST) {
-            match files.get_mut(&seq) {
-                Some(file) if len > 0 => file.claimed = true,
+        extents.read_lists(&mut state)?;
+        for entry in &entries {
+            let seq = entry.name.strip_suffix(LIST_SUFFIX).and_then(|seq| seq.parse().ok());
+            if seq.is_some_and(|seq| !state.is_claimed(seq)) {
                 // A crash interrupted its creation or its deletion.
-                _ => extents.fs.remove(&extents.path(seq, LIST))?,
+                extents.fs.remove(&extents.dir.join(&entry.name))?;
             }
         }
-        extents.state.lock().files = files;
+        *extents.state.lock() = state;
         if !entries.is_empty() {
             // A killed process may have left names in memory only.
             extents.fs.sync_dir(&extents.dir)?;
@@ -128,11 +145,45 @@ impl Extents {
         Ok(extents)
     }
 
+    /// Verifies the lists of the segments in the log's folder.
+    fn read_lists(&self, state: &mut ExtentState) -> io::Result<()> {
+        let stored = match sums::read(&*self.fs, &self.dir) {
+            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+            stored => stored,
+        };
+        for (seq, file) in state.files.iter_mut().filter(|(_, file)| file.wal_name.is_some()) {
+            let read = |sum| list::read(&*self.fs, &self.list_path(*seq), *seq, sum).map(|claims| (sum, claims));
+            let listed = match stored.as_ref().map(|sums| sums.get(seq)) {
+                Ok(None) => read(ListSum::default()),
+                Ok(Some(Some(sum))) => read(*sum),
+                Ok(Some(None)) => Err(list::damaged(&self.list_path(*seq))),
+                Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+            };
+            match listed {
+                Ok((sum, mut claims)) => {
+                    file.sum = Some(sum);
+                    // A sync of these may have been interrupted, so they are written again.
+                    let later = claims.split_off(sum.rows as usize);
+                    state.unlisted.extend((!later.is_empty()).then_some((*seq, later)));
+                }
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::error!(segment = seq, %error, "the extents of a log file are unknown: it is kept whole");
+                    file.sum = None;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if stored.is_err() {
+            sums::write(&*self.fs, &self.dir, &state.sums())?;
+        }
+        Ok(())
+    }
+
     /// Reports a segment that the log takes into use.
     pub(super) fn add_segment(&self, seq: u64, segment: &WalSegment) {
         let file = ExtentFile {
             wal_name: Some(segment.name.clone()),
-            claimed: false,
+            sum: Some(ListSum::default()),
             handle: Some(Arc::downgrade(&segment.file)),
         };
         self.state.lock().files.insert(seq, file);
@@ -141,7 +192,14 @@ impl Extents {
     /// Reports that Raft no longer needs a segment. Returns whether the log may reuse or delete its file.
     pub(super) fn release(&self, seq: u64, segment: &WalSegment) -> bool {
         let mut state = self.state.lock();
-        let claimed = state.files.get(&seq).is_some_and(|file| file.claimed);
+        if state.files.get(&seq).is_some_and(|file| file.wal_name.is_none()) {
+            tracing::warn!(
+                file = segment.name,
+                "a second file of a released log segment is ignored"
+            );
+            return false;
+        }
+        let claimed = state.is_claimed(seq);
         if claimed {
             state.released.insert(seq, segment.name.clone());
             self.changed.notify_one();
@@ -152,15 +210,16 @@ impl Extents {
     }
 
     /// Keeps an extent for as long as `partition` needs `last_offset`. Returns `false` if the extent is too small, or if
-    /// its segment was released: the caller must copy the bytes. Does not block.
+    /// its segment was released or has a damaged list: the caller must copy the bytes. Does not block.
     pub fn claim(&self, extent: Extent, partition: PartitionId, last_offset: i64) -> bool {
         if (extent.len as usize) < self.min_bytes {
             return false;
         }
         let state = &mut *self.state.lock();
-        match state.files.get_mut(&extent.segment) {
-            Some(file) if file.wal_name.is_some() && !state.released.contains_key(&extent.segment) => {
-                file.claimed = true;
+        match state.files.get(&extent.segment) {
+            Some(file)
+                if file.wal_name.is_some() && file.sum.is_some() && !state.released.contains_key(&extent.segment) =>
+            {
                 state.unlisted.entry(extent.segment).or_default().push(Claim {
                     partition,
                     last_offset,
@@ -182,14 +241,24 @@ impl Extents {
         if unlisted.is_empty() {
             return Ok(());
         }
-        let append = |(seq, claims): (&u64, &Vec<Claim>)| list::append(&*self.fs, &self.path(*seq, LIST), claims);
-        let lists: Vec<_> = unlisted.iter().map(append).collect::<io::Result<_>>()?;
+        let (mut sums, mut lists) = (self.state.lock().sums(), Vec::new());
+        for (seq, claims) in &unlisted {
+            let sum = sums.entry(*seq).or_default().get_or_insert_default();
+            lists.push(list::append(&*self.fs, &self.list_path(*seq), *seq, sum, claims)?);
+        }
         let synced = lists.iter().try_for_each(|list| list.sync_data());
         // A failed sync must not look like a full disk.
         synced
             .and_then(|()| self.fs.sync_dir(&self.dir))
             .map_err(io::Error::other)?;
-        self.state.lock().unlisted.retain(|seq, claims| {
+        sums::write(&*self.fs, &self.dir, &sums)?;
+        let state = &mut *self.state.lock();
+        for seq in unlisted.keys() {
+            if let Some(file) = state.files.get_mut(seq) {
+                file.sum = sums[seq];
+            }
+        }
+        state.unlisted.retain(|seq, claims| {
             claims.drain(..unlisted.get(seq).map_or(0, Vec::len));
             !claims.is_empty()
         });
@@ -212,7 +281,7 @@ impl Extents {
         }
         let opened = match self.fs.open(&self.data_path(segment)) {
             // The sweeper has just moved it.
-            Err(e) if e.kind() == io::ErrorKind::NotFound => self.fs.open(&self.path(segment, DATA))?,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => self.fs.open(&self.moved_path(segment))?,
             opened => opened?,
         };
         let state = &mut *self.state.lock();
@@ -228,11 +297,13 @@ impl Extents {
 
     /// The current path of a segment's file.
     pub fn data_path(&self, segment: u64) -> PathBuf {
-        let state = self.state.lock();
-        match state.files.get(&segment).and_then(|file| file.wal_name.as_ref()) {
-            Some(name) => self.wal_dir.join(name),
-            None => self.path(segment, DATA),
-        }
+        let name = self
+            .state
+            .lock()
+            .files
+            .get(&segment)
+            .and_then(|file| file.wal_name.clone());
+        name.map_or_else(|| self.moved_path(segment), |name| self.wal_dir.join(name))
     }
 
     /// Reports that a partition needs fewer extents than before.
@@ -241,8 +312,36 @@ impl Extents {
         self.changed.notify_one();
     }
 
-    fn path(&self, seq: u64, extension: &str) -> PathBuf {
-        self.dir.join(format!("{seq:012}.{extension}"))
+    /// The path of a released segment's file once it has left the log's folder.
+    fn moved_path(&self, seq: u64) -> PathBuf {
+        self.dir.join(sums::data_name(seq, self.sum(seq)))
+    }
+
+    fn list_path(&self, seq: u64) -> PathBuf {
+        self.dir.join(format!("{seq:012}{LIST_SUFFIX}"))
+    }
+
+    fn sum(&self, seq: u64) -> Option<ListSum> {
+        self.state.lock().files.get(&seq)?.sum
+    }
+
+    /// The durable claims of a segment.
+    ///
+    /// # Errors
+    /// `InvalidData` if its list is damaged.
+    fn claims(&self, seq: u64) -> io::Result<Vec<Claim>> {
+        let path = self.list_path(seq);
+        let sum = self.sum(seq).ok_or_else(|| list::damaged(&path))?;
+        let mut claims = list::read(&*self.fs, &path, seq, sum)?;
+        claims.truncate(sum.rows as usize);
+        Ok(claims)
+    }
+
+    /// Reads all lists, and returns what is wrong with them. Blocks.
+    pub fn verify_lists(&self) -> Vec<io::Error> {
+        let segments: Vec<u64> = self.state.lock().files.keys().copied().collect();
+        let failed = |seq: u64| self.claims(seq).err().filter(|_| self.state.lock().is_claimed(seq));
+        segments.into_iter().filter_map(failed).collect()
     }
 }
 

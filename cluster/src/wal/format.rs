@@ -43,9 +43,17 @@ pub(super) struct Salt {
 }
 
 impl Salt {
-    pub fn random() -> Self {
-        let [mark, mask] = rand::random();
-        Self { mark, mask }
+    /// The salt of the log whose anchor has this owner.
+    pub fn of(owner: u64) -> Self {
+        Self {
+            mark: owner as u32,
+            mask: (owner >> 32) as u32,
+        }
+    }
+
+    /// The inverse of [`Self::of`].
+    pub fn owner(self) -> u64 {
+        u64::from(self.mask) << 32 | u64::from(self.mark)
     }
 }
 

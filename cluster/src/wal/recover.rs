@@ -1,7 +1,8 @@
 //! Recovery: reads the log when it is opened.
 //!
 //! Segments are read in the order of their seq, records in the order they were written. The log ends at the first bad
-//! record. If there is evidence that this record was once durable, it is damage, and recovery fails.
+//! record. If there is evidence that this record was once durable, it is damage, and recovery fails. Such evidence is
+//! a later record, or the log's [`Anchor`].
 
 use super::disk_group::DiskGroup;
 use super::format::{self, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, Salt, SegmentHeader};
@@ -9,6 +10,7 @@ use super::memory_log::{EntryRecord, MemoryLog};
 use super::segment::{self, Segments, WalSegment};
 use super::writer::WalTail;
 use super::{GroupLogState, LogId, OpenError, WalConfig};
+use crate::anchor::{Anchor, AnchorPoint};
 use crate::fs::FileSystem;
 use crate::ids::RangeId;
 use parking_lot::Mutex;
@@ -24,6 +26,7 @@ const LOOK_AHEAD: usize = 24 << 20;
 pub(super) struct Recovered {
     pub segments: Segments,
     pub tail: WalTail,
+    pub anchor: Anchor,
     pub groups: BTreeMap<RangeId, DiskGroup>,
 }
 
@@ -40,6 +43,8 @@ type UsedSegments = BTreeMap<u64, (SegmentHeader, Arc<WalSegment>)>;
 
 pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig) -> Result<Recovered, OpenError> {
     let (used, spare) = find_segments(&*files, dir)?;
+    let anchor = open_anchor(&*files, dir, &used)?;
+    let anchored = anchor.point();
     // Released segments may still have their headers. Those before a gap surely were released.
     let newest = used.keys().next_back().copied().unwrap_or(1);
     let mut begin = newest;
@@ -59,7 +64,13 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
             replays.clear();
             begin = *seq;
         }
-        tail = Some(read_segment(*header, segment, *seq == newest, &mut replays)?);
+        let durable = if *seq == anchored.sequence { anchored.offset } else { 0 };
+        tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
+    }
+    // The first write of a segment after the anchor's may be torn, and lack ranges that only earlier segments have.
+    if begin > anchored.sequence.max(1) {
+        let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
+        return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
     }
     let mut groups = BTreeMap::new();
     for (id, replay) in replays {
@@ -80,9 +91,58 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     }
     let tail = match tail {
         Some(tail) => tail,
-        None => WalTail::in_new_segment(&segments, 1, 0, Salt::random())?,
+        None => WalTail::in_new_segment(&segments, 1, 0, Salt::of(anchored.owner))?,
     };
-    Ok(Recovered { segments, tail, groups })
+    Ok(Recovered {
+        segments,
+        tail,
+        anchor,
+        groups,
+    })
+}
+
+/// Opens the anchor, and checks that the segments are its own and reach it. A log without any segment gets a new one.
+fn open_anchor(files: &dyn FileSystem, dir: &Path, used: &UsedSegments) -> Result<Anchor, OpenError> {
+    let name = Anchor::path(dir);
+    let anchor = match Anchor::open(files, dir)? {
+        Some(anchor) => anchor,
+        None if used.is_empty() => Anchor::create(files, dir, AnchorPoint::first())?,
+        None => return Err(OpenError::Corrupt(format!("{} is missing", name.display()))),
+    };
+    let AnchorPoint { owner, sequence, .. } = anchor.point();
+    if let Some((_, foreign)) = used.values().find(|(header, _)| header.salt != Salt::of(owner)) {
+        let why = format!("{} and {} belong to different logs", foreign.name, name.display());
+        return Err(OpenError::Corrupt(why));
+    }
+    if used.keys().next_back().copied().unwrap_or(0) < sequence {
+        let why = format!("{} has no file with segment {sequence}, the newest one", dir.display());
+        return Err(OpenError::Corrupt(why));
+    }
+    Ok(anchor)
+}
+
+/// Makes the log in `dir` end wherever its newest segment ends. **Acknowledged writes after that are given up.**
+///
+/// # Errors
+/// The newest segment is lost as a whole, or the anchor can't be written.
+pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
+    let (used, _) = find_segments(files, dir)?;
+    let none = || OpenError::Corrupt(format!("{} has no segment", dir.display()));
+    let (header, _) = used.values().next_back().ok_or_else(none)?;
+    if let Ok(Some(anchor)) = Anchor::open(files, dir)
+        && anchor.point().sequence > header.seq
+    {
+        // Its number would be used again, although partition logs may refer to it.
+        let lost = anchor.point().sequence;
+        return Err(OpenError::Corrupt(format!("segment {lost} is lost as a whole")));
+    }
+    let point = AnchorPoint {
+        owner: header.salt.owner(),
+        sequence: header.seq,
+        offset: 0,
+    };
+    Anchor::create(files, dir, point)?;
+    Ok(())
 }
 
 /// Opens all segments. Returns those with a header, and the others.
@@ -135,11 +195,12 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
     Ok((used, spare))
 }
 
-/// Replays the records of a segment. Returns the end of the log so far.
+/// Replays the records of a segment. They are known to reach the offset `durable`. Returns the end of the log so far.
 fn read_segment(
     header: SegmentHeader,
     segment: &Arc<WalSegment>,
     is_newest: bool,
+    durable: u32,
     replays: &mut BTreeMap<RangeId, Replay>,
 ) -> Result<WalTail, OpenError> {
     let bytes = segment.read_all()?;
@@ -162,7 +223,7 @@ fn read_segment(
     let at = format::align(end as u64) as usize;
     // A later record proves that the log was durable beyond `end`.
     let is_proof = |head: &RecordHeader| head.seq == seq && head.synced as usize > end;
-    if is_newest && has_record(&bytes, at..at + LOOK_AHEAD, Some(salt), is_proof) {
+    if end < durable as usize || is_newest && has_record(&bytes, at..at + LOOK_AHEAD, Some(salt), is_proof) {
         return Err(OpenError::Corrupt(format!("{} at {at}: a bad record", segment.name)));
     }
     if is_newest {

@@ -15,6 +15,7 @@ use super::memory_log::{EntryRecord, SharedLog};
 use super::queue::{Job, LogOperation};
 use super::segment::{Segments, WalSegment};
 use super::{OnDurable, WalError, WalShared};
+use crate::anchor::Anchor;
 use crate::fs::{self, Pages};
 use crate::ids::RangeId;
 use crate::planted::{self, Bug};
@@ -62,6 +63,7 @@ impl WalTail {
 pub(super) struct Writer {
     shared: Arc<WalShared>,
     tail: WalTail,
+    anchor: Anchor,
     groups: BTreeMap<RangeId, DiskGroup>,
     /// The end of the batch, which is not yet written. Earlier pages of a long batch were written, but not synced.
     pages: Pages,
@@ -84,7 +86,12 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub fn new(shared: Arc<WalShared>, tail: WalTail, groups: BTreeMap<RangeId, DiskGroup>) -> io::Result<Self> {
+    pub fn new(
+        shared: Arc<WalShared>,
+        tail: WalTail,
+        anchor: Anchor,
+        groups: BTreeMap<RangeId, DiskGroup>,
+    ) -> io::Result<Self> {
         let mut writer = Self {
             pages: Pages::new(GATHERED)?,
             pages_at: u64::from(tail.synced).next_multiple_of(PAGE),
@@ -97,6 +104,7 @@ impl Writer {
             last_copy: tail.seq,
             shared,
             tail,
+            anchor,
             groups,
         };
         // The states at the beginning of the segment may have been in a torn write.
@@ -238,6 +246,7 @@ impl Writer {
             let sync_begin = Instant::now();
             self.tail.segment.file.sync_data()?;
             self.tail.synced = end as u32;
+            self.retry_while_full(|writer| writer.anchor.advance(writer.tail.seq, writer.tail.synced))?;
             let (write_time, sync_time) = (std::mem::take(&mut self.write_time), sync_begin.elapsed());
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);

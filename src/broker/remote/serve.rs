@@ -87,6 +87,10 @@ impl Broker {
                     offsets: ends.collect(),
                 })
             }
+            Request::Chunk(query) => {
+                let chunk = self.read_chunk(query).await;
+                Part::Chunk(chunk.map_err(|error| HandlerError(error.to_string()))?)
+            }
             Request::Kafka(_) | Request::Group(_) | Request::Groups(_) => return Err(unknown()),
         };
         answer.send(part).await;

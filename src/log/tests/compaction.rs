@@ -14,6 +14,7 @@ const HORIZON: i64 = 1_000_000;
 
 fn rules() -> Compaction {
     Compaction {
+        up_to: Offset::MAX,
         now_ms: 10_000,
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,
@@ -267,7 +268,7 @@ fn readers_are_not_disturbed_and_replaced_files_are_deleted() {
     });
     assert!(log.segments().len() < 6, "small segments are merged");
     eventually("only the new segments are left", || {
-        store.files("wal/extents", "").is_empty() && store.files("logs", "").len() == 2 * log.segments().len()
+        store.files("wal/extents", ".data").is_empty() && store.files("logs", "").len() == 2 * log.segments().len()
     });
 }
 
@@ -301,4 +302,40 @@ fn merges_do_not_keep_old_records_from_expiring() {
         );
     }
     assert_eq!(store.log(0).retention_point(30, Some(10), None), 20);
+}
+
+#[test]
+fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_good() {
+    let [(memory, compacted), (_, source)] = [1, 2].map(|seed| {
+        let (memory, mut store) = Store::in_memory(seed, 16 << 20);
+        for records in [[(1, Some(10)), (2, Some(10))], [(1, None), (3, Some(10))]] {
+            append(&store, &records);
+            close(&mut store);
+        }
+        (memory, store)
+    });
+    let rules = Compaction {
+        merge_bytes: Some(1),
+        ..rules()
+    };
+    compact(&compacted, &rules);
+    eventually("only the new segments are left", || {
+        compacted.files("logs", ".log").len() == 2
+    });
+    memory.flip_bit(&compacted.files("logs", ".log")[0], 130 * 8).unwrap();
+    let RepairStart::Begun(mut repair) = compacted.log(0).begin_repair(0).unwrap() else {
+        panic!("a checkpoint covers everything");
+    };
+    assert_eq!(repair.copy_sound(&|_| Ok(())).unwrap(), 0..2);
+    repair
+        .add_chunk(source.log(0).read_chunk(0, 2, 1 << 20).unwrap())
+        .unwrap();
+    repair.commit().unwrap();
+    assert_eq!(offsets(&compacted), [0, 1, 2, 3]);
+    let later = Compaction {
+        now_ms: HORIZON,
+        ..rules
+    };
+    compact(&compacted, &later);
+    assert_eq!(offsets(&compacted), [1, 3]);
 }

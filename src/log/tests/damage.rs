@@ -50,9 +50,8 @@ fn damaged_batches_are_reported_and_never_served() {
     let (written, at) = stored(&memory, 40);
     let first = names(&memory, ".log").remove(0);
     let second_batch = FILE_HEADER + 300;
-    // Flip a bit in every field and in the records. Exception: the leader epoch, which neither the checksum nor the
-    // chain of offsets covers.
-    for byte in (0..300).filter(|byte| !(12..16).contains(byte)) {
+    // Flip a bit in every field and in the records.
+    for byte in 0..300 {
         let bit = (second_batch + byte) * 8 + byte % 8;
         memory.flip_bit(&path(&first), bit).unwrap();
         let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
@@ -69,7 +68,7 @@ fn damaged_batches_are_reported_and_never_served() {
         }
         memory.flip_bit(&path(&first), bit).unwrap();
     }
-    // An undamaged log returns everything, also on the second read, which verifies nothing.
+    // An undamaged log returns everything, also on the second read.
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     for _ in 0..2 {
@@ -94,8 +93,10 @@ fn batches_of_this_process_are_verified_when_read_back_from_the_disk() {
     memory.flip_bit(&last, (FILE_HEADER + 6 * 300 - 1) * 8).unwrap();
     assert!(log.read_warm(10, 1 << 20, true).unwrap().is_none());
     log.warm(10, 1 << 20);
-    let found = log.read_warm(10, 1 << 20, true).map(|slice| slice.is_some());
-    assert!(matches!(found, Ok(false)), "not verified, so not served: {found:?}");
+    assert!(matches!(
+        log.read_warm(10, 1 << 20, true),
+        Err(ReadError::Storage { .. })
+    ));
     assert!(matches!(log.read(10, 1 << 20, true), Err(ReadError::Storage { .. })));
 }
 
@@ -197,12 +198,18 @@ fn records_of_missing_files_are_reported_until_their_deletion_is_replayed() {
 }
 
 #[test]
-fn a_file_of_another_format_is_refused() {
+fn a_newest_segment_with_a_bad_header_is_not_served_and_appends_go_on() {
     let memory = MemoryFs::new(4);
     let (_, at) = stored(&memory, 5);
     let name = names(&memory, ".log").remove(0);
     memory.flip_bit(&path(&name), 8 * 11).unwrap();
-    assert!(refusal(&memory, &at).contains(&name));
+    let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
+    let logs = open(&fs, &config(DIR), &at);
+    let (log, next) = (logs.partition(id(0)), batch(10, 1, 10, 1, 99, 99));
+    assert!(matches!(log.read(0, 0, true), Err(ReadError::Storage { file, .. }) if file == name));
+    log.append(next.clone());
+    checkpoint(&logs, &[id(0)]).unwrap();
+    assert!(fetched(&log.read(10, 0, true).unwrap()) == content(&next));
 }
 
 #[test]
@@ -223,4 +230,21 @@ fn files_without_a_checkpoint_are_removed_and_unknown_files_ignored() {
     drop(logs);
     drop(open(&fs, &config(DIR), &[]));
     assert_eq!(names(&memory, ""), ["README"]);
+}
+
+#[test]
+fn a_batch_that_was_read_before_is_verified_again() {
+    let memory = MemoryFs::new(9);
+    let (_, at) = stored(&memory, 5);
+    let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
+    let logs = open(&fs, &config(DIR), &at);
+    let log = logs.partition(id(0));
+    assert_eq!(log.read(0, 1 << 20, true).unwrap().next, 10);
+    memory
+        .flip_bit(&path(&names(&memory, ".log")[0]), (FILE_HEADER + 299) * 8)
+        .unwrap();
+    assert!(matches!(
+        log.read_warm(0, 1 << 20, true),
+        Err(ReadError::Storage { .. })
+    ));
 }

@@ -80,7 +80,11 @@ fn space_returns_although_another_partition_shares_the_files() {
     eventually("a trim frees space", || fits(written.len() / 2));
     assert!(all(&store, 1) == written[written.len() / 2..]);
     store.log(1).trim(30);
-    eventually("no file is left", || store.files(EXTENTS, "").is_empty());
+    eventually("no file is left", || {
+        [".data", ".list"]
+            .iter()
+            .all(|kind| store.files(EXTENTS, kind).is_empty())
+    });
 }
 
 #[test]
@@ -171,5 +175,47 @@ fn a_list_that_a_crash_left_empty_keeps_no_file() {
     let (memory, store) = Store::in_memory(7, 16 << 20);
     memory.create(Path::new("/wal/extents/000000000001.list")).unwrap();
     memory.sync_dir(Path::new("/wal/extents")).unwrap();
-    assert!(store.crash(&memory).files(EXTENTS, "").is_empty());
+    assert!(store.crash(&memory).files(EXTENTS, ".list").is_empty());
+}
+
+/// Ways in which a list loses rows without a wrong checksum.
+const LIST_FAULTS: [fn(&cluster::fs::MemoryFs, &Path); 3] = [
+    |memory, list| memory.open(list).unwrap().write_all_at(&[0; 64], 64).unwrap(),
+    |memory, list| memory.open(list).unwrap().set_len(64).unwrap(),
+    |memory, list| memory.remove(list).unwrap(),
+];
+
+#[test]
+fn a_list_that_lost_rows_frees_nothing() {
+    for fault in LIST_FAULTS {
+        let (memory, mut store) = Store::in_memory(8, 16 << 20);
+        let written = fill(&mut store);
+        release(&store);
+        fault(&memory, &store.files(EXTENTS, ".list")[0]);
+        store.logs.drop_partition(id(0));
+        eventually("later files are swept", || {
+            store.allocated(EXTENTS) <= written.len() as u64 * 3 / 2
+        });
+        assert!(all(&store, 1) == written);
+        assert_eq!(store.wal.extents().verify_lists().len(), 1);
+    }
+}
+
+#[test]
+fn a_segment_whose_list_lost_rows_before_its_release_is_kept_whole() {
+    for fault in LIST_FAULTS {
+        let (memory, mut store) = Store::in_memory(9, 16 << 20);
+        let written = fill(&mut store);
+        store.checkpoint();
+        let list = store.files(EXTENTS, ".list").remove(0);
+        fault(&memory, &list);
+        if let Ok(file) = memory.open(&list) {
+            file.sync_data().unwrap();
+        }
+        memory.sync_dir(Path::new("/wal/extents")).unwrap();
+        let store = store.crash(&memory);
+        store.release();
+        eventually("later files are swept", || store.files(EXTENTS, ".data").len() > 2);
+        assert!(all(&store, 0) == written && all(&store, 1) == written);
+    }
 }

@@ -208,6 +208,13 @@ fn load_problems(name: &str, load: &MemberLoad) -> Vec<(&'static str, String, &'
             "Enlarge the disk, or lower the retention of large topics.",
         ));
     }
+    if load.damaged_segments > 0 {
+        problems.push((
+            CRITICAL,
+            format!("{name} has damaged segments: {}", load.damaged_segments),
+            "A member repairs them from other copies. If they remain, its log names the files and the reason. Check its disk.",
+        ));
+    }
     let append = Duration::from_micros(load.recent_append_micros);
     if append > SLOW_APPEND {
         problems.push((

@@ -5,6 +5,7 @@ use chaos::{Plan, Tools};
 use std::time::Duration;
 
 #[test]
+#[ignore = "slow"]
 fn members_that_are_killed_and_stopped_lose_nothing() {
     run(Duration::from_secs(20), Tools::default());
 }

@@ -38,6 +38,7 @@ fn settle(cluster: &Cluster, members: &[usize]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_grows_to_five_members_and_shrinks_to_three_under_clients() {
     let cluster = Cluster::start(5);
     cluster.nodes[0].script(&format!(

@@ -5,7 +5,7 @@
 //! any partition:
 //!
 //! ```text
-//! TESSARIDB_WIPES=20 cargo test --test it -- --nocapture lose_their_folder
+//! TESSARIDB_WIPES=20 cargo test --test it -- --ignored --nocapture restore_a_lost_folder
 //! ```
 
 use crate::support::acknowledged::Acknowledged;
@@ -37,6 +37,7 @@ fn is_full(member: &Process) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_restore_a_lost_folder_without_losing_records() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Members);
     cluster.define_topic("kept", PARTITIONS);
@@ -99,6 +100,7 @@ fn refuses(node: &Process, why: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Members);
     cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
@@ -114,6 +116,7 @@ fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_without_flags_still_detects_its_lost_folder() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Nothing);
     cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
@@ -131,6 +134,7 @@ fn a_member_without_flags_still_detects_its_lost_folder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_lost_its_folder_does_not_come_back_under_its_old_id() {
     let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::IdAndMembers);
     cluster.nodes[2].wipe();

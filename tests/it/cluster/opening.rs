@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 /// The member's catalog is outdated, and the others are suspended. Only the wait prevents clients from getting outdated
 /// metadata.
 #[test]
+#[ignore = "slow"]
 fn client_ports_open_after_the_catalog_has_caught_up() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("before", 1);

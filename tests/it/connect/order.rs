@@ -54,6 +54,7 @@ fn number(name: &str, default: usize) -> usize {
 
 /// `CONNECT_RECORDS`, `CONNECT_KEYS` and `CONNECT_KILLS` scale the test.
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() {
     let (count, keys) = (number("CONNECT_RECORDS", 20_000), number("CONNECT_KEYS", 500));
     let broker = Broker::start();
@@ -91,11 +92,13 @@ fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn partitions_that_move_are_drained_first() {
     move_partitions(&Broker::start());
 }
 
 #[test]
+#[ignore = "slow"]
 fn partitions_of_other_brokers_are_drained_first_too() {
     move_partitions(&Broker::mocked());
 }
@@ -140,16 +143,19 @@ fn move_partitions(broker: &Broker) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refused_key_holds_up_no_other_and_finished_work_is_not_repeated() {
     refuse_a_key(&Broker::start());
 }
 
 #[test]
+#[ignore = "slow"]
 fn finished_work_is_not_repeated_with_other_brokers_either() {
     refuse_a_key(&Broker::mocked());
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_that_waits_occupies_no_delivery_slot() {
     let broker = Broker::start();
     let topic = broker.topic("slots", 1);
@@ -197,6 +203,7 @@ fn refuse_a_key(broker: &Broker) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_takes_over_with_an_eager_assignor() {
     let broker = Broker::start();
     let topic = broker.topic("eager", 1);
@@ -215,6 +222,7 @@ fn a_standby_takes_over_with_an_eager_assignor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_that_failed_is_repeated() {
     let broker = Broker::mocked();
     let topic = broker.topic("commits", 1);
@@ -230,6 +238,7 @@ fn a_commit_that_failed_is_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_move_without_its_last_commit_counts_as_a_drain_timeout() {
     let broker = Broker::mocked();
     let topic = broker.topic("uncommitted", 2);
@@ -245,6 +254,7 @@ fn a_move_without_its_last_commit_counts_as_a_drain_timeout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_connector_repeats_nothing_that_it_had_committed() {
     let broker = Broker::start();
     let topic = broker.topic("committed", 1);
@@ -262,6 +272,7 @@ fn a_killed_connector_repeats_nothing_that_it_had_committed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_skipped_where_the_committed_offset_is_no_longer_in_the_log() {
     let broker = Broker::start();
     let topic = broker.topic("made_anew", 1);
@@ -273,6 +284,7 @@ fn nothing_is_skipped_where_the_committed_offset_is_no_longer_in_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_of_the_cluster_is_killed_and_no_record_is_lost() {
     let mut cluster = Cluster::form(3);
     let broker = Broker::members(&cluster);

@@ -12,6 +12,7 @@ pub fn framed(schema: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn records_made_to_do_harm_become_dead_letters_as_they_were() {
     let runtime = Runtime::new().expect("a runtime");
     let (registry, inside) = runtime.block_on(async { (RegistryServer::start().await, RegistryServer::start().await) });

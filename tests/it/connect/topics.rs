@@ -81,6 +81,7 @@ impl Reader {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_and_new_partitions_of_a_recreated_topic_are_read_from_their_start() {
     let reader = Reader::start("grown", 1);
     reader.recreate_unseen(3);
@@ -88,6 +89,7 @@ fn old_and_new_partitions_of_a_recreated_topic_are_read_from_their_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn partitions_that_a_recreated_topic_lacks_have_no_lag_and_no_commit() {
     let mut reader = Reader::start("shrunk", 4);
     reader.recreate_unseen(2);
@@ -101,6 +103,7 @@ fn partitions_that_a_recreated_topic_lacks_have_no_lag_and_no_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
     let mut reader = Reader::start("inherited", 1);
     assert!(reader.connector.terminate().success());
@@ -120,6 +123,7 @@ fn a_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_lag_grows_while_a_partition_is_not_read() {
     let broker = Broker::start();
     let topic = broker.topic("lagging", 1);

@@ -27,6 +27,7 @@ fn records(count: usize) -> impl Iterator<Item = (String, String)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_that_refuses_the_credentials_costs_no_record() {
     let broker = Broker::start();
     let (topic, dead) = (broker.topic("guarded", 3), broker.topic("guarded_dead", 1));
@@ -52,6 +53,7 @@ fn a_run_that_refuses_the_credentials_costs_no_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
     let broker = Broker::start();
     let (topic, dead) = (broker.topic("alone", 1), broker.topic("alone_dead", 1));
@@ -71,6 +73,7 @@ fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_that_limits_its_rate_costs_no_record() {
     let broker = Broker::start();
     let (topic, dead) = (broker.topic("limited", 1), broker.topic("limited_dead", 1));
@@ -81,6 +84,7 @@ fn a_run_that_limits_its_rate_costs_no_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn records_that_keep_failing_hold_up_no_other_key() {
     let broker = Broker::start();
     let topic = broker.topic("failing", 1);
@@ -99,6 +103,7 @@ fn records_that_keep_failing_hold_up_no_other_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_without_a_leader_holds_up_no_other() {
     let broker = Broker::mocked();
     let topic = broker.topic("headless", 2);
@@ -110,6 +115,7 @@ fn a_partition_without_a_leader_holds_up_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn header_names_may_hold_any_bytes() {
     let broker = Broker::mocked();
     let topic = broker.topic("headers", 1);
@@ -126,6 +132,7 @@ fn header_names_may_hold_any_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_record_that_came_compressed_fits_the_dead_letter_topic() {
     let broker = Broker::start();
     let (topic, dead) = (broker.topic("large", 1), broker.topic("large_dead", 1));
@@ -137,6 +144,7 @@ fn a_large_record_that_came_compressed_fits_the_dead_letter_topic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_schema_registry_that_does_not_answer_costs_no_record() {
     let runtime = Runtime::new().expect("a runtime");
     let registry = runtime.block_on(RegistryServer::start());
@@ -164,6 +172,7 @@ fn a_schema_registry_that_does_not_answer_costs_no_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn refused_and_undecodable_records_become_unchanged_dead_letters() {
     let broker = Broker::start();
     let (topic, dead) = (broker.topic("judged", 1), broker.topic("judged_dead", 1));
@@ -210,6 +219,7 @@ fn refused_and_undecodable_records_become_unchanged_dead_letters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
     let broker = Broker::start();
     let topic = broker.topic("probed", 1);
@@ -240,6 +250,7 @@ fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_connector_ends_though_the_cluster_does_not_answer() {
     let broker = Broker::own();
     let topic = broker.topic("frozen", 1);

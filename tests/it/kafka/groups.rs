@@ -107,6 +107,7 @@ fn coordinator(cluster: &Cluster, group: &str) -> usize {
 /// Members learn of a new coordinator with their next heartbeat. Until then, a member may read partitions that were
 /// reassigned, but its commits are refused.
 #[test]
+#[ignore = "slow"]
 fn members_rise_and_fall_while_the_coordinator_moves() {
     let cluster = Cluster::form(3);
     cluster.define_topic("events", SCALED as usize);

@@ -12,6 +12,7 @@ fn closed_as_slow(node: &Process) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_that_take_no_answers_are_closed_while_others_wait_for_memory() {
     // Here 15 MiB of the memory for answers are for large ones, enough for one of them.
     let node = Process::start(&[

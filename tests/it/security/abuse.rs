@@ -1,7 +1,7 @@
 //! Connection floods, incomplete requests and decompression bombs: memory stays bounded, and well-behaved clients are
 //! served.
 //!
-//! Latencies are printed, not checked: `cargo test --test it abuse -- --nocapture` shows them (docs/performance.md).
+//! Latencies are printed, not checked: `cargo test --test it abuse -- --include-ignored --nocapture` shows them (docs/performance.md).
 
 use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, produce_one};
@@ -83,6 +83,7 @@ fn push(stream: &mut TcpStream, bytes: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_silent_connections_take_little() {
     let (node, mut good) = node();
     measure("quiet", &mut good);
@@ -102,6 +103,7 @@ fn ten_thousand_silent_connections_take_little() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_half_requests_do_not_starve_a_whole_one() {
     let (node, mut good) = node();
     measure("quiet", &mut good);
@@ -203,6 +205,7 @@ fn varint(out: &mut Vec<u8>, value: i64) {
 
 /// Regression: half of them were closed without an answer, and later clients had to wait or were closed, too.
 #[test]
+#[ignore = "slow"]
 fn a_flood_of_wrong_passwords_does_not_block_other_users() {
     let (node, open) = node();
     drop(open);

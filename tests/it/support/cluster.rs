@@ -73,6 +73,11 @@ impl Cluster {
         Self::start_with(count, ClusterFlags::IdAndMembers, &[])
     }
 
+    /// Like [`Self::start`], with more arguments for each node.
+    pub fn start_with_arguments(count: usize, arguments: &[&str]) -> Self {
+        Self::start_with(count, ClusterFlags::IdAndMembers, arguments)
+    }
+
     fn start_with(count: usize, flags: ClusterFlags, extra: &[&str]) -> Self {
         let authority = Authority::new();
         let peers: Vec<u16> = (0..count).map(|_| free_port()).collect();

@@ -21,7 +21,8 @@
 //! process. `--twice` runs a seed twice and compares.
 //!
 //! ```text
-//!   cargo test --test sim                                     20 seeds; one twice; every planted bug
+//!   cargo test --test sim                                     20 seeds; one twice
+//!   cargo test --test sim -- --ignored                        every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
 //!   cargo test --test sim -- --twice 17
@@ -62,6 +63,9 @@ struct Options {
     only: Option<String>,
     trace: bool,
     list: bool,
+    /// Of the test runner: the parts that a plain run leaves out, or all parts.
+    ignored: bool,
+    include_ignored: bool,
     /// Of the test runner: which parts to run.
     filters: Vec<String>,
 }
@@ -85,6 +89,8 @@ impl Options {
                 "--only" => requested.only = words.next(),
                 "--trace" => requested.trace = true,
                 "--list" => requested.list = true,
+                "--ignored" => requested.ignored = true,
+                "--include-ignored" => requested.include_ignored = true,
                 // Options of the test runner that mean nothing here.
                 option if option.starts_with("--") => {}
                 filter => requested.filters.push(filter.to_owned()),
@@ -95,11 +101,16 @@ impl Options {
 
     /// Whether a part is to be run.
     fn wants(&self, part: &str) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| part.contains(filter.as_str()))
+        let is_named = self.filters.is_empty() || self.filters.iter().any(|filter| part.contains(filter.as_str()));
+        let is_slow = part == "planted";
+        if is_named && is_slow && !self.ignored && !self.include_ignored {
+            println!("test {part} ... ignored, slow");
+        }
+        is_named && (self.include_ignored || is_slow == self.ignored)
     }
 }
 
-/// The parts of a run without arguments.
+/// The tests, for the test runner.
 const PARTS: [&str; 3] = ["seeds", "twice", "planted"];
 
 fn main() -> ExitCode {

@@ -78,6 +78,13 @@ pub enum Fault {
         /// The node.
         node: usize,
     },
+    /// A bit flips in a file with records.
+    Damage {
+        /// The node.
+        node: usize,
+        /// Chooses the file and the bit.
+        place: u64,
+    },
     /// A node's disk is full.
     Full {
         /// The node.
@@ -203,8 +210,24 @@ impl Plan {
             };
             let place = plan.episodes.partition_point(|before| before.at <= at);
             plan.episodes.insert(place, episode);
+        } else if r.random_bool(0.5) {
+            // All on one node, so that each record is sound on a majority of the copies.
+            let node = r.random_range(0..nodes);
+            for _ in 0..r.random_range(1..=4) {
+                let (at, place) = (r.random_range(0..length), r.random());
+                let (until, fault) = (at + 1, Fault::Damage { node, place });
+                plan.episodes.push(Episode { at, until, fault });
+            }
+            plan.episodes.sort_by_key(|episode| episode.at);
         }
         plan
+    }
+
+    /// Whether files are damaged.
+    pub fn damages(&self) -> bool {
+        self.episodes
+            .iter()
+            .any(|episode| matches!(episode.fault, Fault::Damage { .. }))
     }
 }
 

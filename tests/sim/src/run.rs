@@ -112,6 +112,10 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         work(world, "replicas differ in length", &|world| settled(world, plan, topic))
             .map_err(|violation| lengths(violation, world, plan, topic))?;
     }
+    if plan.damages() {
+        let is_repaired = |world: &World| world.now.is_multiple_of(COMPARE) && is_sound(world);
+        work(world, "a damaged copy is not repaired", &is_repaired)?;
+    }
     end(world, plan, &topic, &clients)
 }
 
@@ -197,6 +201,7 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Kill { node, power, silent } => world.kill(*node, *power, *silent),
         Fault::Wipe { node } => world.wipe(*node),
         Fault::Replace { node } => world.replace(*node),
+        Fault::Damage { node, place } => world.damage(*node, *place),
         Fault::Full { node, left } => world.limit_space(*node, Some(*left)),
         Fault::Clock { node, ahead } => world.set_clock(*node, *ahead),
         Fault::Blackout => (0..plan.nodes).for_each(|node| world.kill(node, true, true)),
@@ -215,7 +220,7 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Pause { node } => world.pause(*node, false),
         Fault::Full { node, .. } => world.limit_space(*node, None),
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
-        Fault::HandOver { .. } | Fault::Replace { .. } => {}
+        Fault::HandOver { .. } | Fault::Replace { .. } | Fault::Damage { .. } => {}
     }
 }
 
@@ -281,6 +286,21 @@ fn settled(world: &World, plan: &Plan, topic: &Topic) -> bool {
     })
 }
 
+/// Whether the scrubber would find no damage on any node. What it would find is reported for repair.
+fn is_sound(world: &World) -> bool {
+    let mut is_sound = true;
+    for node in (0..world.endpoints.count()).filter_map(|node| world.open(node)) {
+        for log in node.logs.all() {
+            let (mut from, end) = log.bounds();
+            while from < end {
+                from = log.scrub(from).next;
+            }
+        }
+        is_sound &= node.logs.damaged().is_empty();
+    }
+    is_sound
+}
+
 /// Adds to it how much each node holds of the partitions that are not settled.
 fn lengths(violation: Violation, world: &World, plan: &Plan, topic: &Topic) -> Violation {
     if violation.invariant != LIVENESS {
@@ -335,6 +355,11 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         }
     }
     for node in (0..plan.nodes).filter_map(|node| world.open(node)) {
+        let repaired = node.broker.metrics().repaired_segments.get();
+        world
+            .history
+            .report(|i| i.replicas.repaired(repaired, plan.damages(), node.id.0));
+        world.history.note(format_args!("repaired {repaired}"));
         let log = |topic: &Topic, index| node.logs.get(PartitionId { topic: topic.id, index });
         for log in (0..plan.partitions).filter_map(|index| log(topic, index)) {
             world.history.report(|i| i.replicas.readable(&log, node.id.0));

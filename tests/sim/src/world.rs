@@ -13,10 +13,11 @@ use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::replace;
-use cluster::fs::MemoryFs;
+use cluster::fs::{FileSystem, MemoryFs};
 use cluster::ids::{NodeId, SYSTEM_RANGE};
 use cluster::planted::{self, Bug};
 use parking_lot::Mutex;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -213,6 +214,26 @@ impl World {
     pub fn limit_space(&mut self, node: usize, left: Option<u64>) {
         let files = &self.machines[node].files;
         files.set_capacity(left.map_or(u64::MAX, |left| files.used() + left));
+    }
+
+    /// Flips a bit in a segment, an index or a file with extents. `place` chooses it.
+    pub fn damage(&mut self, node: usize, place: u64) {
+        let files = &self.machines[node].files;
+        let mut candidates = Vec::new();
+        for dir in ["/data/topics", "/data/wal/extents"].map(Path::new) {
+            let entries = files
+                .list(dir)
+                .unwrap_or_default()
+                .into_iter()
+                .filter(|entry| entry.len > 0);
+            let with_records =
+                entries.filter(|entry| [".log", ".index", ".data"].iter().any(|end| entry.name.ends_with(end)));
+            candidates.extend(with_records.map(|entry| (dir.join(entry.name), entry.len)));
+        }
+        if let Some((path, len)) = candidates.get((place >> 32) as usize % candidates.len().max(1)) {
+            self.history.note(format_args!("damaged {}", path.display()));
+            let _ = files.flip_bit(path, place % (len * 8));
+        }
     }
 
     /// A node's wall clock is so many seconds ahead.

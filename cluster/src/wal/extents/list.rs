@@ -1,4 +1,6 @@
 //! The list of a segment's extents. docs/formats.md has the drawing.
+//!
+//! Whatever a list leaves out is freed, so a list counts only if it matches a [`ListSum`] that is kept elsewhere.
 
 use crate::fs::{self, File, FileSystem};
 use crate::ids::{PartitionId, TopicId};
@@ -8,11 +10,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Divides a disk sector, so an interrupted write leaves each row complete or zero.
+/// Divides a disk sector, so an interrupted write leaves each row old or new.
 const ROW: usize = 32;
 
 /// The first row: magic and version.
-const HEADER: &[u8; ROW] = b"TSDB-EXT\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+const HEADER: &[u8; ROW] = b"TSDB-EXT\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
 /// A longer file is damaged.
 const MAX_LEN: u64 = 64 << 20;
@@ -26,15 +28,40 @@ pub(super) struct Claim {
     pub len: u32,
 }
 
-/// Adds claims to a list, which is created if it is missing. The caller syncs the returned file. A replay adds its claims
-/// a second time, which does no harm.
-pub(super) fn append(fs: &dyn FileSystem, path: &Path, claims: &[Claim]) -> io::Result<Arc<dyn File>> {
+/// The number of claims in a list, and the sum of their checksums.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ListSum {
+    pub rows: u32,
+    pub checksums: u32,
+}
+
+impl ListSum {
+    /// Counts the next row of a segment's list. Returns the row's checksum, which covers its place.
+    fn add(&mut self, seq: u64, fields: &[u8]) -> u32 {
+        let checksum = crc([&seq.to_le_bytes()[..], &self.rows.to_le_bytes(), fields]);
+        self.rows += 1;
+        self.checksums = self.checksums.wrapping_add(checksum);
+        checksum
+    }
+}
+
+/// Writes claims behind the rows that `sum` counts, and counts them. The list is created if it is missing. The caller
+/// syncs the returned file. A replay adds its claims a second time, which does no harm.
+pub(super) fn append(
+    fs: &dyn FileSystem,
+    path: &Path,
+    seq: u64,
+    sum: &mut ListSum,
+    claims: &[Claim],
+) -> io::Result<Arc<dyn File>> {
     let file = match fs.create(path) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => fs.open(path)?,
         created => created?,
     };
-    let end = file.len()? / ROW as u64 * ROW as u64;
-    let mut rows = if end == 0 { HEADER.to_vec() } else { Vec::new() };
+    let (at, mut rows) = match sum.rows {
+        0 => (0, HEADER.to_vec()),
+        rows => ((1 + u64::from(rows)) * ROW as u64, Vec::new()),
+    };
     for claim in claims {
         let begin = rows.len();
         rows.put_u64_le(claim.partition.topic.0);
@@ -42,33 +69,49 @@ pub(super) fn append(fs: &dyn FileSystem, path: &Path, claims: &[Claim]) -> io::
         rows.put_i64_le(claim.last_offset);
         rows.put_u32_le(claim.position);
         rows.put_u32_le(claim.len);
-        rows.put_u32_le(crc([&rows[begin..]]));
+        rows.put_u32_le(sum.add(seq, &rows[begin..]));
     }
-    file.write_all_at(&rows, end)?;
+    file.write_all_at(&rows, at)?;
     // The syncs of several lists then share one commit of the file system's journal.
-    file.write_back(end, rows.len() as u64);
+    file.write_back(at, rows.len() as u64);
     Ok(file)
 }
 
-/// Reads a list. `InvalidData` if it is damaged.
-pub(super) fn read(fs: &dyn FileSystem, path: &Path) -> io::Result<Vec<Claim>> {
-    let bytes = fs::read(fs, path, MAX_LEN)?;
-    let rows = bytes.chunks_exact(ROW).filter(|row| row != HEADER && *row != [0; ROW]);
-    let claims: Option<Vec<Claim>> = rows.map(decode).collect();
-    let claims = claims.filter(|claims| !claims.is_empty());
-    claims.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the list of its extents is damaged"))
+/// Reads the claims that `expected` counts, and the valid ones behind them. A missing list is empty.
+///
+/// # Errors
+/// `InvalidData` if the list does not match `expected`.
+pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum) -> io::Result<Vec<Claim>> {
+    let bytes = match fs::read(fs, path, MAX_LEN) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
+        bytes => bytes?,
+    };
+    let (mut claims, mut sum) = (Vec::new(), ListSum::default());
+    let mut matches = sum == expected;
+    for mut row in bytes.chunks_exact(ROW).skip(1) {
+        if sum.add(seq, &row[..ROW - 4]).to_le_bytes() != row[ROW - 4..] {
+            break;
+        }
+        matches |= sum == expected;
+        claims.push(Claim {
+            partition: PartitionId {
+                topic: TopicId(row.get_u64_le()),
+                index: row.get_u32_le(),
+            },
+            last_offset: row.get_i64_le(),
+            position: row.get_u32_le(),
+            len: row.get_u32_le(),
+        });
+    }
+    if !matches {
+        return Err(damaged(path));
+    }
+    Ok(claims)
 }
 
-fn decode(mut row: &[u8]) -> Option<Claim> {
-    let checksum = crc([&row[..ROW - 4]]);
-    let claim = Claim {
-        partition: PartitionId {
-            topic: TopicId(row.get_u64_le()),
-            index: row.get_u32_le(),
-        },
-        last_offset: row.get_i64_le(),
-        position: row.get_u32_le(),
-        len: row.get_u32_le(),
-    };
-    (row.get_u32_le() == checksum).then_some(claim)
+pub(super) fn damaged(path: &Path) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{} is damaged or missing", path.display()),
+    )
 }

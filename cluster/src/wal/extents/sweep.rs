@@ -4,8 +4,8 @@
 //! A sweep depends only on a segment's list and on the partitions' first needed offsets. It can be repeated at any time.
 //! After a start, every file is swept once in the background.
 
-use super::list::{self, Claim};
-use super::{DATA, ExtentState, Extents, LIST};
+use super::list::Claim;
+use super::{ExtentState, Extents};
 use crate::fs;
 use crate::ids::PartitionId;
 use crate::planted::{self, Bug};
@@ -113,13 +113,13 @@ impl Sweeper<'_> {
         let extents = self.extents;
         let (movable, mut moved) = (extents.state.lock().movable(), false);
         for (seq, name) in movable {
-            match extents.fs.rename(&extents.wal_dir.join(name), &extents.path(seq, DATA)) {
+            match extents.fs.rename(&extents.wal_dir.join(name), &extents.moved_path(seq)) {
                 Err(error) if fs::is_full(&error) => break,
                 renamed => renamed?,
             }
             let mut state = extents.state.lock();
             state.released.remove(&seq);
-            state.files.entry(seq).or_default().wal_name = None;
+            state.files.entry(seq).and_modify(|file| file.wal_name = None);
             self.unswept.insert(seq);
             moved = true;
         }
@@ -130,11 +130,11 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// Frees what a file holds in vain. Returns its needed extents.
+    /// Frees the bytes of a file that no partition needs. Returns its needed extents.
     fn sweep(&mut self, seq: u64) -> Vec<Claim> {
         let extents = self.extents;
         let mut needed = Vec::new();
-        let freed = list::read(&*extents.fs, &extents.path(seq, LIST)).and_then(|claims| {
+        let freed = extents.claims(seq).and_then(|claims| {
             let is_needed = |claim: &&Claim| claim.last_offset >= (self.first_needed)(claim.partition);
             needed.extend(claims.iter().filter(is_needed));
             if planted::has(Bug::SweptExtent) {
@@ -148,7 +148,7 @@ impl Sweeper<'_> {
             }
         });
         self.unswept.remove(&seq);
-        let file = extents.path(seq, DATA);
+        let file = extents.moved_path(seq);
         match freed {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::Unsupported => {
@@ -168,7 +168,7 @@ impl Sweeper<'_> {
 
     fn delete(&self, seq: u64) -> io::Result<()> {
         let extents = self.extents;
-        extents.fs.remove(&extents.path(seq, DATA))?;
+        extents.fs.remove(&extents.moved_path(seq))?;
         // The last handle is closed outside of the lock, because that frees the file's blocks.
         let _handle = {
             let mut state = extents.state.lock();
@@ -177,13 +177,13 @@ impl Sweeper<'_> {
             handle
         };
         // The next start deletes a list that is left.
-        let _ = extents.fs.remove(&extents.path(seq, LIST));
+        let _ = extents.fs.remove(&extents.list_path(seq));
         Ok(())
     }
 
     /// Frees the pages between the needed extents. `was_served`: clients may have read from these pages.
     fn punch(&self, seq: u64, needed: &[Claim], was_served: bool) -> io::Result<()> {
-        let file = self.extents.fs.open(&self.extents.path(seq, DATA))?;
+        let file = self.extents.fs.open(&self.extents.moved_path(seq))?;
         let len = file.len()?.next_multiple_of(PAGE);
         let holes = holes(needed, len);
         let kept = len - holes.iter().map(|hole| hole.end - hole.start).sum::<u64>();

@@ -82,7 +82,7 @@ fn decoding_never_panics_on_any_bytes() {
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(2000));
     runner
         .run(&prop::collection::vec(any::<u8>(), 0..200), |bytes| {
-            let _ = format::RecordHeader::decode(&bytes, format::Salt::random());
+            let _ = format::RecordHeader::decode(&bytes, format::Salt::of(7));
             let _ = format::RecordHeader::read(&bytes);
             let _ = GroupLogState::decode(&bytes);
             let _ = format::decode_entry(&Bytes::from(bytes.clone()));
@@ -90,4 +90,54 @@ fn decoding_never_panics_on_any_bytes() {
             Ok(())
         })
         .unwrap();
+}
+
+/// A log of several segments whose process was killed, and the name of its newest file.
+fn killed(seed: u64) -> (MemoryFs, std::path::PathBuf) {
+    let (files, copy, dir) = (MemoryFs::new(seed), MemoryFs::new(seed), Path::new("/wal"));
+    let wal = Wal::open(Arc::new(files.clone()), dir, without_spares()).unwrap();
+    for index in 0..30 {
+        append(&wal.group(RangeId(1)), vec![entry(1, index, 2000)]).unwrap();
+    }
+    let entries = files.list(dir).unwrap().into_iter().filter(|entry| !entry.is_dir);
+    let mut paths: Vec<_> = entries.map(|entry| dir.join(entry.name)).collect();
+    paths.sort();
+    copy.create_dir(dir).unwrap();
+    for path in paths.iter().chain([&Anchor::path(dir)]) {
+        fs::replace(&copy, path, &fs::read(&files, path, u64::MAX).unwrap()).unwrap();
+    }
+    (copy, paths.pop().unwrap())
+}
+
+#[test]
+fn a_log_that_lost_its_end_is_damaged_and_not_shorter() {
+    let dir = Path::new("/wal");
+    let end = |files: &MemoryFs| u64::from(Anchor::open(files, dir).unwrap().unwrap().point().offset);
+    type Fault<'a> = &'a dyn Fn(&MemoryFs, &Path);
+    let faults: [Fault<'_>; 7] = [
+        &|files, newest| files.remove(newest).unwrap(),
+        &|files, newest| files.open(newest).unwrap().set_len(end(files) - 1).unwrap(),
+        &|files, newest| files.flip_bit(newest, (end(files) - 1) * 8).unwrap(),
+        &|files, newest| files.open(newest).unwrap().write_all_at(&[0; 60 << 10], 4096).unwrap(),
+        &|files, newest| fs::replace(files, newest, &fs::read(&killed(2).0, newest, u64::MAX).unwrap()).unwrap(),
+        &|files, _| files.remove_dir(dir).unwrap(),
+        &|files, _| files.remove(&Anchor::path(dir)).unwrap(),
+    ];
+    let open = |files: &MemoryFs| Wal::open(Arc::new(files.clone()), dir, without_spares());
+    assert_eq!(all(&open(&killed(1).0).unwrap().group(RangeId(1))).len(), 30);
+    for (number, fault) in faults.into_iter().enumerate() {
+        let (files, newest) = killed(1);
+        fault(&files, &newest);
+        assert!(matches!(open(&files), Err(OpenError::Corrupt(_))), "fault {number}");
+    }
+}
+
+#[test]
+fn an_operator_can_give_up_a_damaged_last_write() {
+    let ((files, newest), dir) = (killed(1), Path::new("/wal"));
+    let end = Anchor::open(&files, dir).unwrap().unwrap().point().offset;
+    files.flip_bit(&newest, (u64::from(end) - 1) * 8).unwrap();
+    reset_anchor(&files, dir).unwrap();
+    let wal = Wal::open(Arc::new(files), dir, without_spares()).unwrap();
+    assert_eq!(all(&wal.group(RangeId(1))).len(), 29);
 }

@@ -67,7 +67,8 @@ fn an_append_that_meets_a_full_disk_waits_for_space() {
 fn no_space_is_seen_before_the_disk_is_full() {
     let files = MemoryFs::new(7);
     let config = WalConfig {
-        headroom: 100 << 10,
+        // Free space is measured when a segment is begun, before it and the next one are created.
+        headroom: 3 * (64 << 10),
         ..small()
     };
     files.set_capacity(1 << 20);

@@ -27,6 +27,13 @@ impl Replicas {
         check(NAME, error.is_none(), || format!("node {node}: {error:?}"))
     }
 
+    /// A node has repaired so many segments. Repairs must not hide damage that the product itself does.
+    pub fn repaired(&self, segments: u64, was_damaged: bool, node: u128) -> Checked {
+        check(NAME, was_damaged || segments == 0, || {
+            format!("node {node} repaired {segments} segments of a sound disk")
+        })
+    }
+
     /// Everything has healed and settled: where each replica ends.
     pub fn end(&self, partition: u32, ends: &BTreeMap<u128, (i64, i64)>) -> Checked {
         let mut all = ends.values();

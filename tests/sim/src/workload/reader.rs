@@ -53,7 +53,7 @@ pub async fn run(clients: Clients, partition: u32) {
                 file,
                 position: at,
                 why,
-            }))) => {
+            }))) if !clients.plan.damages() => {
                 clients.wrong(
                     "reader",
                     format!("partition {partition} from {from}: {file} at {at}: {why}"),

@@ -1,0 +1,155 @@
+//! An anchor is a small file that says how far the write-ahead log or the metadata store had been written.
+//!
+//! Neither can tell by itself that its end is missing: a shorter log and an older database are both valid. So the
+//! writer advances the anchor after each sync, before it acknowledges anything. Recovery must then reach the anchor.
+//!
+//! ```text
+//!   0 magic "TSDB-ANC" | 8 owner u64 | 16 sequence u64 | 24 offset u32 | 28 checksum u32 (over 0..28)
+//! ```
+//!
+//! Little-endian. The file is overwritten in place, which needs no free space. It lies within one sector, so an
+//! interrupted write leaves the old or the new content.
+
+use crate::fs::{self, File, FileSystem};
+use bytes::{Buf, BufMut};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const MAGIC: &[u8; 8] = b"TSDB-ANC";
+const LEN: usize = 32;
+
+/// What an anchor says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AnchorPoint {
+    /// A random number that the anchored files have, too. It reveals files of another member.
+    pub owner: u64,
+    /// The log's newest segment, or the number of writes to the metadata store. 0 before the first write.
+    pub sequence: u64,
+    /// The end of the log within that segment.
+    pub offset: u32,
+}
+
+impl AnchorPoint {
+    /// The point of files that are about to be created.
+    pub fn first() -> Self {
+        Self {
+            owner: rand::random(),
+            sequence: 0,
+            offset: 0,
+        }
+    }
+
+    fn encode(self) -> [u8; LEN] {
+        let mut bytes = [0; LEN];
+        let mut out = &mut bytes[..];
+        out.put_slice(MAGIC);
+        out.put_u64_le(self.owner);
+        out.put_u64_le(self.sequence);
+        out.put_u32_le(self.offset);
+        let checksum = crc_fast::crc32_iscsi(&bytes[..LEN - 4]);
+        bytes[LEN - 4..].copy_from_slice(&checksum.to_le_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = bytes.strip_prefix(MAGIC)?;
+        let point = Self {
+            owner: fields.try_get_u64_le().ok()?,
+            sequence: fields.try_get_u64_le().ok()?,
+            offset: fields.try_get_u32_le().ok()?,
+        };
+        (point.encode() == bytes).then_some(point)
+    }
+}
+
+/// An open anchor.
+#[derive(Debug)]
+pub(crate) struct Anchor {
+    file: Arc<dyn File>,
+    point: AnchorPoint,
+    /// The last sequence that this process has made durable.
+    synced: Option<u64>,
+}
+
+impl Anchor {
+    /// The anchor's path for a file or folder. It lies outside of the folder, so it stays if that is not mounted.
+    pub fn path(anchored: &Path) -> PathBuf {
+        anchored.with_extension("anchor")
+    }
+
+    /// Creates or replaces the anchor of a file or folder, durably.
+    pub fn create(files: &dyn FileSystem, anchored: &Path, point: AnchorPoint) -> io::Result<Self> {
+        let path = Self::path(anchored);
+        fs::replace(files, &path, &point.encode())?;
+        Ok(Self::new(files.open(&path)?, point))
+    }
+
+    /// Opens the anchor of a file or folder. `None` if it is missing.
+    ///
+    /// # Errors
+    /// `InvalidData` if it is damaged.
+    pub fn open(files: &dyn FileSystem, anchored: &Path) -> io::Result<Option<Self>> {
+        let path = Self::path(anchored);
+        let bytes = match fs::read(files, &path, LEN as u64) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged", path.display()));
+        let point = AnchorPoint::decode(&bytes).ok_or_else(damaged)?;
+        Ok(Some(Self::new(files.open(&path)?, point)))
+    }
+
+    fn new(file: Arc<dyn File>, point: AnchorPoint) -> Self {
+        Self {
+            file,
+            point,
+            synced: None,
+        }
+    }
+
+    pub fn point(&self) -> AnchorPoint {
+        self.point
+    }
+
+    /// Records that the anchored files are durable up to here. A new sequence is durable when this returns. A new offset
+    /// costs no sync: it survives the end of the process, but a power cut may leave an earlier one.
+    ///
+    /// # Errors
+    /// If the disk is full, the call may be repeated. Any other error is fatal.
+    pub fn advance(&mut self, sequence: u64, offset: u32) -> io::Result<()> {
+        assert!(
+            (sequence, offset) >= (self.point.sequence, self.point.offset),
+            "an anchor at {:?} goes back to {sequence}, {offset}",
+            self.point
+        );
+        (self.point.sequence, self.point.offset) = (sequence, offset);
+        self.file.write_all_at(&self.point.encode(), 0)?;
+        if self.synced != Some(sequence) {
+            // A failed sync must not look like a full disk.
+            self.file.sync_data().map_err(io::Error::other)?;
+            self.synced = Some(sequence);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::MemoryFs;
+
+    #[test]
+    fn every_flipped_bit_is_noticed() {
+        let (files, log) = (MemoryFs::new(1), Path::new("/wal"));
+        let mut anchor = Anchor::create(&files, log, AnchorPoint::first()).unwrap();
+        anchor.advance(3, 4096).unwrap();
+        for bit in 0..LEN as u64 * 8 {
+            files.flip_bit(&Anchor::path(log), bit).unwrap();
+            let refused = Anchor::open(&files, log).unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "bit {bit}");
+            files.flip_bit(&Anchor::path(log), bit).unwrap();
+        }
+        assert_eq!(Anchor::open(&files, log).unwrap().unwrap().point(), anchor.point());
+    }
+}

@@ -1,0 +1,117 @@
+//! Creates, verifies and opens the file of the metadata store.
+
+use super::MetaError;
+use super::rows::{self, Summary};
+use crate::anchor::{Anchor, AnchorPoint};
+use crate::fs::{self, File, FileSystem, Overlay};
+use redb::{Database, StorageBackend};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+
+/// Cache size in bytes. The store is read only at the start, and its users keep their data in memory.
+const CACHE: usize = 4 << 20;
+
+/// Opens a sound store, or creates one if there never was one.
+pub(super) fn open(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(Database, Anchor), MetaError> {
+    match (Anchor::open(&**files, path)?, fs::exists(&**files, path)?) {
+        (Some(anchor), true) => {
+            Summary::anchored(verify(files, path)?, anchor.point())?;
+            Ok((reopen(&**files, path)?, anchor))
+        }
+        (Some(anchor), false) if anchor.point().sequence > 0 => Err(MetaError::corrupt("it is missing")),
+        (None, true) => Err(MetaError::corrupt(format!(
+            "{} is missing",
+            Anchor::path(path).display()
+        ))),
+        (_, false) => {
+            let anchor = Anchor::create(&**files, path, AnchorPoint::first())?;
+            Ok((create(&**files, path)?, anchor))
+        }
+    }
+}
+
+/// Opens a store that was verified.
+pub(super) fn reopen(files: &dyn FileSystem, path: &Path) -> Result<Database, MetaError> {
+    Ok(builder().create_with_backend(Backend(files.open(path)?))?)
+}
+
+/// Writes a new anchor for the metadata store at `path`, if its anchor is missing or damaged. The caller vouches
+/// that the store is the latest one: a start deletes records that an older one does not know.
+///
+/// # Errors
+/// The store is damaged itself, or the anchor can't be written.
+pub fn reset_anchor(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(), MetaError> {
+    if matches!(Anchor::open(&**files, path), Ok(Some(_))) {
+        return Ok(());
+    }
+    let summary = verify(files, path)?.ok_or_else(|| MetaError::corrupt("it is empty"))?;
+    let point = AnchorPoint {
+        owner: summary.owner,
+        sequence: summary.writes,
+        offset: 0,
+    };
+    Anchor::create(&**files, path, point)?;
+    Ok(())
+}
+
+/// Verifies all pages and rows, and changes nothing.
+fn verify(files: &Arc<dyn FileSystem>, path: &Path) -> Result<Option<Summary>, MetaError> {
+    let file = Overlay::new(files.clone()).open(path)?;
+    let verify = || {
+        let db = builder()
+            .set_check_integrity_on_open(true)
+            .create_with_backend(Backend(file))?;
+        rows::verify_all(&db)
+    };
+    // No checksum covers redb's header, and redb asserts that it makes sense.
+    match catch_unwind(AssertUnwindSafe(verify)) {
+        Ok(Err(MetaError::Io(error))) if error.raw_os_error().is_none() => Err(MetaError::corrupt(error)),
+        Ok(verified) => verified,
+        Err(_) => Err(MetaError::corrupt("its header can't be read")),
+    }
+}
+
+/// Creates the file under a temporary name, so that a crash leaves no incomplete store.
+fn create(files: &dyn FileSystem, path: &Path) -> Result<Database, MetaError> {
+    let draft = path.with_extension("draft");
+    fs::remove_if_exists(files, &draft)?;
+    let file = files.create(&draft)?;
+    drop(builder().create_with_backend(Backend(file.clone()))?);
+    file.sync_data()?;
+    files.rename(&draft, path)?;
+    files.sync_dir(path.parent().unwrap_or_else(|| Path::new(".")))?;
+    reopen(files, path)
+}
+
+fn builder() -> redb::Builder {
+    let mut builder = Database::builder();
+    builder.set_cache_size(CACHE);
+    builder
+}
+
+#[derive(Debug)]
+struct Backend(Arc<dyn File>);
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(out, offset)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write_all_at(data, offset)
+    }
+}

@@ -1,0 +1,163 @@
+//! The checksums of the metadata store's rows.
+//!
+//! redb verifies its own checksums only on request. A write reads pages unverified, and stores what it read under a new
+//! checksum. So each value ends with a checksum of its table, key and content. A summary row holds the number of rows
+//! and the sum of their checksums, which reveals a row that is missing or outdated.
+
+use super::{Change, MetaError};
+use crate::anchor::AnchorPoint;
+use bytes::Buf;
+use crc_fast::{CrcAlgorithm, Digest};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableHandle};
+
+/// The table and the key of the summary row.
+const SUMMARY: &str = "summary";
+
+pub(super) fn definition(table: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
+    TableDefinition::new(table)
+}
+
+fn checksum(table: &str, key: &[u8], value: &[u8]) -> u32 {
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    for part in [table.as_bytes(), key, value] {
+        digest.update(&(part.len() as u64).to_be_bytes());
+        digest.update(part);
+    }
+    digest.finalize() as u32
+}
+
+/// The value in the stored bytes of a row, and its checksum.
+fn split<'a>(table: &str, key: &[u8], stored: &'a [u8]) -> Result<(&'a [u8], u32), MetaError> {
+    let row = stored.split_last_chunk();
+    row.map(|(value, sum)| (value, u32::from_be_bytes(*sum)))
+        .filter(|(value, sum)| checksum(table, key, value) == *sum)
+        .ok_or_else(|| MetaError::corrupt(format!("a row of table {table} fails its checksum")))
+}
+
+/// The value in the stored bytes of a row.
+pub(super) fn verify<'a>(table: &str, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], MetaError> {
+    split(table, key, stored).map(|(value, _)| value)
+}
+
+/// The number of rows and the sum of their checksums. Both wrap around.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Totals {
+    rows: u64,
+    checksums: u64,
+}
+
+impl Totals {
+    fn add(&mut self, checksum: u32) {
+        self.rows = self.rows.wrapping_add(1);
+        self.checksums = self.checksums.wrapping_add(checksum.into());
+    }
+
+    fn remove(&mut self, checksum: u32) {
+        self.rows = self.rows.wrapping_sub(1);
+        self.checksums = self.checksums.wrapping_sub(checksum.into());
+    }
+}
+
+/// Describes all other rows. A store has none before its first write.
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    /// As in the anchor.
+    pub owner: u64,
+    pub writes: u64,
+    totals: Totals,
+}
+
+impl Summary {
+    fn encode(self) -> Vec<u8> {
+        let fields = [self.owner, self.writes, self.totals.rows, self.totals.checksums];
+        let mut stored = fields.map(u64::to_be_bytes).concat();
+        stored.extend(checksum(SUMMARY, SUMMARY.as_bytes(), &stored).to_be_bytes());
+        stored
+    }
+
+    fn decode(stored: &[u8]) -> Result<Self, MetaError> {
+        let mut value = verify(SUMMARY, SUMMARY.as_bytes(), stored)?;
+        let mut next = || value.try_get_u64().map_err(MetaError::corrupt);
+        Ok(Self {
+            owner: next()?,
+            writes: next()?,
+            totals: Totals {
+                rows: next()?,
+                checksums: next()?,
+            },
+        })
+    }
+
+    /// The summary of a store, if it agrees with the store's anchor.
+    pub fn anchored(found: Option<Self>, anchor: AnchorPoint) -> Result<Self, MetaError> {
+        let summary = found.unwrap_or_else(|| Self {
+            owner: anchor.owner,
+            writes: 0,
+            totals: Totals::default(),
+        });
+        if summary.owner != anchor.owner {
+            return Err(MetaError::corrupt("it or its anchor belongs to another node"));
+        }
+        if summary.writes < anchor.sequence {
+            let (found, made) = (summary.writes, anchor.sequence);
+            return Err(MetaError::corrupt(format!(
+                "it is outdated: it has {found} of {made} writes"
+            )));
+        }
+        Ok(summary)
+    }
+}
+
+/// Verifies every row, and that none is missing. Returns the summary.
+pub(super) fn verify_all(db: &Database) -> Result<Option<Summary>, MetaError> {
+    let read = db.begin_read()?;
+    let (mut totals, mut summary) = (Totals::default(), None);
+    for table in read.list_tables()? {
+        for row in read.open_table(definition(table.name()))?.iter()? {
+            let (key, stored) = row?;
+            match table.name() {
+                SUMMARY => summary = Some(Summary::decode(stored.value())?),
+                table => totals.add(split(table, key.value(), stored.value())?.1),
+            }
+        }
+    }
+    if totals != summary.map(|summary| summary.totals).unwrap_or_default() {
+        return Err(MetaError::corrupt("its rows do not match their summary"));
+    }
+    Ok(summary)
+}
+
+/// Applies changes in one durable transaction. Returns the number of writes so far.
+pub(super) fn apply(db: &Database, changes: Vec<Change>, anchor: AnchorPoint) -> Result<u64, MetaError> {
+    let mut write = db.begin_write()?;
+    // Commits in two phases. A commit that fails its checksums is then damaged, and never merely interrupted.
+    write.set_quick_repair(true);
+    let mut summaries = write.open_table(definition(SUMMARY))?;
+    let found = summaries
+        .get(SUMMARY.as_bytes())?
+        .map(|row| Summary::decode(row.value()));
+    let mut summary = Summary::anchored(found.transpose()?, anchor)?;
+    let mut changes = changes.into_iter().peekable();
+    while let Some(name) = changes.peek().map(|change| change.table) {
+        let mut table = write.open_table(definition(name))?;
+        while let Some(Change { key, value, .. }) = changes.next_if(|change| change.table == name) {
+            let before = match value {
+                Some(mut stored) => {
+                    let sum = checksum(name, &key, &stored);
+                    summary.totals.add(sum);
+                    stored.extend(sum.to_be_bytes());
+                    table.insert(key.as_slice(), stored.as_slice())?
+                }
+                None => table.remove(key.as_slice())?,
+            };
+            if let Some(before) = before {
+                summary.totals.remove(split(name, &key, before.value())?.1);
+            }
+        }
+    }
+    summary.writes += 1;
+    summaries.insert(SUMMARY.as_bytes(), summary.encode().as_slice())?;
+    drop(summaries);
+    write.commit()?;
+    Ok(summary.writes)
+}

@@ -1,0 +1,75 @@
+//! Where the [`ListSum`] of each list is kept: in the file `sums` while the segment is in the log's folder and its list
+//! may grow, and afterwards in the name of the segment's file. docs/formats.md has the drawing.
+
+use super::list::{self, ListSum};
+use crate::fs::{self, FileSystem};
+use crate::wal::format::crc;
+use bytes::{Buf, BufMut};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+const FILE: &str = "sums";
+const MAGIC: &[u8; 8] = b"TSDB-SUM";
+const ROW: usize = 16;
+
+/// A longer file is damaged.
+const MAX_LEN: u64 = 64 << 20;
+
+/// By seq. `None`: the list is damaged, so the whole segment is kept.
+pub(super) type Sums = BTreeMap<u64, Option<ListSum>>;
+
+/// A damaged list is stored like an empty one. A list without claims is never stored.
+fn known(sum: ListSum) -> Option<ListSum> {
+    (sum.rows > 0).then_some(sum)
+}
+
+/// Replaces the file in `dir`, durably.
+pub(super) fn write(fs: &dyn FileSystem, dir: &Path, sums: &Sums) -> io::Result<()> {
+    let mut bytes = MAGIC.to_vec();
+    for (seq, sum) in sums {
+        let ListSum { rows, checksums } = sum.unwrap_or_default();
+        bytes.put_u64_le(*seq);
+        bytes.put_u32_le(rows);
+        bytes.put_u32_le(checksums);
+    }
+    bytes.put_u32_le(crc([&bytes[..]]));
+    fs::replace(fs, &dir.join(FILE), &bytes)
+}
+
+/// Reads the file in `dir`.
+///
+/// # Errors
+/// `InvalidData` if it is damaged or missing.
+pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> io::Result<Sums> {
+    let path = dir.join(FILE);
+    let bytes = match fs::read(fs, &path, MAX_LEN) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
+        bytes => bytes?,
+    };
+    let rows = bytes
+        .split_last_chunk()
+        .filter(|(content, checksum)| crc([*content]).to_le_bytes() == **checksum)
+        .and_then(|(content, _)| content.strip_prefix(MAGIC))
+        .ok_or_else(|| list::damaged(&path))?;
+    let decode = |mut row: &[u8]| {
+        let (seq, rows, checksums) = (row.get_u64_le(), row.get_u32_le(), row.get_u32_le());
+        (seq, known(ListSum { rows, checksums }))
+    };
+    Ok(rows.chunks_exact(ROW).map(decode).collect())
+}
+
+/// The name of a segment's file once it has left the log's folder.
+pub(super) fn data_name(seq: u64, sum: Option<ListSum>) -> String {
+    let ListSum { rows, checksums } = sum.unwrap_or_default();
+    format!("{seq:012}-{rows}-{checksums:08x}.data")
+}
+
+/// The inverse of [`data_name`].
+pub(super) fn parse_data_name(name: &str) -> Option<(u64, Option<ListSum>)> {
+    let mut parts = name.strip_suffix(".data")?.split('-');
+    let (seq, rows) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let checksums = u32::from_str_radix(parts.next()?, 16).ok()?;
+    let sum = known(ListSum { rows, checksums });
+    (data_name(seq, sum) == name).then_some((seq, sum))
+}

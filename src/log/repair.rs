@@ -1,0 +1,185 @@
+//! Replaces a damaged segment by one with the same offsets.
+//!
+//! ```text
+//!   begin_repair --> copy_sound --> add_chunk --> copy_sound --> .. --> commit
+//!                    own batches    another member's                    one rename, as in compaction
+//! ```
+//!
+//! Copies have different files but the same offsets, so the gaps are filled with batches. The damaged segment stays as
+//! it is until the new one is durable. Never run it together with a compaction of the partition.
+
+use super::format::{CompactionMarks, FILE_HEADER, SegmentId};
+use super::partition::PartitionLog;
+use super::rewrite::SegmentDraft;
+use super::scan::check_crc;
+use super::segment::Segment;
+use super::times::AppendTimes;
+use super::transfer::{decode_chunk, malformed};
+use super::{Offset, ReadError, StampedBatch};
+use crate::record::split_batches;
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Bytes per read of the own copy.
+const READ_BYTES: usize = 1 << 20;
+
+/// The result of [`PartitionLog::begin_repair`].
+pub enum RepairStart {
+    /// The segment was closed, and a checkpoint must cover it. Otherwise recovery would cut its replacement.
+    NeedsCheckpoint,
+    /// The repair has begun.
+    Begun(Box<Repair>),
+}
+
+/// The repair of one segment. Dropping it changes nothing. All methods block.
+pub struct Repair {
+    log: Arc<PartitionLog>,
+    draft: SegmentDraft,
+    /// The damaged segment. `None` for the offsets before the first segment file that is left.
+    old: Option<SegmentId>,
+    marks: CompactionMarks,
+    /// The offsets that the draft still lacks.
+    rest: Range<Offset>,
+    /// Only the index has the append times. Without it, all batches come from other members.
+    has_index: bool,
+    /// Append time of the last batch so far.
+    append_ms: i64,
+}
+
+/// The name for missing first segments. Fillers stand for the offsets before the log start.
+fn missing() -> SegmentId {
+    SegmentId::appended(0)
+}
+
+impl PartitionLog {
+    /// Begins the repair of the segment with `offset`. Blocks.
+    ///
+    /// # Errors
+    /// The new files can't be created.
+    pub fn begin_repair(self: &Arc<Self>, offset: Offset) -> io::Result<RepairStart> {
+        let (old, _) = self.segment_around(offset);
+        let marks = {
+            let state = &mut *self.state.lock();
+            let log_end = state.log_end;
+            let segment = old.and_then(|id| state.segment(id));
+            segment.map_or_else(CompactionMarks::default, |segment| {
+                segment.close(log_end);
+                segment.marks
+            })
+        };
+        // Only now, because the segment grows until it is closed.
+        let (now, end) = self.segment_around(offset);
+        let id = old.unwrap_or_else(missing);
+        let rest = id.base.max(self.log_start())..end;
+        if now != old || rest.is_empty() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        if end > self.state.lock().checkpoint_end {
+            return Ok(RepairStart::NeedsCheckpoint);
+        }
+        Ok(RepairStart::Begun(Box::new(Repair {
+            log: self.clone(),
+            draft: SegmentDraft::new(self, &[id], end)?,
+            old,
+            marks,
+            rest,
+            has_index: old.is_some_and(|id| self.verify_files(id).is_ok()),
+            append_ms: i64::MAX,
+        })))
+    }
+}
+
+impl Repair {
+    /// Copies own batches as far as they are sound. Returns the offsets that the draft still lacks. `pace` is called
+    /// with the size of each read. It may wait, and its error ends the repair.
+    ///
+    /// # Errors
+    /// `Interrupted` if the log was trimmed meanwhile; otherwise I/O errors of the new files.
+    pub fn copy_sound(&mut self, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<Range<Offset>> {
+        let log = self.log.clone();
+        let mut times = AppendTimes::new(&log);
+        while self.has_index && !self.rest.is_empty() {
+            let slice = match log.read(self.rest.start, READ_BYTES, true) {
+                Ok(slice) if slice.next > self.rest.start => slice,
+                Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
+                Err(ReadError::Storage { .. }) => break,
+            };
+            pace(slice.bytes)?;
+            for batch in split_batches(slice.load()?) {
+                let (header, batch) = batch.map_err(malformed)?;
+                if header.base_offset < self.rest.end {
+                    // The bytes were read a second time since the log verified them.
+                    check_crc(&batch).map_err(malformed)?;
+                    self.push(&StampedBatch::stored(&header, &batch, times.at(header.base_offset)))?;
+                }
+            }
+            self.rest.start = slice.next.min(self.rest.end);
+        }
+        Ok(self.rest.clone())
+    }
+
+    /// Adds another member's [`PartitionLog::read_chunk`] of the offsets that the draft lacks. That member may have
+    /// records that compaction had removed here, so the log counts as not compacted from these offsets on.
+    ///
+    /// # Errors
+    /// `InvalidData` if the chunk adds nothing or does not fit; otherwise I/O errors of the new files.
+    pub fn add_chunk(&mut self, chunk: Bytes) -> io::Result<()> {
+        let (from, (log_start, batches)) = (self.rest.start, decode_chunk(chunk)?);
+        if log_start > from {
+            return Err(malformed(format!("the other copy begins at offset {log_start}")));
+        }
+        self.marks.compacted_end = self.marks.compacted_end.min(from);
+        for batch in batches {
+            let batch = batch?;
+            // The log start may lie within a batch.
+            let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
+            if !continues || batch.base_offset < self.draft.next() {
+                let (base, last, rest) = (batch.base_offset, batch.last_offset, &self.rest);
+                return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")));
+            }
+            self.push(&batch)?;
+        }
+        if self.rest.start == from {
+            return Err(malformed("an empty chunk"));
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
+        // The draft makes its own fillers.
+        if !batch.rest.is_empty() {
+            self.draft.push(batch)?;
+        }
+        (self.rest.start, self.append_ms) = (batch.last_offset + 1, batch.append_ms);
+        Ok(())
+    }
+
+    /// Makes the new segment durable and puts it in place.
+    ///
+    /// # Errors
+    /// `Interrupted` if a trim has removed the old segment. A failed sync ends all writing.
+    ///
+    /// # Panics
+    /// If the draft lacks offsets.
+    pub fn commit(self) -> io::Result<()> {
+        assert!(self.rest.is_empty(), "a repair lacks the offsets {:?}", self.rest);
+        let (log, end) = (&self.log, self.rest.end);
+        if self.old.is_none() {
+            let mut state = log.state.lock();
+            if state.log_start >= end {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            // An empty segment for the draft to replace.
+            state
+                .segments
+                .push_front(Segment::found(missing().base, FILE_HEADER, 0));
+        }
+        self.draft.commit(self.append_ms, self.marks)?;
+        let repaired = self.old.unwrap_or_else(missing).base..end;
+        let mut damaged = log.shared.damaged.lock();
+        damaged.retain(|(id, _), at| *id != log.id || !repaired.contains(at));
+        Ok(())
+    }
+}

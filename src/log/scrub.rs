@@ -1,0 +1,121 @@
+//! Looks for damage in a partition's files, and remembers it for [`Repair`](super::Repair).
+
+use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
+use super::partition::PartitionLog;
+use super::{Offset, ReadError};
+use std::io;
+
+/// Bytes of batches in one step.
+const STEP_BYTES: usize = 1 << 20;
+
+/// Index entries per read.
+const ENTRIES: u64 = 4096;
+
+/// The result of [`PartitionLog::scrub`].
+#[derive(Debug)]
+pub struct Scrubbed {
+    /// Where the next step begins. After damage, at the next segment.
+    pub next: Offset,
+    /// Bytes of batches that were verified.
+    pub bytes: usize,
+    /// What is wrong at the first offset, or with the files of its segment.
+    pub damage: Option<ReadError>,
+}
+
+impl PartitionLog {
+    /// Verifies about a megabyte of one segment from `from` on. At the segment's end, also verifies its index and the
+    /// headers of its files. Blocks.
+    pub fn scrub(&self, from: Offset) -> Scrubbed {
+        let (segment, end) = self.segment_around(from);
+        let (next, bytes, damage) = match self.read(from, STEP_BYTES, true) {
+            Ok(slice) if (from + 1..end).contains(&slice.next) => (slice.next, slice.bytes, None),
+            Ok(slice) => {
+                let damage = segment.and_then(|id| self.verify_files(id).err());
+                (
+                    end,
+                    slice.bytes,
+                    damage.inspect(|damage| self.note_damage(from, damage)),
+                )
+            }
+            Err(ReadError::OutOfRange { log_start, .. }) => (log_start, 0, None),
+            // The read has noted it.
+            Err(damage) => (end, 0, Some(damage)),
+        };
+        // A segment may have been removed or replaced meanwhile.
+        let next = next.max(from + 1);
+        Scrubbed { next, bytes, damage }
+    }
+
+    /// Looks at known damage again, and forgets it if it is gone: the error was temporary, or the file was restored.
+    /// Blocks.
+    pub fn is_still_damaged(&self, offset: Offset) -> bool {
+        let (segment, _) = self.segment_around(offset);
+        let is_unreadable = matches!(self.read(offset, 0, true), Err(ReadError::Storage { .. }));
+        let is_damaged = is_unreadable || segment.is_some_and(|id| self.verify_files(id).is_err());
+        if !is_damaged {
+            let mut damaged = self.shared.damaged.lock();
+            damaged.retain(|(id, _), at| (*id, *at) != (self.id, offset));
+        }
+        is_damaged
+    }
+
+    /// Remembers that `offset` can't be read. Logs the first damage of each segment.
+    pub(super) fn note_damage(&self, offset: Offset, error: &ReadError) {
+        let base = self.segment_around(offset).0.map_or(-1, |segment| segment.base);
+        self.shared.damaged.lock().entry((self.id, base)).or_insert_with(|| {
+            tracing::error!(partition = %self.id, offset, %error, "stored records can't be read");
+            offset
+        });
+    }
+
+    /// The segment with `offset`, and the offset after it. `None` if its file and all earlier ones are missing.
+    pub(super) fn segment_around(&self, offset: Offset) -> (Option<SegmentId>, Offset) {
+        let state = self.state.lock();
+        match state.segment_of(offset) {
+            Some(number) => (Some(state.segments[number].id()), state.segment_end(number)),
+            None => (None, state.segments.front().map_or(state.log_end, |first| first.base)),
+        }
+    }
+
+    /// Verifies that a segment's files have their names and headers, and that its index is complete.
+    pub(super) fn verify_files(&self, id: SegmentId) -> Result<(), ReadError> {
+        let (entries, closed_at) = match self.state.lock().segment(id) {
+            Some(segment) if segment.is_settled() => (segment.indexed, Some(segment.len)),
+            Some(segment) if segment.indexed > 0 => (segment.indexed, None),
+            _ => return Ok(()),
+        };
+        let opened = self.shared.files.open_again(self.file(id, FileKind::Segment));
+        let verified = match opened {
+            Ok(_) => (self.verify_index(id, entries, closed_at)).map_err(|error| (FileKind::Index, error)),
+            Err(error) => Err((FileKind::Segment, error)),
+        };
+        match verified {
+            Err((kind, error)) if self.state.lock().segment(id).is_some() => Err(ReadError::Storage {
+                file: self.file(id, kind).name(),
+                position: 0,
+                why: error.to_string(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// `closed_at`: the length of a closed segment, which its last entry has as its position.
+    fn verify_index(&self, id: SegmentId, entries: u64, closed_at: Option<u64>) -> io::Result<()> {
+        let file = self.shared.files.open_again(self.file(id, FileKind::Index))?;
+        let mut position = 0;
+        for first in (0..entries).step_by(ENTRIES as usize) {
+            let mut bytes = vec![0; ENTRIES.min(entries - first) as usize * ENTRY_LEN];
+            file.read_exact_at(&mut bytes, FILE_HEADER + first * ENTRY_LEN as u64)?;
+            for (number, entry) in (first..).zip(bytes.as_chunks::<ENTRY_LEN>().0) {
+                let entry = IndexEntry::decode(entry).filter(|entry| entry.position >= position);
+                position = entry
+                    .ok_or_else(|| io::Error::other(format!("entry {number} is damaged")))?
+                    .position;
+            }
+        }
+        if closed_at.is_some_and(|len| len != position) {
+            return Err(io::Error::other("it does not end where its segment does"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,218 @@
+//! The scrubber finds damage, and a repair fills it from another copy.
+
+use super::*;
+use cluster::fs::MemoryFs;
+use format::FILE_HEADER;
+use std::path::Path;
+
+const DIR: &str = "/logs";
+const BATCHES: i64 = 40;
+
+/// A copy of one partition: batches of 300 bytes and two offsets, over several segments.
+struct Replica {
+    memory: MemoryFs,
+    logs: Arc<Logs>,
+    durable: Vec<(PartitionId, LogCheckpoint)>,
+}
+
+fn written() -> Vec<StampedBatch> {
+    (0..BATCHES).map(|n| batch(n * 2, 2, 239, 1, n / 3, n)).collect()
+}
+
+impl Replica {
+    fn new() -> Self {
+        let memory = MemoryFs::new(1);
+        let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
+        let logs = open(&fs, &config(DIR), &[]);
+        written()
+            .into_iter()
+            .for_each(|batch| logs.partition(id(0)).append(batch));
+        let durable = checkpoint(&logs, &[id(0)]).unwrap();
+        Self { memory, logs, durable }.restart()
+    }
+
+    fn restart(self) -> Self {
+        self.logs.close();
+        self.memory.crash();
+        let fs: Arc<dyn FileSystem> = Arc::new(self.memory.clone());
+        let logs = open(&fs, &config(DIR), &self.durable);
+        Self { logs, ..self }
+    }
+
+    fn log(&self) -> Arc<PartitionLog> {
+        self.logs.partition(id(0))
+    }
+
+    fn files(&self, suffix: &str) -> Vec<PathBuf> {
+        let entries = self.memory.list(Path::new(DIR)).unwrap().into_iter();
+        let names = entries.map(|entry| entry.name).filter(|name| name.ends_with(suffix));
+        let mut paths: Vec<_> = names.map(|name| Path::new(DIR).join(name)).collect();
+        paths.sort();
+        paths
+    }
+
+    /// Scrubs everything, and returns the offsets with damage.
+    fn scrub(&self) -> Vec<Offset> {
+        let (mut from, end) = self.log().bounds();
+        while from < end {
+            from = self.log().scrub(from).next;
+        }
+        self.logs.damaged().into_iter().map(|(_, offset)| offset).collect()
+    }
+
+    /// Repairs all damage with one batch in each chunk. Returns the number of chunks.
+    fn repair_from(&self, source: &Self) -> std::io::Result<usize> {
+        let mut chunks = 0;
+        for offset in self.scrub() {
+            let RepairStart::Begun(mut repair) = self.log().begin_repair(offset)? else {
+                panic!("a checkpoint covers everything");
+            };
+            loop {
+                let lacking = repair.copy_sound(&|_| Ok(()))?;
+                if lacking.is_empty() {
+                    break;
+                }
+                repair.add_chunk(source.log().read_chunk(lacking.start, lacking.end, 0)?)?;
+                chunks += 1;
+            }
+            repair.commit()?;
+        }
+        Ok(chunks)
+    }
+
+    #[track_caller]
+    fn assert_whole(&self) {
+        assert_eq!(self.scrub(), [0i64; 0]);
+        for batch in written() {
+            assert!(fetched(&self.log().read(batch.base_offset, 0, true).unwrap()) == content(&batch));
+            assert_eq!(self.log().append_ms(batch.base_offset), Some(batch.append_ms));
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_anywhere_is_found_and_repaired() {
+    let source = Replica::new();
+    for file in source.files("") {
+        let len = source.memory.open(&file).unwrap().len().unwrap();
+        for byte in (0..len).step_by(97) {
+            let copy = Replica::new();
+            copy.memory.flip_bit(&file, byte * 8 + byte % 8).unwrap();
+            assert_eq!(copy.scrub().len(), 1, "{} at {byte}", file.display());
+            copy.repair_from(&source).unwrap();
+            copy.assert_whole();
+            copy.restart().assert_whole();
+        }
+    }
+}
+
+#[test]
+fn lost_segments_are_fetched_again() {
+    let source = Replica::new();
+    let segments = source.files(".log");
+    for lost in [&segments[..1], &segments[..2], &segments[1..2], &segments[..]] {
+        let copy = Replica::new();
+        lost.iter().for_each(|file| copy.memory.remove(file).unwrap());
+        copy.memory.sync_dir(Path::new(DIR)).unwrap();
+        let copy = copy.restart();
+        assert!(copy.repair_from(&source).unwrap() > 0);
+        copy.assert_whole();
+        copy.restart().assert_whole();
+    }
+}
+
+#[test]
+fn copies_that_are_damaged_in_different_places_heal_each_other() {
+    let copies = [Replica::new(), Replica::new()];
+    for (copy, batch) in copies.iter().zip([1, 7]) {
+        let byte = FILE_HEADER + batch * 300 + 200;
+        copy.memory.flip_bit(&copy.files(".log")[0], byte * 8).unwrap();
+    }
+    assert_eq!(
+        copies[0].repair_from(&copies[1]).unwrap(),
+        1,
+        "only the damaged batch is fetched"
+    );
+    copies[1].repair_from(&copies[0]).unwrap();
+    copies.iter().for_each(Replica::assert_whole);
+}
+
+#[test]
+fn a_repair_without_a_sound_copy_changes_nothing() {
+    let copies = [Replica::new(), Replica::new()];
+    for copy in &copies {
+        copy.memory
+            .flip_bit(&copy.files(".log")[0], (FILE_HEADER + 500) * 8)
+            .unwrap();
+    }
+    let before = copies[0].files("");
+    copies[0].repair_from(&copies[1]).unwrap_err();
+    assert_eq!((copies[0].files(""), copies[0].scrub()), (before, vec![2]));
+}
+
+#[test]
+fn a_power_cut_during_a_repair_leaves_the_old_segment_or_the_new_one() {
+    let source = Replica::new();
+    for sync in 0..4 {
+        let copy = Replica::new();
+        copy.memory
+            .flip_bit(&copy.files(".log")[0], (FILE_HEADER + 500) * 8)
+            .unwrap();
+        copy.memory.power_off_at_sync(sync);
+        let _ = copy.repair_from(&source);
+        let copy = copy.restart();
+        assert!(copy.repair_from(&source).unwrap() <= 1, "sync {sync}");
+        copy.assert_whole();
+    }
+}
+
+#[test]
+fn records_do_not_expire_early_because_files_are_lost_or_cut() {
+    let source = Replica::new();
+    let expired = |copy: &Replica, now_ms| copy.log().retention_point(now_ms, Some(0), None);
+    let cuts = source
+        .files(".index")
+        .into_iter()
+        .map(|index| (index, Some(FILE_HEADER + 40)));
+    for (file, cut_to) in cuts.chain([(source.files(".log").remove(1), None)]) {
+        let copy = Replica::new();
+        match cut_to {
+            Some(len) => copy.memory.open(&file).unwrap().set_len(len).unwrap(),
+            None => copy.memory.remove(&file).unwrap(),
+        }
+        let fs: Arc<dyn FileSystem> = Arc::new(copy.memory.clone());
+        let logs = open(&fs, &config(DIR), &copy.durable);
+        let copy = Replica { logs, ..copy };
+        for now_ms in 0..BATCHES / 3 + 2 {
+            assert!(
+                expired(&copy, now_ms) <= expired(&source, now_ms),
+                "{} at {now_ms}",
+                file.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn files_that_were_missing_at_a_checkpoint_count_when_they_are_back() {
+    let copy = Replica::new();
+    let away = |file: &PathBuf| Path::new("/").join(file.file_name().unwrap());
+    let files = copy.files("");
+    files
+        .iter()
+        .for_each(|file| copy.memory.rename(file, &away(file)).unwrap());
+    ["/", DIR]
+        .iter()
+        .for_each(|dir| copy.memory.sync_dir(Path::new(dir)).unwrap());
+    let mut copy = copy.restart();
+    copy.durable = checkpoint(&copy.logs, &[id(0)]).unwrap();
+    files
+        .iter()
+        .for_each(|file| copy.memory.rename(&away(file), file).unwrap());
+    ["/", DIR]
+        .iter()
+        .for_each(|dir| copy.memory.sync_dir(Path::new(dir)).unwrap());
+    let copy = copy.restart();
+    let all: Vec<u8> = written().iter().flat_map(content).collect();
+    assert!(fetched(&copy.log().read(0, 1 << 20, true).unwrap()) == all);
+}

@@ -1,0 +1,90 @@
+//! `tessaridb check`: verifies the folder of a stopped node. It runs the node's own recovery on a copy-on-write view, so
+//! nothing is changed.
+
+use super::folder::{Folder, existing_node_id};
+use super::storage::{Damaged, Storage, mark_damage};
+use super::{adoption, runtime};
+use crate::broker::replay_trims;
+use crate::config::Config;
+use crate::log::PartitionLog;
+use cluster::catalog::{CatalogMachine, CatalogState};
+use cluster::fs::{FileSystem, Overlay};
+use cluster::ids::SYSTEM_RANGE;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Verifies every file of a folder. Returns one line for each fault.
+///
+/// # Errors
+/// The folder is in use, has no store or another format, or can't be read.
+pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
+    let folder = Folder::claim_existing(dir)?;
+    runtime()?.block_on(async {
+        let mut faults = Vec::from_iter(
+            adoption::verify(&*folder.files, dir)
+                .err()
+                .map(|error| error.to_string()),
+        );
+        match open_view(config, &folder).await {
+            Ok(storage) => {
+                let found = stored_faults(&storage);
+                storage.host.shutdown().await;
+                faults.extend(found?);
+            }
+            Err(error) if error.is::<Damaged>() => faults.push(format!("{error:#}")),
+            Err(error) => return Err(error),
+        }
+        Ok(faults)
+    })
+}
+
+/// Whether a start would find the folder damaged.
+pub(super) async fn is_damaged(config: &Config) -> anyhow::Result<bool> {
+    match open_view(config, &Folder::claim(config)?).await {
+        Ok(storage) => {
+            storage.host.shutdown().await;
+            Ok(false)
+        }
+        Err(error) => Ok(error.is::<Damaged>()),
+    }
+}
+
+async fn open_view(config: &Config, folder: &Folder) -> anyhow::Result<Storage> {
+    let view: Arc<dyn FileSystem> = Arc::new(Overlay::new(folder.files.clone()));
+    let node = existing_node_id(&*view, &folder.dir).map_err(mark_damage)?;
+    Storage::open(view, &folder.dir, node, config, None)
+        .await
+        .map_err(mark_damage)
+}
+
+/// The faults that do not prevent a start.
+fn stored_faults(Storage { host, meta, logs }: &Storage) -> anyhow::Result<Vec<String>> {
+    let mut catalog = CatalogMachine::open(meta.clone())?;
+    host.apply_all(SYSTEM_RANGE, &mut catalog)?;
+    replay_trims(host, meta, logs)?;
+    let mut faults: Vec<String> = host.extents().verify_lists().iter().map(ToString::to_string).collect();
+    for log in logs.all() {
+        faults.extend(partition_faults(&log, catalog.state()));
+    }
+    Ok(faults)
+}
+
+fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
+    let (id, (mut from, end), mut faults) = (log.id(), log.bounds(), Vec::new());
+    // The files of a dropped topic are about to be deleted.
+    let Some(topic) = catalog.topic_by_id(id.topic) else {
+        return faults;
+    };
+    while from < end {
+        let step = log.scrub(from);
+        if let Some(damage) = step.damage {
+            let (name, last) = (topic.full_name(), step.next - 1);
+            faults.push(format!(
+                "{name}, partition {}, within offsets {from} to {last}: {damage}",
+                id.index
+            ));
+        }
+        from = step.next;
+    }
+    faults
+}

@@ -1,0 +1,50 @@
+//! A member that can't open its folder returns as a new node, like one that lost its disk.
+//!
+//! ```text
+//!   damage --> answer peers under a new id --> the others ban the old id --> they adopt the new one --> empty the folder
+//!              the folder stays as it is        only if they have a majority of each of its ranges
+//! ```
+//!
+//! It may have forgotten records and votes, so it never again acts under its old id. If the folder may have the last
+//! copy of anything, the others do not adopt the node, and the folder stays as it is.
+
+use super::adoption;
+use super::folder::{Folder, replace_node_id};
+use super::peering::{PeerPort, Peering};
+use crate::config::Config;
+use crate::http::NotReadyReason;
+use cluster::ids::NodeId;
+
+/// Returns once the store has adopted the node, and its folder is empty.
+///
+/// # Errors
+/// `damage`, if the folder belongs to no store with other members.
+pub(super) async fn rejoin(
+    config: &Config,
+    port: &PeerPort,
+    damage: anyhow::Error,
+    reason: &NotReadyReason,
+) -> anyhow::Result<()> {
+    let folder = Folder::claim(config)?;
+    let (files, dir) = (&*folder.files, &*folder.dir);
+    let Some(store) = adoption::adopted(files, dir)? else {
+        return Err(damage);
+    };
+    let waits = format!(
+        "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it from \
+         them. INFO FOR NODE on a member says what prevents it"
+    );
+    tracing::error!("{waits}");
+    reason.set(waits);
+    let id = NodeId::random();
+    let waiting = Peering::new(port.share()?, id, None).wait(id)?;
+    let mut wanted = waiting.membership.wanted();
+    // Another store knows nothing of this folder's data.
+    wanted.wait_for(|wanted| *wanted == Some(store)).await?;
+    tracing::warn!(%store, node = %id, "emptying the damaged folder to join the store again");
+    // After a crash between these two, the id does not match the checkpoint, which is damage again.
+    replace_node_id(files, dir, id, config.node_id)?;
+    adoption::adopt(files, dir, store)?;
+    waiting.serving.stop().await;
+    Ok(())
+}

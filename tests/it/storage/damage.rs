@@ -1,0 +1,238 @@
+//! Damaged, lost and outdated files on real nodes. [`sweep`] tries many places; the tests here are single cases.
+
+mod store;
+mod sweep;
+
+use crate::support::group_member::until;
+use crate::support::process::{Process, run};
+use crate::support::requests::{create, fetch_from, produce};
+use crate::support::wire::Wire;
+use kafka_protocol::records::RecordBatchDecoder;
+use std::fs;
+use std::path::Path;
+use store::{Store, check, files, flip};
+use tessaridb::record::{BatchBuilder, NewRecord};
+
+const REJOINS: &str = "emptying the damaged folder to join the store again";
+
+#[test]
+fn a_flipped_bit_in_one_checkpoint_deletes_nothing() {
+    let store = Store::with_records(3);
+    let leader = store.leader();
+    let mut store = store.stopped(leader);
+    let meta = store.nodes()[leader].data().join("meta.redb");
+    let bytes = fs::read(&meta).expect("the checkpoint");
+    let names = bytes.windows(8).enumerate().filter(|(_, found)| found == b"\"events\"");
+    assert!(names.map(|(at, _)| flip(&meta, at as u64 + 1)).count() > 0);
+    store.restart(leader);
+    assert!(store.nodes()[leader].log().contains(REJOINS));
+    store.assert_whole(leader);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_that_lost_its_newest_log_file_does_not_help_to_cut_the_others() {
+    let mut store = Store::with_records(3);
+    store.kill(2);
+    store.append(10);
+    store.kill(0);
+    store.kill(1);
+    let newest = files(&store.nodes()[1].data().join("wal"), ".wal").remove(0);
+    fs::remove_file(newest).expect("a log file");
+    let before = files(&store.nodes()[1].data(), "");
+    store.nodes_mut()[1].begin();
+    store.nodes_mut()[2].begin();
+    let waits = |node: &Process| {
+        node.get("/ready")
+            .is_some_and(|(_, why)| why.contains("folder is damaged"))
+    };
+    until("the damaged member waits", || waits(&store.nodes()[1]));
+    assert_eq!(
+        files(&store.nodes()[1].data(), ""),
+        before,
+        "the others have no majority yet"
+    );
+    store.restart(0);
+    store.assert_whole(1);
+}
+
+/// Flips a bit in the last byte of a write-ahead log that has one file.
+fn flip_last_write(folder: &Path) {
+    let anchor = fs::read(folder.join("wal.anchor")).expect("the anchor");
+    let end = u32::from_le_bytes(*anchor[24..].first_chunk().expect("the end of the log"));
+    flip(&files(&folder.join("wal"), ".wal")[0], u64::from(end) - 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_follower_whose_last_write_is_damaged_gets_it_again() {
+    let mut store = Store::with_records(3);
+    let follower = (store.leader() + 1) % 3;
+    store.kill(follower);
+    let folder = store.nodes()[follower].data();
+    flip_last_write(&folder);
+    // It is not the last copy, so it must not forget the write.
+    let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &folder);
+    assert!(status == Some(2) && error.contains("not the last copy"), "{error}");
+    store.restart(follower);
+    assert!(store.nodes()[follower].log().contains(REJOINS));
+    store.assert_whole(follower);
+}
+
+#[test]
+fn a_single_node_without_its_log_changes_nothing_and_goes_on_when_it_is_back() {
+    let mut store = Store::with_records(1).stopped(0);
+    let folder = store.nodes()[0].data();
+    let (wal, away) = (folder.join("wal"), folder.with_file_name("away"));
+    let segments = || {
+        files(&folder.join("topics"), "")
+            .into_iter()
+            .map(|file| fs::read(file).expect("a file"))
+    };
+    let before: Vec<_> = segments().collect();
+    // As a disk that is not mounted leaves it.
+    fs::rename(&wal, &away).expect("the log");
+    fs::create_dir(&wal).expect("an empty folder");
+    assert!(store.refusal(0).contains("wal has no file with segment 1"));
+    assert!(segments().eq(before) && wal.read_dir().expect("a folder").count() == 0);
+    fs::rename(&away, &wal).expect("the log");
+    store.restart(0);
+    store.assert_whole(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_damaged_segment_of_the_leader_is_never_served_and_is_repaired() {
+    let mut store = Store::with_records(3);
+    let leader = store.leader();
+    store.assert_records(leader);
+    flip(&store.segment(leader), 64 + 61 + 9);
+    store.assert_records(leader);
+    store.assert_whole(leader);
+    assert!(!store.nodes()[leader].log().contains(REJOINS));
+}
+
+#[test]
+fn the_last_copy_reports_its_damage_and_stays_as_it_is() {
+    let mut store = Store::with_records(1).stopped(0);
+    let (segment, folder) = (store.segment(0), store.nodes()[0].data());
+    flip(&segment, 64 + 61 + 9);
+    let contents = || {
+        files(&folder, "")
+            .into_iter()
+            .map(|file| fs::read(file).expect("a file"))
+    };
+    let before: Vec<_> = contents().collect();
+    let (status, report) = check(&folder);
+    assert!(
+        status == Some(1) && report.contains("shop.orders.events, partition 0"),
+        "{report}"
+    );
+    assert!(contents().eq(before), "the check has changed a file");
+
+    store.restart(0);
+    let node = &store.nodes()[0];
+    let mut wire = Wire::connect(node.kafka);
+    // KAFKA_STORAGE_ERROR.
+    assert_eq!(fetch_from(&mut wire, store::TOPIC, 0, 0).error_code, 56);
+    assert_eq!(fetch_from(&mut wire, store::TOPIC, 0, 1).error_code, 0);
+    assert_eq!(node.metric("tessaridb_damaged_segments"), 1);
+    let health = node.script("INFO FOR HEALTH");
+    assert!(health.contains("has damaged segments: 1"), "{health}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_operator_gives_up_the_damaged_end_of_the_last_log() {
+    let mut store = Store::with_records(1).stopped(0);
+    let folder = store.nodes()[0].data();
+    // A stop writes no records, so none is lost.
+    flip_last_write(&folder);
+    assert!(store.refusal(0).contains("a bad record"));
+    let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &folder);
+    assert_eq!(status, Some(0), "{error}");
+    store.restart(0);
+    store.assert_whole(0);
+}
+
+const TABLE: &str = "shop.orders.table";
+
+/// Creates a topic that is compacted as soon as its records are `min_lag_ms` old.
+fn create_table(node: &Process, min_lag_ms: &str) {
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "1"),
+        ("segment.ms", "1000"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("min.compaction.lag.ms", min_lag_ms),
+    ];
+    create(&mut Wire::connect(node.kafka), "table", 1, &settings);
+}
+
+fn put(node: &Process, key: &str, value: Option<&str>) {
+    let mut builder = BatchBuilder::new();
+    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+    let record = NewRecord {
+        key,
+        value,
+        ..NewRecord::default()
+    };
+    builder.push(record).expect("a record");
+    let batch = builder.build().expect("a batch");
+    until("a record is stored", || {
+        produce(&mut Wire::connect(node.kafka), TABLE, &[(0, batch.clone())])[0].error_code == 0
+    });
+}
+
+/// For each record with this key, whether it has a value. `None` while the topic can't be read.
+fn versions(node: &Process, key: &str) -> Option<Vec<bool>> {
+    let fetched = fetch_from(&mut Wire::connect(node.kafka), TABLE, 0, 0);
+    let mut batches = fetched.records.filter(|records| !records.is_empty())?;
+    let batches = RecordBatchDecoder::decode_all(&mut batches).expect("whole batches");
+    let records = batches.into_iter().flat_map(|batch| batch.records);
+    let with_key = records.filter(|record| record.key.as_deref() == Some(key.as_bytes()));
+    Some(with_key.map(|record| record.value.is_some()).collect())
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_compacts_nothing_by_a_catalog_that_may_be_outdated() {
+    let mut store = Store::with_records(3);
+    // The records become due only after the other members are gone.
+    create_table(&store.nodes()[0], "10000");
+    (0..3).for_each(|_| put(&store.nodes()[0], "key", Some("value")));
+    store.until_checkpoint(0);
+    store.kill(1);
+    store.kill(2);
+    let node = &store.nodes()[0];
+    until("compaction is due", || {
+        node.log().contains("compaction waits for the catalog")
+    });
+    assert_eq!(node.metric("tessaridb_compaction_removed_bytes_total"), 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_tombstone_waits_for_a_member_that_left_the_range_with_its_copy() {
+    let mut store = Store::with_records(3);
+    create_table(&store.nodes()[0], "0");
+    put(&store.nodes()[0], "deleted", Some("value"));
+    store.until_checkpoint(2);
+    store.kill(2);
+    store.script("ALTER REPLICA m2 ROLES NONE");
+    let node = &store.nodes()[0];
+    put(node, "deleted", None);
+    // The first pass marks the tombstone, and any later one could remove it.
+    for _ in 0..3 {
+        (0..2).for_each(|_| put(node, "other", Some("value")));
+        until("a pass", || versions(node, "other").is_some_and(|left| left.len() == 1));
+    }
+    until("only the tombstone is left", || {
+        versions(node, "deleted") == Some(vec![false])
+    });
+    store.script("ALTER REPLICA m2 ROLES serving, coordinating");
+    store.restart(2);
+    until("the tombstone goes", || {
+        versions(&store.nodes()[0], "deleted") == Some(Vec::new())
+    });
+}

@@ -1,0 +1,252 @@
+//! A store with known records, whose files the tests damage.
+
+use crate::support::cluster::Cluster;
+use crate::support::group_member::until;
+use crate::support::process::{Process, TIMEOUT, run};
+use crate::support::requests::{fetch_from, produce};
+use crate::support::wire::Wire;
+use kafka_protocol::records::RecordBatchDecoder;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tessaridb::record::{BatchBuilder, NewRecord};
+
+pub const TOPIC: &str = "shop.orders.events";
+
+/// A reader whose position the store must keep.
+const READ: &str = "READ FROM shop.orders.events FOR CONSUMER 'reader' LIMIT 1";
+
+const FLAGS: [&str; 6] = [
+    "--checkpoint-seconds",
+    "1",
+    "--retention-check-seconds",
+    "1",
+    "--segment-bytes",
+    "1048576",
+];
+
+pub struct Store {
+    cluster: Cluster,
+    killed: Vec<usize>,
+    /// The number of each acknowledged record, by offset.
+    acknowledged: BTreeMap<i64, usize>,
+}
+
+/// Every third record is large, and stays in the write-ahead log.
+fn value(number: usize) -> Vec<u8> {
+    let len = if number % 3 == 2 { 200_000 } else { 1000 };
+    number.to_be_bytes().repeat(len / 8)
+}
+
+impl Store {
+    /// A store of this many members with records in several segments, and a reader's position.
+    pub fn with_records(members: usize) -> Self {
+        let cluster = match members {
+            1 => Cluster::start_with_arguments(1, &FLAGS),
+            _ => Cluster::form_with_arguments(members, &FLAGS),
+        };
+        cluster.anywhere(
+            &[0],
+            "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
+             DEFINE TOPIC IF NOT EXISTS shop.orders.events",
+        );
+        let mut store = Self {
+            cluster,
+            killed: Vec::new(),
+            acknowledged: BTreeMap::new(),
+        };
+        store.append(40);
+        store.script(READ);
+        (0..members).for_each(|member| store.until_checkpoint(member));
+        store
+    }
+
+    pub fn nodes(&self) -> &[Process] {
+        &self.cluster.nodes
+    }
+
+    pub fn nodes_mut(&mut self) -> &mut [Process] {
+        &mut self.cluster.nodes
+    }
+
+    fn running(&self) -> Vec<usize> {
+        (0..self.nodes().len())
+            .filter(|member| !self.killed.contains(member))
+            .collect()
+    }
+
+    pub fn script(&self, script: &str) -> String {
+        self.cluster.anywhere(&self.running()[..1], script)
+    }
+
+    /// The member that leads the topic.
+    pub fn leader(&self) -> usize {
+        let mut wire = Wire::connect(self.nodes()[self.running()[0]].kafka);
+        let start = Instant::now();
+        loop {
+            // Members get their broker ids in the order of their declaration.
+            let leader = crate::support::cluster::metadata(&mut wire, TOPIC).partitions[0]
+                .leader_id
+                .0;
+            if leader > 0 {
+                return leader as usize - 1;
+            }
+            assert!(start.elapsed() < TIMEOUT, "no leader");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Appends records. One whose outcome is unknown is sent again, so it may be stored twice.
+    pub fn append(&mut self, count: usize) {
+        let mut wire = Wire::connect(self.nodes()[self.running()[0]].kafka);
+        let (end, start) = (self.acknowledged.len() + count, Instant::now());
+        while self.acknowledged.len() < end {
+            let (number, mut builder) = (self.acknowledged.len(), BatchBuilder::new());
+            let record = NewRecord {
+                value: Some(&value(number)),
+                ..NewRecord::default()
+            };
+            builder.push(record).expect("a record");
+            let answer = produce(&mut wire, TOPIC, &[(0, builder.build().expect("a batch"))]).remove(0);
+            if answer.error_code == 0 {
+                assert_eq!(
+                    self.acknowledged.insert(answer.base_offset, number),
+                    None,
+                    "an offset is used twice"
+                );
+            } else {
+                assert!(start.elapsed() < TIMEOUT, "{answer:?}");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
+    }
+
+    /// Waits until a member has written checkpoints after this call. They cover what it had applied by then.
+    pub fn until_checkpoint(&self, member: usize) {
+        let anchor = || fs::read(self.nodes()[member].data().join("meta.anchor")).ok();
+        for _ in 0..2 {
+            let before = anchor();
+            self.script("CREATE shop.orders.events = { checkpoint: true }");
+            until("a checkpoint", || anchor() != before);
+        }
+    }
+
+    pub fn kill(&mut self, member: usize) {
+        self.cluster.nodes[member].kill();
+        self.killed.push(member);
+    }
+
+    pub fn stopped(mut self, member: usize) -> Self {
+        self.cluster.nodes[member].terminate();
+        self.killed.push(member);
+        self
+    }
+
+    pub fn restart(&mut self, member: usize) {
+        self.cluster.nodes[member].restart();
+        self.killed.retain(|killed| *killed != member);
+    }
+
+    /// Starts a node that must refuse its folder, and returns its log.
+    pub fn refusal(&mut self, member: usize) -> String {
+        let node = &mut self.cluster.nodes[member];
+        node.begin();
+        assert_eq!(node.ended().code(), Some(2), "{}", node.log());
+        node.log()
+    }
+
+    /// The first segment file of a member.
+    pub fn segment(&self, member: usize) -> PathBuf {
+        files(&self.nodes()[member].data().join("topics"), ".log").remove(0)
+    }
+
+    /// Reads through a member, without checking any checksum, until it has all acknowledged records.
+    pub fn assert_records(&self, member: usize) {
+        let (mut wire, start) = (Wire::connect(self.nodes()[member].kafka), Instant::now());
+        let mut unread = self.acknowledged.clone();
+        while let Some((&offset, _)) = unread.first_key_value() {
+            let fetched = fetch_from(&mut wire, TOPIC, 0, offset);
+            assert!(
+                start.elapsed() < TIMEOUT,
+                "offset {offset}: error {}",
+                fetched.error_code
+            );
+            let batches = RecordBatchDecoder::decode_all(&mut fetched.records.unwrap_or_default());
+            let batches = batches.expect("only sound batches are served");
+            if batches.is_empty() {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            for record in batches.into_iter().flat_map(|batch| batch.records) {
+                if let Some(number) = unread.remove(&record.offset) {
+                    assert!(
+                        record.value.as_deref() == Some(&value(number)[..]),
+                        "offset {}",
+                        record.offset
+                    );
+                }
+            }
+        }
+    }
+
+    /// Waits until the store is healthy. Then checks the records, the reader's position, and the member's own files.
+    pub fn assert_whole(&mut self, member: usize) {
+        self.cluster.nodes.iter_mut().for_each(Process::until_ready);
+        self.killed.clear();
+        self.append(3);
+        self.assert_records(member);
+        let topic = self.script("INFO FOR TOPIC shop.orders.events");
+        assert!(
+            topic.contains("reader: { lag: ") && !topic.contains("position: 0"),
+            "{topic}"
+        );
+        self.until_in_sync();
+        self.cluster.nodes[member].terminate();
+        let (status, report) = check(&self.nodes()[member].data());
+        // A segment whose list is damaged has all its records. Only its space does not return.
+        let is_list = |line: &str| line.contains(".list is damaged");
+        assert!(
+            status == Some(0) || status == Some(1) && report.lines().all(is_list),
+            "{report}"
+        );
+        self.restart(member);
+    }
+
+    /// Waits until all members have a complete copy of each range, as far as they know.
+    pub fn until_in_sync(&self) {
+        let all = self.running();
+        self.cluster
+            .wait_for("all copies are complete", &all, "INFO FOR HEALTH", |health| {
+                health.contains("state: 'ok'")
+            });
+    }
+}
+
+/// The files below a folder whose names end so, in order.
+pub fn files(folder: &Path, suffix: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in folder.read_dir().expect("a folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            found.extend(files(&path, suffix));
+        } else if path.to_string_lossy().ends_with(suffix) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
+}
+
+/// Flips a bit of a byte, in place.
+pub fn flip(path: &Path, at: u64) {
+    let (file, mut byte) = (File::options().read(true).write(true).open(path).expect("a file"), [0]);
+    file.read_exact_at(&mut byte, at).expect("a byte");
+    file.write_all_at(&[byte[0] ^ 1], at).expect("written");
+}
+
+/// Status and output of `tessaridb check`.
+pub fn check(folder: &Path) -> (Option<i32>, String) {
+    let (status, report, log) = run(&["check", folder.to_str().expect("UTF-8")], folder);
+    (status, if status == Some(2) { log } else { report })
+}
