@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// So many rounds in a row must bring no improvement. One or two may be slow by chance.
 const PATIENCE: usize = 3;
-/// A round is an improvement if it beats all earlier rounds by this factor.
+/// A round is an improvement if it is better than all earlier rounds by this factor.
 const GAIN: f64 = 1.05;
 
 /// Whether neither the figure nor the CPU time has improved in the last rounds. The CPU time counts because it includes
