@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_checkpoint_on_a_full_disk_waits_for_space() {
         let files = MemoryFs::new(1);
-        let open = || Arc::new(MetaStore::open(Arc::new(files.clone()), Path::new("/meta")).unwrap());
+        let open = || Arc::new(MetaStore::open(files.for_process(), Path::new("/meta")).unwrap());
         let meta = open();
         let mut machine = CatalogMachine::open(meta.clone()).unwrap();
         let join = serde_json::to_vec(&CatalogCommand::JoinNode { node: NodeId(7) }).unwrap();
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn a_checkpoint_on_a_full_disk_gives_up_when_the_node_stops() {
         let files = MemoryFs::new(2);
-        let meta = Arc::new(MetaStore::open(Arc::new(files.clone()), Path::new("/meta")).unwrap());
+        let meta = Arc::new(MetaStore::open(files.for_process(), Path::new("/meta")).unwrap());
         let mut machine = CatalogMachine::open(meta.clone()).unwrap();
         files.set_capacity(files.used());
         meta.write(vec![Change::put(TABLE, *b"filler", vec![0; 1 << 20])])

@@ -4,7 +4,7 @@ mod file;
 
 use super::{DirEntry, File, FileSystem, Lock, VolumeSpace, VolumeSync};
 use file::{Content, MemoryFile};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,8 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct MemoryFs {
     state: Arc<Mutex<State>>,
+    /// The life of the process that uses this clone. `None` for the test's own, which outlives crashes.
+    process: Option<u64>,
 }
 
 struct State {
@@ -89,7 +91,27 @@ impl MemoryFs {
                 waited: Vec::new(),
                 random: StdRng::seed_from_u64(seed),
             })),
+            process: None,
         }
+    }
+
+    /// These files as one process sees them. After a crash or a kill all its calls fail, so its threads, which a test
+    /// can't end at once, don't disturb the next process.
+    pub fn for_process(&self) -> Arc<dyn FileSystem> {
+        Arc::new(Self {
+            state: self.state.clone(),
+            process: Some(self.state.lock().life),
+        })
+    }
+
+    /// Locks the state for a call of a process that still lives.
+    fn enter(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.state.lock();
+        state.alive()?;
+        if self.process.is_some_and(|life| life != state.life) {
+            return Err(io::Error::other("the process has ended"));
+        }
+        Ok(state)
     }
 
     /// Syncs of files opened in `dir` from now on take up to `most` each, on threads of [`threads`](crate::threads).
@@ -295,8 +317,7 @@ impl NameChange {
 
 impl FileSystem for MemoryFs {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let state = &mut *self.state.lock();
-        state.alive()?;
+        let state = &mut *self.enter()?;
         if state.names.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -310,27 +331,26 @@ impl FileSystem for MemoryFs {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let state = self.state.lock();
+        let state = self.enter()?;
         Ok(self.handle(&state, path, state.file(path)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.enter()?;
         let content = state.file(from)?;
         state.change(Some((to.to_path_buf(), Node::File(content))), Some(from.to_path_buf()));
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.enter()?;
         state.file(path)?;
         state.change(None, Some(path.to_path_buf()));
         Ok(())
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let state = &mut *self.state.lock();
-        state.alive()?;
+        let state = &mut *self.enter()?;
         let above: Vec<_> = path.ancestors().map(Path::to_path_buf).collect();
         for dir in above.into_iter().rev().filter(|dir| !dir.as_os_str().is_empty()) {
             match state.names.get(&dir) {
@@ -346,8 +366,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        let state = &mut *self.state.lock();
-        state.alive()?;
+        let state = &mut *self.enter()?;
         let below: Vec<_> = state.names.keys().filter(|p| p.starts_with(path)).cloned().collect();
         for path in below.into_iter().rev() {
             state.change(None, Some(path));
@@ -356,8 +375,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let state = self.state.lock();
-        state.alive()?;
+        let state = self.enter()?;
         if !matches!(state.names.get(dir), Some(Node::Dir)) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -377,7 +395,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let state = &mut *self.state.lock();
+        let state = &mut *self.enter()?;
         state.sync()?;
         // A journal commits in order, so earlier changes in other directories become durable, too.
         let last = state.unsynced.iter().rposition(|change| change.concerns(dir));
@@ -393,8 +411,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Lock> {
-        let state = &mut *self.state.lock();
-        state.alive()?;
+        let state = &mut *self.enter()?;
         if !state.locks.insert(path.to_path_buf()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -406,8 +423,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn volume_space(&self, _dir: &Path) -> io::Result<VolumeSpace> {
-        let state = self.state.lock();
-        state.alive()?;
+        let state = self.enter()?;
         Ok(VolumeSpace {
             free: state.capacity.saturating_sub(state.used()),
             size: state.capacity,

@@ -183,3 +183,15 @@ fn a_killed_process_loses_handles_and_locks_but_no_data() {
     drop(next);
     assert_eq!(read(fs, &path, 8).unwrap(), b"unsynced");
 }
+
+#[test]
+fn threads_of_a_crashed_process_cannot_touch_the_files_of_the_next() {
+    let memory = MemoryFs::new(1);
+    let (path, ended) = (Path::new("/one"), memory.for_process());
+    memory.crash();
+    let next = memory.for_process();
+    next.create(path).unwrap();
+    ended.remove(path).unwrap_err();
+    ended.create(Path::new("/two")).unwrap_err();
+    assert_eq!(next.list(Path::new("/")).unwrap().len(), 1);
+}

@@ -4,7 +4,7 @@ use super::*;
 use crate::fs::{Disk, MemoryFs};
 
 fn open(files: &MemoryFs) -> Result<MetaStore, MetaError> {
-    MetaStore::open(Arc::new(files.clone()), Path::new("/meta"))
+    MetaStore::open(files.for_process(), Path::new("/meta"))
 }
 
 #[test]

@@ -179,7 +179,7 @@ fn small() -> HostConfig {
 }
 
 async fn open(files: &MemoryFs, config: HostConfig) -> RangeHost {
-    let files: Arc<dyn FileSystem> = Arc::new(files.clone());
+    let files = files.for_process();
     RangeHost::open(files, Path::new("/wal"), NodeId(7), config)
         .await
         .unwrap()
@@ -581,7 +581,7 @@ async fn a_truncation_is_durable_when_it_returns() {
         spare_segments: 0,
         ..small().wal
     };
-    let wal = Wal::open(Arc::new(files.clone()), Path::new("/wal"), config).unwrap();
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
     let group = wal.group(RangeId(1));
     let id = |index| wal::LogId { term: 1, index };
     let entry = |index| wal::Entry {

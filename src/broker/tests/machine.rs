@@ -15,7 +15,7 @@ use crate::log::{LogConfig, Logs};
 use crate::metrics::BrokerMetrics;
 use crate::record::{BatchBuilder, BatchHeader, NewRecord};
 use bytes::Bytes;
-use cluster::fs::{FileSystem, MemoryFs};
+use cluster::fs::MemoryFs;
 use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
 use cluster::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
 use cluster::meta::MetaStore;
@@ -105,7 +105,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn open(files: MemoryFs) -> Self {
-        let shared: Arc<dyn FileSystem> = Arc::new(files.clone());
+        let shared = files.for_process();
         shared.create_dir(Path::new("/data")).unwrap();
         let meta = Arc::new(MetaStore::open(shared.clone(), Path::new("/data/meta")).unwrap());
         let config = LogConfig {

@@ -5,7 +5,7 @@ use crate::broker::command::RangeCommand;
 use crate::broker::log_checkpoints;
 use crate::broker::machine::{MachineParts, PartitionMachine};
 use crate::log::{LogConfig, Logs};
-use cluster::fs::{FileSystem, MemoryFs};
+use cluster::fs::MemoryFs;
 use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::machine::Payload;
 use cluster::meta::MetaStore;
@@ -34,7 +34,7 @@ struct Member {
 
 async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, store: Uuid) -> Member {
     let id = NodeId(id);
-    let shared: Arc<dyn FileSystem> = Arc::new(files.clone());
+    let shared = files.for_process();
     shared.create_dir(Path::new("/data")).unwrap();
     let meta = Arc::new(MetaStore::open(shared.clone(), Path::new("/data/meta")).unwrap());
     let config = LogConfig {

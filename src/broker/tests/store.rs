@@ -6,7 +6,7 @@ use crate::record::{BatchBuilder, BatchHeader, NewRecord};
 use bytes::Bytes;
 use cluster::catalog::{Acknowledge, Catalog, CatalogCommand, CatalogMachine, CatalogReply, Topic, TopicSpec};
 use cluster::forward::{Forward, ForwardParts};
-use cluster::fs::{FileSystem, MemoryFs};
+use cluster::fs::MemoryFs;
 use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE};
 use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, RangeHost, Start};
@@ -44,7 +44,7 @@ impl Store {
     }
 
     pub(crate) async fn open_without_ranges(files: MemoryFs, config: BrokerConfig) -> Self {
-        let shared: Arc<dyn FileSystem> = Arc::new(files.clone());
+        let shared = files.for_process();
         shared.create_dir(Path::new("/data")).unwrap();
         let meta = Arc::new(MetaStore::open(shared.clone(), Path::new("/data/meta")).unwrap());
         let host = RangeHost::open(shared.clone(), Path::new("/data/wal"), NODE, host_config())

@@ -6,7 +6,7 @@ use crate::plan::Plan;
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, CatalogReply, ReportedAddresses};
 use cluster::forward::{Forward, ForwardParts};
-use cluster::fs::{FileSystem, MemoryFs};
+use cluster::fs::MemoryFs;
 use cluster::ids::{NodeId, SYSTEM_RANGE};
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles};
 use cluster::meta::MetaStore;
@@ -64,7 +64,7 @@ impl Beginning {
             self.wait_for_store().await;
             self.empty.store(false, Ordering::Relaxed);
         }
-        let files: Arc<dyn FileSystem> = Arc::new(self.files.clone());
+        let files = self.files.for_process();
         files.create_dir(Path::new("/data"))?;
         self.files
             .slow_syncs(Path::new(WAL), Duration::from_millis(self.plan.slow_sync));

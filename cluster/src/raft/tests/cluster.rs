@@ -2,7 +2,7 @@
 
 use super::{MachineHistory, small};
 use crate::forward::{Forward, ForwardParts};
-use crate::fs::{FileSystem, MemoryFs};
+use crate::fs::MemoryFs;
 use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
 use crate::peer::tests::Authority;
@@ -216,7 +216,7 @@ impl RaftCluster {
             node_status.subscribe(),
             member.addresses.subscribe(),
         );
-        let files: Arc<dyn FileSystem> = Arc::new(member.files.clone());
+        let files = member.files.for_process();
         let host = RangeHost::open_with_peers(files, Path::new("/wal"), id, self.config.clone(), Some(peers.clone()))
             .await
             .unwrap();

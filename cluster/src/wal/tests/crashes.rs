@@ -139,7 +139,7 @@ fn a_file_left_by_a_killed_process_gets_a_durable_name() {
         let files = MemoryFs::new(seed);
         files.create_dir(dir).unwrap();
         files.create(&dir.join("00000000.wal")).unwrap();
-        let open = || Wal::open(Arc::new(files.clone()), dir, without_spares()).unwrap();
+        let open = || Wal::open(files.for_process(), dir, without_spares()).unwrap();
         let wal = open();
         append(&wal.group(RangeId(1)), vec![entry(1, 0, 10)]).unwrap();
         files.crash();
@@ -162,7 +162,7 @@ proptest! {
         let dir = Path::new("/wal");
         let mut now = empty();
         for (life, (ops, power)) in lives.into_iter().enumerate() {
-            let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+            let wal = Wal::open(files.for_process(), dir, small()).unwrap();
             prop_assert_eq!(&observed(&wal), &now);
             files.power_off_at_sync(power);
             let (history, acked) = drive(&wal, now, &ops, life as u64 + 1);
@@ -172,7 +172,7 @@ proptest! {
             }
             drop(wal);
             files.crash();
-            let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+            let wal = Wal::open(files.for_process(), dir, small()).unwrap();
             let found = observed(&wal);
             prop_assert!(
                 history[acked..].contains(&found),
@@ -189,7 +189,7 @@ proptest! {
     fn a_flipped_bit_is_found(seed in any::<u64>(), ops in prop::collection::vec(op(), 5..40), place in any::<(prop::sample::Index, u64)>()) {
         let files = MemoryFs::new(seed);
         let dir = Path::new("/wal");
-        let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+        let wal = Wal::open(files.for_process(), dir, small()).unwrap();
         let (history, _) = drive(&wal, empty(), &ops, 1);
         drop(wal);
         let mut names = files.list(dir).unwrap();
@@ -197,7 +197,7 @@ proptest! {
         names.sort_by(|a, b| a.name.cmp(&b.name));
         let file = place.0.get(&names);
         files.flip_bit(&dir.join(&file.name), place.1 % (file.len * 8)).unwrap();
-        match Wal::open(Arc::new(files.clone()), dir, small()) {
+        match Wal::open(files.for_process(), dir, small()) {
             Ok(wal) => prop_assert_eq!(Some(&observed(&wal)), history.last()),
             Err(error) => prop_assert!(matches!(error, OpenError::Corrupt(_)), "{}", error),
         }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 fn a_flipped_bit_is_not_served() {
     let files = MemoryFs::new(3);
     let dir = Path::new("/wal");
-    let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+    let wal = Wal::open(files.for_process(), dir, small()).unwrap();
     let group = wal.group(RangeId(1));
     append(&group, (0..5).map(|n| entry(1, n, 1000)).collect()).unwrap();
     group.applied(5);
@@ -24,7 +24,7 @@ fn a_flipped_bit_is_not_served() {
 fn a_damaged_log_keeps_its_files_on_a_full_disk() {
     let files = MemoryFs::new(4);
     let dir = Path::new("/wal");
-    let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+    let wal = Wal::open(files.for_process(), dir, small()).unwrap();
     append(&wal.group(RangeId(1)), (0..60).map(|n| entry(1, n, 5000)).collect()).unwrap();
     drop(wal);
     files.create(&dir.join("99999999.wal")).unwrap();
@@ -36,7 +36,7 @@ fn a_damaged_log_keeps_its_files_on_a_full_disk() {
         headroom: 1 << 20,
         ..small()
     };
-    let refused = Wal::open(Arc::new(files.clone()), dir, config);
+    let refused = Wal::open(files.for_process(), dir, config);
     assert!(matches!(refused, Err(OpenError::Corrupt(_))));
     assert_eq!(names(), before);
 }
@@ -61,7 +61,7 @@ fn a_payload_cannot_look_like_a_record_to_recovery() {
     let payload = Payload::new(Bytes::new(), [Bytes::from(forged)]);
     for seed in 0..40 {
         let files = MemoryFs::new(seed);
-        let open = || Wal::open(Arc::new(files.clone()), Path::new("/wal"), small());
+        let open = || Wal::open(files.for_process(), Path::new("/wal"), small());
         let wal = open().unwrap();
         append(&wal.group(RangeId(1)), vec![entry(1, 0, 10)]).unwrap();
         files.power_off_at_sync(0);
@@ -95,7 +95,7 @@ fn decoding_never_panics_on_any_bytes() {
 /// A log of several segments whose process was killed, and the name of its newest file.
 fn killed(seed: u64) -> (MemoryFs, std::path::PathBuf) {
     let (files, copy, dir) = (MemoryFs::new(seed), MemoryFs::new(seed), Path::new("/wal"));
-    let wal = Wal::open(Arc::new(files.clone()), dir, without_spares()).unwrap();
+    let wal = Wal::open(files.for_process(), dir, without_spares()).unwrap();
     for index in 0..30 {
         append(&wal.group(RangeId(1)), vec![entry(1, index, 2000)]).unwrap();
     }
@@ -123,7 +123,7 @@ fn a_log_that_lost_its_end_is_damaged_and_not_shorter() {
         &|files, _| files.remove_dir(dir).unwrap(),
         &|files, _| files.remove(&Anchor::path(dir)).unwrap(),
     ];
-    let open = |files: &MemoryFs| Wal::open(Arc::new(files.clone()), dir, without_spares());
+    let open = |files: &MemoryFs| Wal::open(files.for_process(), dir, without_spares());
     assert_eq!(all(&open(&killed(1).0).unwrap().group(RangeId(1))).len(), 30);
     for (number, fault) in faults.into_iter().enumerate() {
         let (files, newest) = killed(1);

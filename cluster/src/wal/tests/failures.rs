@@ -6,7 +6,7 @@ use crate::fs::MemoryFs;
 #[test]
 fn a_failed_sync_is_final() {
     let files = MemoryFs::new(4);
-    let wal = Wal::open(Arc::new(files.clone()), Path::new("/wal"), without_spares()).unwrap();
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), without_spares()).unwrap();
     let group = wal.group(RangeId(1));
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.fail_sync(0);
@@ -36,7 +36,7 @@ fn a_failed_sync_is_final() {
 #[test]
 fn entries_recovered_after_a_failed_sync_are_durable() {
     let files = MemoryFs::new(4);
-    let open = || Wal::open(Arc::new(files.clone()), Path::new("/wal"), without_spares()).unwrap();
+    let open = || Wal::open(files.for_process(), Path::new("/wal"), without_spares()).unwrap();
     let wal = open();
     append(&wal.group(RangeId(1)), vec![entry(1, 0, 10)]).unwrap();
     files.fail_sync(0);
@@ -55,7 +55,7 @@ fn entries_recovered_after_a_failed_sync_are_durable() {
 #[test]
 fn a_failed_write_is_final() {
     let files = MemoryFs::new(5);
-    let wal = Wal::open(Arc::new(files.clone()), Path::new("/wal"), without_spares()).unwrap();
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), without_spares()).unwrap();
     let group = wal.group(RangeId(1));
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.fail_write(0);

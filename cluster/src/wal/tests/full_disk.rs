@@ -10,7 +10,7 @@ fn a_full_disk_accepts_commands_that_free_space() {
         headroom: 1 << 20,
         ..small()
     };
-    let wal = Wal::open(Arc::new(files.clone()), Path::new("/wal"), config).unwrap();
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
     let group = wal.group(RangeId(1));
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.set_capacity(files.used() + (1 << 19));
@@ -33,7 +33,7 @@ fn a_full_disk_accepts_commands_that_free_space() {
 #[test]
 fn an_append_that_meets_a_full_disk_waits_for_space() {
     let files = MemoryFs::new(6);
-    let wal = Wal::open(Arc::new(files.clone()), Path::new("/wal"), small()).unwrap();
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), small()).unwrap();
     let group = wal.group(RangeId(1));
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.set_capacity(0);
@@ -72,7 +72,7 @@ fn no_space_is_seen_before_the_disk_is_full() {
         ..small()
     };
     files.set_capacity(1 << 20);
-    let wal = Wal::open(Arc::new(files.clone()), Path::new("/wal"), config).unwrap();
+    let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
     let group = wal.group(RangeId(1));
     let mut next = 0;
     while wal.admits(true) {

@@ -10,7 +10,7 @@ fn an_idle_group_holds_no_old_segment() {
     let entries: Vec<_> = (0..40).map(|n| entry(1, n, 500)).collect();
     let mut next = 0;
     for life in 0..3 {
-        let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+        let wal = Wal::open(files.for_process(), dir, small()).unwrap();
         let (idle, busy) = (wal.group(RangeId(1)), wal.group(RangeId(2)));
         if life == 0 {
             save_vote(&idle, vote(1)).unwrap();
@@ -37,7 +37,7 @@ fn an_idle_group_holds_no_old_segment() {
         assert!(wal.span() <= 18 * (64 << 10), "{} bytes held", wal.span());
         drop(wal);
         files.crash();
-        let wal = Wal::open(Arc::new(files.clone()), dir, small()).unwrap();
+        let wal = Wal::open(files.for_process(), dir, small()).unwrap();
         assert_eq!(all(&wal.group(RangeId(1))), entries[5..]);
         assert_eq!(wal.group(RangeId(1)).state().vote, Some(vote(1)));
     }

@@ -7,7 +7,7 @@ use crate::fs::MemoryFs;
 fn other_versions_are_refused() {
     let files = MemoryFs::new(8);
     let dir = Path::new("/wal");
-    drop(Wal::open(Arc::new(files.clone()), dir, small()).unwrap());
+    drop(Wal::open(files.for_process(), dir, small()).unwrap());
     let name = files.list(dir).unwrap().into_iter().map(|e| e.name).min().unwrap();
     let file = files.open(&dir.join(name)).unwrap();
     let mut page = vec![0; 4096];
