@@ -66,6 +66,15 @@ groups:
           description: Find it with INFO FOR NODE. Check its free disk space, its disk's speed and its network.
           runbook: docs/operations.md#respond-to-an-alert
 
+      - alert: TessaridbCertificateExpires
+        expr: tessaridb_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} for {{ $labels.for }} expires within 14 days."
+          description: Replace its files. The node reads them again by itself.
+          runbook: docs/operations.md#respond-to-an-alert
+
   - name: tessaridb-disk
     rules:
       - alert: TessaridbDiskFull
@@ -84,6 +93,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged segments that it could not repair."
           description: Its log names the files and the reason. Check its disk, and that the other copies are up.
+          runbook: docs/operations.md#respond-to-an-alert
+
+      - alert: TessaridbDamagedFolder
+        expr: tessaridb_damaged_folder == 1 or tessaridb_diverged_ranges > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} can't trust its write-ahead log or its checkpoint."
+          description: INFO FOR HEALTH says why. Do not stop a node that has the last copy.
+          runbook: docs/operations.md#respond-to-an-alert
+
+      - alert: TessaridbDiskHangs
+        expr: tessaridb_disk_slow == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs, or is very slow."
+          description: Check the disk, and what else uses it.
           runbook: docs/operations.md#respond-to-an-alert
 
       - alert: TessaridbDiskAlmostFull

@@ -10,6 +10,7 @@
 //! connections included. So no caller keeps [`AccessRights`] from one request to the next.
 
 mod access;
+mod attempts;
 mod audit;
 mod hasher;
 mod password;
@@ -19,6 +20,7 @@ mod recent_clients;
 mod sessions;
 mod sign_in;
 mod throttle;
+mod verified;
 
 pub use access::{AccessRights, AccessTarget, Action, NotAuthenticated, access_rights};
 pub use audit::Audit;

@@ -32,6 +32,7 @@ mod machine;
 mod offset_query;
 mod positions;
 mod producers;
+mod quota;
 mod ranges;
 mod read;
 mod readers;
@@ -41,6 +42,7 @@ mod repair;
 mod retention;
 mod scrub;
 mod snapshot;
+mod space;
 mod topics;
 mod wakeups;
 mod warm;
@@ -75,8 +77,10 @@ pub use fetch::{FetchFrom, Fetched};
 pub use machine::PartitionMachine;
 pub use offset_query::{OffsetQuery, OffsetQueryResult, PartitionQuery};
 pub use positions::{GroupMetadata, Reader, StoredPosition};
+pub use quota::Account;
 pub use ranges::admit;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
+pub use scrub::{ScrubConfig, ScrubProgress};
 pub use wakeups::Subscription;
 pub use warm::{ColdRead, DiskAccess, MAX_WARM_PASSES};
 
@@ -159,6 +163,8 @@ pub enum PositionChange {
     DeleteGroup,
     /// Deletes everything that is stored about the reader.
     DeleteAll,
+    /// Charges the reader's memory to an account from now on, unless the reader has positions already.
+    ChargeTo(Account),
 }
 
 /// Why positions could not be changed or read.
@@ -170,6 +176,9 @@ pub enum PositionError {
     /// Invalid: the reader's position was changed concurrently.
     #[error("the reader's position was changed by another client")]
     Moved,
+    /// Invalid: the positions would take more memory than their account may have.
+    #[error("too many positions are stored for this user; delete unused readers or groups")]
+    NoRoom,
     /// Invalid: there is no such namespace.
     #[error("the namespace does not exist")]
     NoNamespace,
@@ -248,6 +257,13 @@ pub struct BrokerConfig {
     pub range_wait: Duration,
     /// Interval between retention runs. Default 30 s.
     pub retention_interval: Duration,
+    /// Approximate limit on the memory of all positions in one coordinator range, in bytes. One account gets half of what
+    /// the others leave. Default 256 MiB.
+    pub max_position_bytes: u64,
+    /// A member that catches up makes its progress durable after fetching this many bytes. Default 256 MiB.
+    pub transfer_step_bytes: usize,
+    /// The pace of the scrubber.
+    pub scrub: ScrubConfig,
 }
 
 impl Default for BrokerConfig {
@@ -255,6 +271,9 @@ impl Default for BrokerConfig {
         Self {
             range_wait: Duration::from_secs(3),
             retention_interval: Duration::from_secs(30),
+            max_position_bytes: 256 << 20,
+            transfer_step_bytes: 256 << 20,
+            scrub: ScrubConfig::default(),
         }
     }
 }
@@ -299,6 +318,7 @@ pub struct Broker {
     wakeups: Arc<Wakeups>,
     metrics: Arc<BrokerMetrics>,
     append_totals: Arc<AppendTotals>,
+    scrub_progress: Arc<ScrubProgress>,
     cold_reads: Semaphore,
     /// Producer ids allocated from the catalog and not yet issued.
     producer_ids: tokio::sync::Mutex<std::ops::Range<i64>>,
@@ -306,7 +326,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts the broker and its retention and compaction tasks, within a tokio runtime. Ranges are added later.
+    /// Starts the broker and its background tasks, within a tokio runtime. Ranges are added later.
     pub fn start(parts: BrokerParts) -> Arc<Self> {
         let broker = Arc::new(Self {
             routes: parts.routes,
@@ -321,6 +341,7 @@ impl Broker {
             wakeups: Arc::default(),
             metrics: Arc::default(),
             append_totals: Arc::default(),
+            scrub_progress: Arc::default(),
             cold_reads: Semaphore::new(warm::MAX_COLD_READS),
             producer_ids: tokio::sync::Mutex::new(0..0),
             stop: CancellationToken::new(),
@@ -328,8 +349,9 @@ impl Broker {
         });
         tokio::spawn(retention::run(Arc::downgrade(&broker), broker.stop.clone()));
         tokio::spawn(compaction::run(Arc::downgrade(&broker), broker.stop.clone()));
-        let scrubber = scrub::run(Arc::downgrade(&broker.logs), broker.metrics.clone());
-        tokio::spawn(broker.stop.clone().run_until_cancelled_owned(scrubber));
+        let stop = || broker.stop.clone();
+        tokio::spawn(stop().run_until_cancelled_owned(scrub::Scrubber::of(&broker).run()));
+        tokio::spawn(stop().run_until_cancelled_owned(space::run(Arc::downgrade(&broker))));
         broker.serve_members();
         broker
     }
@@ -372,6 +394,11 @@ impl Broker {
     /// The appends of clients through this node.
     pub fn append_totals(&self) -> Arc<AppendTotals> {
         self.append_totals.clone()
+    }
+
+    /// How far the scrubber is in its round.
+    pub fn scrub_progress(&self) -> Arc<ScrubProgress> {
+        self.scrub_progress.clone()
     }
 
     /// A subscription that resolves when any of `partitions` may have changed since it was created. Subscribe, check

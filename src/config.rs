@@ -92,6 +92,7 @@ pub enum Task {
     Ready(Ready),
     Status(Status),
     Check(Check),
+    GiveUp(GiveUp),
     UnsafeRecover(UnsafeRecover),
     Connect(Connect),
 }
@@ -111,6 +112,32 @@ pub struct Check {
     /// Folder of the stopped node.
     #[arg(value_name = "PATH")]
     pub path: PathBuf,
+}
+
+/// Give up damaged records of which no sound copy is left, so that consumers go on.
+///
+/// Only batches that can't be read are removed, for good. `check` prints their offsets. Copy the folder first.
+#[derive(Clone, Debug, Args)]
+pub struct GiveUp {
+    /// Folder of the stopped node.
+    #[arg(value_name = "PATH")]
+    pub path: PathBuf,
+
+    /// Full name of the topic.
+    #[arg(long, value_name = "NAME")]
+    pub topic: String,
+
+    /// Number of the partition.
+    #[arg(long, value_name = "NUMBER")]
+    pub partition: u32,
+
+    /// The first offset that may be given up.
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    pub from: i64,
+
+    /// The last offset that may be given up.
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..i64::MAX))]
+    pub to: i64,
 }
 
 /// Continue a store from this stopped node alone, after a majority of its members was lost for good.
@@ -182,6 +209,11 @@ pub struct Listen {
     /// Serve TessariQL over HTTP here.
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_SERVE", value_parser = address)]
     pub serve: Option<String>,
+
+    /// Host names under which browsers open the console of a store without users. Addresses, names without a dot and
+    /// the names in DEFINE REPLICA always work.
+    #[arg(long, value_name = "NAME,..", env = "TESSARIDB_SERVE_NAMES", value_delimiter = ',')]
+    pub serve_names: Vec<String>,
 
     /// Serve the Kafka protocol here.
     #[arg(long = "kafka", value_name = "HOST:PORT", env = "TESSARIDB_KAFKA", value_parser = address)]
@@ -266,7 +298,7 @@ pub struct Cluster {
     pub cluster_authority: Option<PathBuf>,
 
     /// Cluster addresses of all members of the store, including this one. A node with an empty folder asks them before
-    /// it creates a store: if they have one, it waits to join it.
+    /// it creates a store: if they have one, it waits to join it. A member also looks here for members that have moved.
     #[arg(long, value_name = "HOST:PORT,..", env = "TESSARIDB_CLUSTER_MEMBERS", value_parser = address,
           value_delimiter = ',')]
     pub cluster_members: Vec<String>,
@@ -300,6 +332,27 @@ pub struct Storage {
     /// copy all batches, for a write-ahead log on a small disk of its own.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES", default_value_t = 32_768)]
     pub extent_bytes: usize,
+
+    /// Bytes per second that the scrubber reads while it looks for damage.
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_SCRUB_BYTES_PER_SECOND", default_value_t = 8_000_000,
+          value_parser = clap::value_parser!(u64).range(1_000..))]
+    pub scrub_bytes_per_second: u64,
+
+    /// Seconds that the scrubber pauses between two rounds, at least. After a long round it pauses up to 180 times as
+    /// long.
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SCRUB_PAUSE_SECONDS", default_value_t = 20,
+          value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
+    pub scrub_pause_seconds: u64,
+
+    /// Most bytes per second that a member fetches to catch up. 0: no limit. It never catches up with a store that is
+    /// written faster.
+    #[arg(
+        long,
+        value_name = "BYTES",
+        env = "TESSARIDB_CATCH_UP_BYTES_PER_SECOND",
+        default_value_t = 0
+    )]
+    pub catch_up_bytes_per_second: u64,
 }
 
 /// TessariQL from the command line.
@@ -378,7 +431,7 @@ impl Config {
     /// Whether the process serves clients: a port is configured, and `--at` is not. Otherwise it runs TessariQL and
     /// exits.
     pub fn is_node(&self) -> bool {
-        let Listen { serve, kafka, resp } = &self.listen;
+        let Listen { serve, kafka, resp, .. } = &self.listen;
         let ports = [serve, kafka, resp, &self.cluster.cluster_address];
         self.script.at.is_none() && ports.into_iter().any(Option::is_some)
     }

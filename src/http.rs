@@ -16,6 +16,7 @@
 //! Entry points: [`Server::start`] when the node starts, then [`Server::set_ready`].
 
 mod console;
+mod rebinding;
 mod response;
 mod script;
 mod server;
@@ -48,6 +49,8 @@ pub(crate) type Server = Port<server::HttpPort>;
 struct HttpContext {
     scripts: Arc<dyn Scripts>,
     auth: Arc<Auth>,
+    /// Host names of this node.
+    names: Vec<String>,
     ready: ReadinessCheck,
     metrics: HttpMetrics,
     collectors: Vec<Collector>,
@@ -58,11 +61,12 @@ struct HttpContext {
 impl Server {
     /// The node is ready: runs scripts with `scripts`, signs users in with `auth`, answers `/ready` with `ready`, and
     /// adds the metrics of `collectors`. Those of `named_collectors` show names of topics and groups, so only users who
-    /// may read the whole store get them.
+    /// may read the whole store get them. `names`: the host names under which browsers reach the node.
     pub(crate) fn set_ready(
         &self,
         scripts: Arc<dyn Scripts>,
         auth: Arc<Auth>,
+        names: Vec<String>,
         ready: ReadinessCheck,
         mut collectors: Vec<Collector>,
         named_collectors: Vec<Collector>,
@@ -73,6 +77,7 @@ impl Server {
         let context = HttpContext {
             scripts,
             auth,
+            names,
             ready,
             metrics,
             collectors,

@@ -26,6 +26,7 @@ mod partition;
 mod piece;
 mod reader;
 mod recovery;
+mod relocation;
 mod repair;
 mod rewrite;
 mod scan;
@@ -41,7 +42,7 @@ mod writer;
 mod tests;
 
 pub use compaction::Compaction;
-pub use logs::Logs;
+pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
 pub use piece::{Piece, Slice};
 pub use repair::{Repair, RepairStart};

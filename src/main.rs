@@ -58,6 +58,7 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             }
             println!("all files are sound");
         }
+        Some(Task::GiveUp(what)) => node::give_up(config, what)?.iter().for_each(|line| println!("{line}")),
         Some(Task::UnsafeRecover(what)) => print!("{}", node::recover(what)?),
         Some(Task::Connect(connect)) => return Err(become_connector(connect)),
         None if config.is_node() => node::run(config)?,

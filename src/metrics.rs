@@ -71,6 +71,14 @@ metrics! {
         disk_full: Gauge,
         /// Segments of this member that are known to be damaged, and not yet repaired.
         damaged_segments: Gauge,
+        /// 1 while the node could not start from its write-ahead log or its checkpoint.
+        damaged_folder: Gauge,
+        /// 1 while the disk hangs, or takes very long for each write.
+        disk_slow: Gauge,
+        /// Bytes that the scrubber has yet to verify in its current round.
+        scrub_remaining_bytes: Gauge,
+        /// When the certificate for clients, or that for members or its authority, expires.
+        certificate_expiry_timestamp_seconds: ByLabel<Gauge>,
         /// Size of the write-ahead log, from the oldest entry that is still needed.
         write_ahead_log_bytes: Gauge,
         /// Time that a write to the write-ahead log takes, without its sync.
@@ -89,6 +97,10 @@ metrics! {
         unreachable_members: Gauge,
         /// 1 while this member can't reach a majority, so that nothing can be stored.
         no_majority: Gauge,
+        /// 1 while this member has lacked a change of the catalog for several seconds.
+        catalog_lags: Gauge,
+        /// Ranges whose state on this member differs from that on the others.
+        diverged_ranges: Gauge,
         /// Ranges that this member leads, including the catalog.
         ranges_led: Gauge,
         /// Partitions that this member leads.
@@ -115,6 +127,8 @@ metrics! {
         scrubbed_bytes: Counter,
         /// Times that the scrubber has verified all records of this member.
         scrub_rounds: Counter,
+        /// Times that the scrubber has verified the write-ahead log and the checkpoint of this member.
+        folder_scrub_rounds: Counter,
         /// Damaged segments of this member that were repaired from other copies.
         repaired_segments: Counter,
         /// Bytes that repairs fetched from other copies.
@@ -434,7 +448,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 11 + 8 + 13 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 15 + 10 + 14 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
     }
 
     #[test]

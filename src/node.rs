@@ -20,6 +20,8 @@ mod check;
 mod cluster_metrics;
 mod collector;
 mod folder;
+mod folder_scrub;
+mod give_up;
 mod group_metrics;
 mod load;
 mod name_check;
@@ -31,15 +33,16 @@ mod rejoin;
 mod script;
 mod serve;
 mod settings;
-mod storage;
+pub mod storage;
 mod topic_metrics;
 
 pub use check::check;
+pub use give_up::give_up;
 pub use recover::recover;
 pub use script::shell;
 
 use crate::auth::{Auth, AuthConfig};
-use crate::broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, admit};
+use crate::broker::{Broker, BrokerParts, LiveMembers, admit};
 use crate::config::Config;
 use crate::groups::Coordinator;
 use crate::http;
@@ -51,10 +54,12 @@ use cluster::forward::{Forward, ForwardParts};
 use cluster::fs;
 use cluster::ids::{BrokerId, NodeId, SYSTEM_RANGE};
 use cluster::membership::Membership;
+use cluster::meta::MetaStore;
 use cluster::peer::SUPPORTED_STORE_VERSION;
 use cluster::raft::{ProposeError, Range, RangeHost, Start};
 use cluster::routes::Routes;
 use folder::{Folder, identify};
+use folder_scrub::{FolderDamage, FolderScrubber};
 use load::LoadMeter;
 use peering::{ClusterLinks, PeerPort, Peering};
 use std::collections::BTreeSet;
@@ -62,6 +67,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use storage::{Storage, mark_damage};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -90,7 +96,10 @@ struct Node {
     host: RangeHost,
     load: Arc<LoadMeter>,
     logs: Arc<Logs>,
+    meta: Arc<MetaStore>,
     ranges: JoinHandle<()>,
+    scrubber: JoinHandle<()>,
+    folder_damage: FolderDamage,
     cluster_links: Option<ClusterLinks>,
     /// Runs until the store, which this node created, has other members.
     recording_store: Option<JoinHandle<()>>,
@@ -115,8 +124,8 @@ impl Node {
         let id = identify(&*files, &dir, config.node_id).map_err(mark_damage)?;
         let peering = port.map(|port| Peering::new(port, id, adopted));
         let peers = peering.as_ref().map(|peering| peering.peers.clone());
-        let storage = Storage::open(files.clone(), &dir, id, config, peers.clone()).await;
-        let Storage { host, meta, logs } = storage.map_err(mark_damage)?;
+        let storage = Storage::open(files.clone(), &dir, id, settings::storage(config, &dir), peers.clone());
+        let Storage { host, meta, logs } = storage.await?;
 
         if let Some(peering) = &peering {
             let mut all = CatalogMachine::open(meta.clone())?;
@@ -151,16 +160,12 @@ impl Node {
             routes,
             forward,
             logs: logs.clone(),
-            meta,
+            meta: meta.clone(),
             live_members,
             clock: clock.clone(),
-            config: BrokerConfig {
-                retention_interval: Duration::from_secs(config.storage.retention_check_seconds),
-                ..BrokerConfig::default()
-            },
+            config: settings::broker(config),
         });
-        let links = peering.map(|peering| peering.serve(id, &host, &catalog, broker.routes(), broker.forward()));
-        let mut links = links.transpose()?;
+        let mut links = peering.map(|peering| peering.serve(id, &host, &catalog, broker.routes(), broker.forward()));
         let broker_id = join(&catalog, &system, id, adopted.is_some(), reason).await?;
         raise_version_if_alone(&catalog).await;
         let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
@@ -175,7 +180,12 @@ impl Node {
         if let Some(links) = &mut links {
             links.start();
             if adopted.is_none() {
-                recording_store = Some(tokio::spawn(adoption::record_store(files, dir, catalog.clone(), id)));
+                recording_store = Some(tokio::spawn(adoption::record_store(
+                    files.clone(),
+                    dir.clone(),
+                    catalog.clone(),
+                    id,
+                )));
             }
             tokio::select! {
                 caught_up = catch_up(&catalog, id, reason) => caught_up?,
@@ -189,7 +199,17 @@ impl Node {
             max_message_bytes: config.kafka.max_message_bytes,
             kafka_database: config.kafka.kafka_database.clone(),
         };
-        let load = LoadMeter::start(host.clone(), &logs, clock, &broker);
+        let (report, folder_damage) = watch::channel(None);
+        let scrubber = FolderScrubber {
+            files,
+            dir,
+            wal: host.wal(),
+            meta: meta.clone(),
+            config: settings::scrub(config),
+            rounds: broker.metrics().folder_scrub_rounds.clone(),
+        };
+        let scrubber = tokio::spawn(scrubber.run(report));
+        let load = LoadMeter::start(host.clone(), &logs, clock, &broker, folder_damage.clone());
         if let Some(membership) = &membership {
             membership.report_load(load.source());
         }
@@ -204,7 +224,10 @@ impl Node {
             host,
             load,
             logs,
+            meta,
             ranges,
+            scrubber,
+            folder_damage,
             cluster_links: links,
             recording_store,
             _lock: lock,
@@ -214,6 +237,7 @@ impl Node {
     /// Stops everything below the protocol servers. Acknowledged data is already durable.
     async fn close(self) {
         self.ranges.abort();
+        self.scrubber.abort();
         if let Some(recording) = self.recording_store {
             recording.abort();
         }
@@ -224,9 +248,12 @@ impl Node {
         self.broker.stop();
         self.broker.catalog().close();
         self.host.shutdown().await;
-        let logs = self.logs.clone();
-        if cluster::threads::blocking(move || logs.close()).await.is_err() {
-            tracing::error!("closing the partition logs failed");
+        let closed = cluster::threads::blocking(move || {
+            self.logs.close();
+            self.meta.close();
+        });
+        if closed.await.is_err() {
+            tracing::error!("closing the partition logs or the checkpoint failed");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! TLS for the client ports: version 1.3 only.
+//! TLS for the client ports, version 1.3 only, and the certificates of all ports.
 //!
 //! ```text
 //!   files --(read again on change)--> Certificates --+
@@ -11,6 +11,7 @@
 
 mod acceptor;
 mod certificates;
+mod expiry;
 pub mod issue;
 
 #[cfg(test)]
@@ -18,10 +19,13 @@ mod tests;
 
 pub use acceptor::{AcceptError, Acceptor, ClientStream, send_close_notify, speaks_tls};
 pub use certificates::{CertificateError, CertificatePaths, MAX_FILE};
+pub use expiry::Expiry;
 
-use certificates::Certificates;
+use certificates::{Certificates, FromFiles};
+use cluster::peer::{PeerCredentials, Transport};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, version};
 use std::path::Path;
 use std::sync::Arc;
@@ -36,7 +40,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The certificate of a node, reloaded on change. All ports share it. Dropping it stops the reloading.
 pub struct NodeCertificate {
-    certificates: Arc<Certificates>,
+    certificates: Arc<Certificates<CertifiedKey>>,
     watching: JoinHandle<()>,
 }
 
@@ -49,10 +53,7 @@ impl NodeCertificate {
     /// # Errors
     /// The pair can't be used now.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
-        let certificates = Arc::new(Certificates::open(CertificatePaths {
-            certificate: certificate.to_owned(),
-            key: key.to_owned(),
-        })?);
+        let certificates = Arc::new(Certificates::open(&[certificate, key])?);
         let watching = tokio::spawn(watch(certificates.clone()));
         Ok(Self { certificates, watching })
     }
@@ -73,6 +74,11 @@ impl NodeCertificate {
         Ok(Acceptor(Some(TlsAcceptor::from(Arc::new(config)))))
     }
 
+    /// When it expires.
+    pub fn expiry(&self) -> Expiry {
+        self.certificates.expiry.clone()
+    }
+
     /// How often the pair was replaced while running, and how often a new pair was unusable.
     pub fn reloads(&self) -> (u64, u64) {
         self.certificates.reloads()
@@ -80,6 +86,40 @@ impl NodeCertificate {
 }
 
 impl Drop for NodeCertificate {
+    fn drop(&mut self) {
+        self.watching.abort();
+    }
+}
+
+/// The certificate and the authority for connections between members. They are reloaded like a [`NodeCertificate`].
+pub struct MemberCertificate {
+    certificates: Arc<Certificates<PeerCredentials>>,
+    watching: JoinHandle<()>,
+}
+
+impl MemberCertificate {
+    /// Reads a certificate chain, its key and the store's authority, all PEM.
+    ///
+    /// # Errors
+    /// They can't be used now.
+    pub fn open(certificate: &Path, key: &Path, authority: &Path) -> Result<Self, CertificateError> {
+        let certificates = Arc::new(Certificates::open(&[certificate, key, authority])?);
+        let watching = tokio::spawn(watch(certificates.clone()));
+        Ok(Self { certificates, watching })
+    }
+
+    /// Mutual TLS with whatever is current.
+    pub fn transport(&self) -> Transport {
+        Transport::Tls(self.certificates.current.clone())
+    }
+
+    /// When the certificate or the authority expires.
+    pub fn expiry(&self) -> Expiry {
+        self.certificates.expiry.clone()
+    }
+}
+
+impl Drop for MemberCertificate {
     fn drop(&mut self) {
         self.watching.abort();
     }
@@ -97,7 +137,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-async fn watch(certificates: Arc<Certificates>) {
+async fn watch(certificates: Arc<Certificates<impl FromFiles>>) {
     use tokio::signal::unix::{SignalKind, signal};
     let mut hangup = signal(SignalKind::hangup())
         .inspect_err(
@@ -119,7 +159,7 @@ async fn watch(certificates: Arc<Certificates>) {
 }
 
 /// Checks the files once. True if they should be checked again soon ([`Certificates::reload`]).
-async fn reload(certificates: &Arc<Certificates>) -> bool {
+async fn reload(certificates: &Arc<Certificates<impl FromFiles>>) -> bool {
     let certificates = certificates.clone();
     let looked = tokio::task::spawn_blocking(move || certificates.reload()).await;
     looked.unwrap_or_else(|_| {

@@ -108,6 +108,16 @@ impl Anchor {
         }
     }
 
+    /// Writes the file again, unless it has the current point.
+    pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
+        // A copy with the same content may have replaced the file that is open. Then it lags at the next call.
+        if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
+            tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: writing it again");
+            *self = Self::create(files, anchored, self.point)?;
+        }
+        Ok(())
+    }
+
     pub fn point(&self) -> AnchorPoint {
         self.point
     }

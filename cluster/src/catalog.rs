@@ -11,6 +11,7 @@ mod cleanup;
 mod command;
 mod error;
 mod handle;
+mod lag;
 mod machine;
 mod model;
 mod names;
@@ -24,6 +25,7 @@ pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
 pub use handle::{Catalog, CatalogSource, CatalogStopped};
+pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
 pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Topic, User,
@@ -33,5 +35,5 @@ pub use names::{MAX_NAME, check_name};
 pub use replica::{
     KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles,
 };
-pub use sign_ins::MAX_NAMES as MAX_SIGN_IN_NAMES;
+pub use sign_ins::{KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES};
 pub use state::{CatalogState, MAX_PARTITIONS, MAX_REPLICAS};

@@ -22,12 +22,14 @@ mod overlay;
 mod pages;
 #[cfg(test)]
 mod tests;
+mod write_timer;
 
 pub use disk::Disk;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryFs;
 pub use overlay::Overlay;
 pub use pages::{PAGE, Pages};
+pub use write_timer::WriteTimer;
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};

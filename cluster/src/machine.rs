@@ -111,6 +111,11 @@ pub trait Machine: Send + 'static {
     /// readers.
     fn applied(&mut self) {}
 
+    /// A hash of the state, which members compare. It must leave out whatever may differ between copies.
+    fn digest(&self) -> Option<u64> {
+        None
+    }
+
     /// The marker of the last durable checkpoint (log id and membership, opaque to the machine); `None` before the
     /// first.
     fn recovered(&self) -> Option<Vec<u8>>;

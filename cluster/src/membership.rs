@@ -16,6 +16,8 @@
 mod adoption;
 mod changes;
 mod controller;
+mod discovery;
+mod disks;
 mod gossip;
 mod identity;
 mod listen;

@@ -19,12 +19,13 @@ pub use file::reset_anchor;
 use crate::anchor::Anchor;
 use crate::fs::{self, FileSystem};
 use crate::threads;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use redb::{Database, ReadableDatabase, TableError};
 use rows::definition;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -135,6 +136,8 @@ struct Inner {
     db: Mutex<Option<Database>>,
     /// Used only under the lock of `db`.
     anchor: Mutex<Anchor>,
+    /// Used only under the lock of `db`.
+    closed: AtomicBool,
 }
 
 impl std::fmt::Debug for MetaStore {
@@ -156,13 +159,30 @@ impl MetaStore {
                 path: path.to_path_buf(),
                 db: Mutex::new(Some(db)),
                 anchor: Mutex::new(anchor),
+                closed: AtomicBool::default(),
             }),
         })
     }
 
+    /// Closes the file now, although clones may live on. redb writes when it is closed, so that must not happen after
+    /// the file was opened again. Blocks.
+    pub fn close(&self) {
+        let mut db = self.inner.db.lock();
+        self.inner.closed.store(true, Relaxed);
+        db.take();
+    }
+
+    fn lock(&self) -> io::Result<MutexGuard<'_, Option<Database>>> {
+        let db = self.inner.db.lock();
+        if self.inner.closed.load(Relaxed) {
+            return Err(io::Error::other("it is closed"));
+        }
+        Ok(db)
+    }
+
     /// Calls `act` with exclusive access to the database.
     fn with<T>(&self, act: impl FnOnce(&Database) -> Result<T, MetaError>) -> Result<T, MetaError> {
-        let mut db = self.inner.db.lock();
+        let mut db = self.lock()?;
         let database = match db.take() {
             Some(database) => database,
             None => file::reopen(&*self.inner.files, &self.inner.path)?,
@@ -172,6 +192,22 @@ impl MetaStore {
             *db = Some(database);
         }
         done
+    }
+
+    /// Verifies the file as [`Self::open`] would, and writes a damaged anchor again. Blocks, and other calls wait.
+    ///
+    /// # Errors
+    /// [`MetaError::Corrupt`] if the file is damaged, missing or outdated.
+    pub fn verify(&self) -> Result<(), MetaError> {
+        let Inner {
+            files, path, anchor, ..
+        } = &*self.inner;
+        let (_db, mut anchor) = (self.lock()?, anchor.lock());
+        if !fs::exists(&**files, path)? {
+            return Err(MetaError::corrupt("it is missing"));
+        }
+        rows::Summary::anchored(file::verify(files, path)?, anchor.point())?;
+        Ok(anchor.restore(&**files, path)?)
     }
 
     /// The value of `key`. Waits for a write in progress.

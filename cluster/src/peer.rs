@@ -17,6 +17,7 @@
 //! * [`NodeStatus`]: the node's status in its store, watched by both sides.
 
 mod caller_check;
+mod credentials;
 mod dial;
 pub(crate) mod leadership;
 mod membership;
@@ -28,10 +29,11 @@ mod simulated_network;
 pub(crate) mod tests;
 
 pub use caller_check::{NodeStatus, PROTOCOL_NEWEST, PROTOCOL_OLDEST};
-pub use dial::{Class, PeerCredentials, PeerError, Peers, Transport};
+pub use credentials::{CredentialsError, PeerCredentials};
+pub use dial::{Class, PeerError, Peers, Transport};
 pub use leadership::{LeaderReport, LeadershipFeed};
 pub use membership::Greeting;
-pub use server::{PeerServer, ServeError, Serving};
+pub use server::{PeerServer, Serving};
 #[cfg(feature = "testing")]
 pub use simulated_network::{SimulatedNetwork, SimulatedServer};
 

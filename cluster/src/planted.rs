@@ -30,11 +30,21 @@ pub enum Bug {
     SweptExtent,
     /// Compaction keeps the oldest record of a key instead of the newest.
     KeepsOldest,
+    /// Reads don't verify the checksums of batches.
+    TrustsDisk,
+    /// A member removes tombstones without asking the others.
+    DeletesAlone,
+    /// A member whose write-ahead log has lost its end goes on under its old id.
+    ForgetsQuietly,
+    /// A repair leaves out the damaged batches instead of fetching them.
+    RepairsWithoutCopy,
+    /// The scrubber reads nothing.
+    IdleScrubber,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 18] = [
         Self::AckBeforeSync,
         Self::ForgottenVote,
         Self::LeadsUnelected,
@@ -48,6 +58,11 @@ impl Bug {
         Self::OldIdReturns,
         Self::SweptExtent,
         Self::KeepsOldest,
+        Self::TrustsDisk,
+        Self::DeletesAlone,
+        Self::ForgetsQuietly,
+        Self::RepairsWithoutCopy,
+        Self::IdleScrubber,
     ];
 }
 

@@ -16,6 +16,7 @@
 mod change;
 mod checkpoint;
 mod config;
+mod disk;
 mod host;
 mod leadership;
 mod net;
@@ -30,8 +31,10 @@ mod unsafe_recovery;
 
 pub use change::{ChangeError, MemberProgress, RangeProgress};
 pub use config::HostConfig;
+pub use disk::DiskState;
 pub use host::{HostError, RangeHost, Start};
 pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};
+pub use state_machine::StateDigest;
 pub use unsafe_recovery::SurvivingReplica;
 
 use crate::ids::NodeId;

@@ -35,15 +35,16 @@ mod recover;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod writer;
 
-pub use extents::{Extent, Extents};
+pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::reset_anchor;
 pub use segment::Space;
 
 use crate::anchor::{Anchor, AnchorPoint};
-use crate::fs::{self, FileSystem};
+use crate::fs::{self, FileSystem, WriteTimer};
 use crate::histogram::DurationHistogram;
 use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
@@ -56,7 +57,7 @@ use recover::Recovered;
 use segment::Segments;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -165,6 +166,8 @@ pub struct WalConfig {
     pub cache_bytes: usize,
     /// Free disk space below which new work is refused. Default 256 MiB.
     pub headroom: u64,
+    /// The node's other folders, which may be on other disks. The least free space counts. Default: none.
+    pub other_dirs: Vec<PathBuf>,
     /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 32 KiB.
     pub extent_bytes: usize,
 }
@@ -177,6 +180,7 @@ impl Default for WalConfig {
             live_segments: 32,
             cache_bytes: 16 << 20,
             headroom: 256 << 20,
+            other_dirs: Vec::new(),
             extent_bytes: 32 << 10,
         }
     }
@@ -242,6 +246,7 @@ struct WalShared {
     /// Notified after each sync.
     synced: Notify,
     times: WalTimes,
+    timer: WriteTimer,
     fatal: watch::Sender<Option<WalError>>,
 }
 
@@ -292,6 +297,7 @@ impl Wal {
             last_write: Mutex::new((0, Duration::MAX)),
             synced: Notify::new(),
             times: WalTimes::default(),
+            timer: WriteTimer::default(),
             fatal: watch::channel(None).0,
         });
         *shared.writer.lock() = Some(Writer::new(shared.clone(), tail, anchor, groups)?);
@@ -323,6 +329,11 @@ impl Wal {
     /// The free space of the disk.
     pub fn space(&self) -> Space {
         self.shared.segments.space()
+    }
+
+    /// Whether the disk hangs, or takes very long for each write.
+    pub fn is_slow(&self) -> bool {
+        self.shared.timer.is_slow()
     }
 
     /// The large batches that stay in the log's files.

@@ -17,6 +17,16 @@ pub enum Subject {
     LocalShell,
 }
 
+impl Subject {
+    /// The id of the user, if it is one.
+    pub fn user_id(&self) -> Option<UserId> {
+        match self {
+            Self::User(user) => Some(user.id),
+            Self::Anonymous | Self::LocalShell => None,
+        }
+    }
+}
+
 /// A user as it was at sign-in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {

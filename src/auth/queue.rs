@@ -19,8 +19,8 @@ const STRANGER_INTERVAL: u8 = 4;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SignInClient {
     /// The client's address. IPv6 addresses count by their /64, which belongs to one customer.
-    address: Option<IpAddr>,
-    name: Arc<str>,
+    pub address: Option<IpAddr>,
+    pub name: Arc<str>,
 }
 
 impl SignInClient {

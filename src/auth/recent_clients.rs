@@ -1,10 +1,13 @@
-//! Clients that signed in within the last day. This decides the order of password checks, not access.
+//! Clients that signed in on this node within the last day. This decides the order of password checks and how wrong
+//! ones are counted, not access.
 
 use super::queue::SignInClient;
 use std::collections::HashMap;
 
 /// How long a successful sign-in is remembered: longer than a session lasts.
 const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1_000;
+/// The time of a sign-in is updated at most this often.
+const REFRESH_MS: i64 = 60 * 1_000;
 /// Maximum number of clients remembered.
 const MAX_CLIENTS: usize = 10_000;
 
@@ -13,14 +16,23 @@ const MAX_CLIENTS: usize = 10_000;
 pub(super) struct RecentClients(HashMap<SignInClient, i64>);
 
 impl RecentClients {
-    pub(super) fn add(&mut self, client: SignInClient, now_ms: i64) {
+    /// Returns false if the client was added less than [`REFRESH_MS`] ago.
+    pub(super) fn add(&mut self, client: SignInClient, now_ms: i64) -> bool {
+        if self
+            .0
+            .get(&client)
+            .is_some_and(|at| now_ms.saturating_sub(*at) < REFRESH_MS)
+        {
+            return false;
+        }
         self.0.insert(client, now_ms);
         if self.0.len() > MAX_CLIENTS {
-            // Only successful sign-ins come here, and these are slow, so the linear search is affordable.
+            // Only the first sign-in of a new client comes here, so the linear search is affordable.
             let oldest = self.0.iter().min_by_key(|(_, at)| **at);
             let oldest = oldest.map(|(client, _)| client.clone());
             oldest.and_then(|oldest| self.0.remove(&oldest));
         }
+        true
     }
 
     pub(super) fn has(&self, client: &SignInClient, now_ms: i64) -> bool {

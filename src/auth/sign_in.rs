@@ -1,17 +1,17 @@
 //! Signing in with a name and a password, for every port.
 
+use super::attempts::Attempts;
 use super::audit::Audit;
 use super::hasher::Hasher;
 use super::password::{self, Cost, HashError, MAX_PASSWORD, burn, cost, verify};
 use super::principal::{Caller, Origin, Principal, Subject, Surface};
 use super::queue::{ClientClass, SignInClient};
-use super::recent_clients::RecentClients;
 use super::sessions::Sessions;
-use super::throttle::{self, UnrecordedFailures};
+use super::verified::VerifiedPasswords;
 use crate::identifier::Identifier;
 use crate::metrics::AuthMetrics;
 use cluster::catalog::{
-    Catalog, CatalogCommand, CatalogFailure, CatalogState, MAX_NAME, PasswordHash, Role, ScopeName, User,
+    Catalog, CatalogCommand, CatalogFailure, CatalogLags, CatalogState, MAX_NAME, PasswordHash, Role, ScopeName, User,
 };
 use cluster::raft::ProposeError;
 use parking_lot::Mutex;
@@ -22,9 +22,6 @@ use zeroize::Zeroizing;
 /// Milliseconds since the epoch.
 pub type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// How long a sign-in waits until the catalog has recorded a wrong password. Until then this node counts it.
-const RECORD_TIME: Duration = Duration::from_secs(5);
-
 /// Configuration of the password checks of a node.
 #[derive(Clone)]
 pub struct AuthConfig {
@@ -34,7 +31,7 @@ pub struct AuthConfig {
     /// Maximum number of waiting sign-ins by clients without a recent sign-in. Clients with one have
     /// a queue eight times as long. Default 1,024.
     pub waiting: usize,
-    /// How long a client that signed in within the last day waits for its check. Default 60 s: most clients give up for
+    /// How long a client that has signed in before waits for its check. Default 60 s: most clients give up for
     /// good after a refusal, and a store may have many of them.
     pub known_timeout: Duration,
     /// How long all others wait. Default 20 s.
@@ -62,7 +59,7 @@ pub enum SignInError {
     /// Unknown user or wrong password.
     #[error("the name or the password is wrong")]
     Refused,
-    /// Too many wrong passwords for this name. This password was not checked.
+    /// Too many wrong passwords for this name, from this address or from unknown ones. This password was not checked.
     #[error("too many wrong passwords; try again in {} s", seconds(*wait))]
     Throttled {
         /// Time until a password is checked again.
@@ -96,8 +93,8 @@ pub struct Auth {
     catalog: Catalog,
     clock: WallClock,
     pub(super) hasher: Hasher,
-    known: Mutex<RecentClients>,
-    unrecorded: Mutex<UnrecordedFailures>,
+    attempts: Attempts,
+    pub(super) verified: Mutex<VerifiedPasswords>,
     pub(super) sessions: Mutex<Sessions>,
     /// Its metrics.
     pub metrics: AuthMetrics,
@@ -118,15 +115,33 @@ fn other_costs(view: &CatalogState, own: Cost) -> Vec<Cost> {
     costs
 }
 
+/// The user, if the password matches its hash. A wrong password takes the same time for all names.
+fn verify_evenly<'u>(view: &CatalogState, user: Option<&'u User>, password: &[u8]) -> Option<&'u User> {
+    let own = cost(user.map(|user| &user.hash));
+    // A password beyond the limit is wrong. Its beginning is checked all the same, to take the same time.
+    let begin = &password[..password.len().min(MAX_PASSWORD)];
+    let right = match user {
+        Some(user) => verify(&user.hash, begin),
+        None => {
+            burn(own, begin);
+            false
+        }
+    };
+    if !right {
+        other_costs(view, own).into_iter().for_each(|cost| burn(cost, begin));
+    }
+    user.filter(|_| right && password.len() <= MAX_PASSWORD)
+}
+
 impl Auth {
     /// Uses the catalog of a node.
     pub fn new(catalog: Catalog, config: AuthConfig) -> Self {
         Self {
+            attempts: Attempts::new(catalog.clone(), config.clock.clone()),
             catalog,
             hasher: Hasher::new(&config),
             clock: config.clock,
-            known: Mutex::default(),
-            unrecorded: Mutex::default(),
+            verified: Mutex::default(),
             sessions: Mutex::default(),
             metrics: AuthMetrics::default(),
             audit: Audit::default(),
@@ -187,8 +202,8 @@ impl Auth {
         client: &SignInClient,
         again: bool,
     ) -> Result<Principal, SignInError> {
-        self.throttle(name)?;
-        let class = match again || self.known.lock().has(client, self.now_ms()) {
+        self.attempts.admit(client)?;
+        let class = match again || self.attempts.is_known(client) {
             true => ClientClass::Known,
             false => ClientClass::Stranger,
         };
@@ -197,43 +212,37 @@ impl Auth {
         let owned: String = name.chars().take(MAX_NAME + 1).collect();
         let password = copy(&password[..password.len().min(MAX_PASSWORD + 1)]);
         let (auth, from) = (self.clone(), client.clone());
-        let check = move || auth.check_password(&owned, &password, &from);
-        let result = self.hasher.run(class, client, check).await?;
-        match result {
-            Ok(_) => self.forget(name).await,
-            Err(SignInError::Refused) => self.record(name).await,
-            Err(_) => {}
+        let check = move || {
+            // Other sign-ins may have failed in the meantime.
+            let count = auth.attempts.admit(&from)?;
+            let principal = auth.check_password(&owned, &password);
+            match principal {
+                Some(_) => auth.hasher.know(&from),
+                None => auth.attempts.note_failure(&from, count),
+            }
+            Ok((principal, count))
+        };
+        let (principal, count) = self.hasher.run(class, client, check).await??;
+        match principal {
+            Some(_) => self.attempts.record_success(client, count).await,
+            None => self.attempts.record_failure(client, count).await,
         }
-        result
+        principal.ok_or(SignInError::Refused)
     }
 
-    /// Checks and counts a password. It occupies the thread for tens of milliseconds, whether or not the user exists.
-    fn check_password(&self, name: &str, password: &[u8], client: &SignInClient) -> Result<Principal, SignInError> {
-        // Other sign-ins may have failed for this name in the meantime.
-        self.throttle(name)?;
+    /// The user, if the password is right. Occupies the thread for tens of milliseconds, whether or not the user exists,
+    /// unless the same password was verified a moment ago.
+    ///
+    /// Even that quick check must wait for its turn. Otherwise a client could tell a wrong guess by the missing answer,
+    /// and disconnect before it is counted.
+    fn check_password(&self, name: &str, password: &[u8]) -> Option<Principal> {
         let view = self.catalog.view();
         let user = view.user(name);
-        let own = cost(user.map(|user| &user.hash));
-        // A password beyond the limit is wrong. Its beginning is checked all the same, to take the same time.
-        let begin = &password[..password.len().min(MAX_PASSWORD)];
-        let right = match user {
-            Some(user) => verify(&user.hash, begin),
-            None => {
-                burn(own, begin);
-                false
-            }
-        };
-        if !right {
-            other_costs(&view, own).into_iter().for_each(|cost| burn(cost, begin));
+        if !user.is_some_and(|user| self.verified.lock().has(user, password, self.now_ms())) {
+            let user = verify_evenly(&view, user.map(|user| &**user), password)?;
+            self.verified.lock().add(user, password, self.now_ms());
         }
-        let right = right && password.len() <= MAX_PASSWORD;
-        let Some(user) = user.filter(|user| right && self.is_current(user)) else {
-            self.unrecorded.lock().add(truncated(name), self.now_ms());
-            return Err(SignInError::Refused);
-        };
-        self.known.lock().add(client.clone(), self.now_ms());
-        self.hasher.know(client);
-        Ok(Principal {
+        user.filter(|user| self.is_current(user)).map(|user| Principal {
             name: user.name.as_str().into(),
             id: user.id,
             credential: user.credential,
@@ -247,46 +256,12 @@ impl Auth {
         now.is_some_and(|now| now.id == user.id && now.credential == user.credential)
     }
 
-    fn throttle(&self, name: &str) -> Result<(), SignInError> {
-        let recorded = self.catalog.view().wrong_passwords(name);
-        let wrong = self.unrecorded.lock().with(truncated(name), recorded);
-        match wrong.and_then(|wrong| throttle::wait(wrong, self.now_ms())) {
-            Some(wait) => Err(SignInError::Throttled { wait }),
-            None => Ok(()),
-        }
-    }
-
-    async fn record(&self, name: &str) {
-        let command = CatalogCommand::CountWrongPassword {
-            name: truncated(name).to_owned(),
-            now_ms: self.now_ms(),
-        };
-        if self
-            .propose(command, "a wrong password is counted on this node only")
-            .await
-        {
-            self.unrecorded.lock().recorded(truncated(name));
-        }
-    }
-
-    async fn forget(&self, name: &str) {
-        self.unrecorded.lock().forget(truncated(name));
-        if self.catalog.view().wrong_passwords(name).is_some() {
-            let command = CatalogCommand::ForgetWrongPasswords { name: name.to_owned() };
-            self.propose(command, "the count of wrong passwords was not reset")
-                .await;
-        }
-    }
-
-    /// Returns false and logs `failure` if the catalog did not take the command in time.
-    async fn propose(&self, command: CatalogCommand, failure: &str) -> bool {
-        let error = match tokio::time::timeout(RECORD_TIME, self.catalog.propose(command)).await {
-            Ok(Ok(_)) => return true,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer in time".to_owned(),
-        };
-        tracing::warn!(error, "{failure}");
-        false
+    /// Waits until this node knows the current rights. Call it before each request of a client.
+    ///
+    /// # Errors
+    /// Its catalog lags behind, so it might grant rights that were revoked.
+    pub async fn wait_for_rights(&self) -> Result<(), CatalogLags> {
+        self.catalog.wait_for_rights().await
     }
 
     /// Hashes a new password. Only the hash goes into the catalog.

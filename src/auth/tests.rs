@@ -437,3 +437,96 @@ async fn debug_output_contains_no_secrets() {
         assert!(!shown.contains(secret), "{secret} in {shown}");
     }
 }
+
+/// Regression: one client with an old password locked its user out everywhere.
+#[tokio::test]
+async fn wrong_passwords_from_elsewhere_do_not_lock_out_a_known_client() {
+    let store = Store::with_ada().await;
+    let [known, stale, new] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(from);
+    for origin in [&known, &stale] {
+        store.auth.sign_in("ada", b"right", origin).await.unwrap();
+    }
+    let is_recorded = |origin: &Origin| {
+        store
+            .catalog
+            .view()
+            .known_client("ada", origin.remote.unwrap().ip())
+            .is_some()
+    };
+    while !is_recorded(&known) || !is_recorded(&stale) {
+        tokio::task::yield_now().await;
+    }
+    // Another member, or this one after a restart.
+    let now = store.now.load(Relaxed);
+    let other = Arc::new(Auth::new(
+        store.catalog.clone(),
+        AuthConfig {
+            clock: Arc::new(move || now),
+            ..AuthConfig::default()
+        },
+    ));
+    for guesser in [&stale, &from("10.9.9.9")] {
+        for _ in 0..3 {
+            assert_eq!(other.sign_in("ada", b"old", guesser).await, Err(SignInError::Refused));
+        }
+        other.sign_in("ada", b"right", &known).await.unwrap();
+        assert_eq!(
+            store.auth.sign_in("ada", b"right", guesser).await,
+            throttled(1),
+            "that gave it no further try"
+        );
+    }
+    assert_eq!(
+        other.sign_in("ada", b"right", &new).await,
+        throttled(1),
+        "a guesser can't change its address"
+    );
+}
+
+/// Regression: each connection cost one Argon2id check.
+#[tokio::test]
+async fn a_verified_password_is_recognised_until_it_changes_or_time_passes() {
+    let store = Store::with_ada().await;
+    let is_recognised = |password: &[u8]| {
+        let view = store.catalog.view();
+        store
+            .auth
+            .verified
+            .lock()
+            .has(view.user("ada").unwrap(), password, store.now.load(Relaxed))
+    };
+    assert!(!is_recognised(b"right"));
+    store.try_as("ada", "right").await.unwrap();
+    assert!(is_recognised(b"right") && !is_recognised(b"wrong"));
+    store.pass(Duration::from_secs(299));
+    store.try_as("ada", "right").await.unwrap();
+    store.pass(Duration::from_secs(1));
+    assert!(!is_recognised(b"right"), "the second sign-in ran no check");
+
+    store.try_as("ada", "right").await.unwrap();
+    let change = UserChange::Password(store.auth.hash(b"new").await.unwrap());
+    store
+        .catalog
+        .propose(CatalogCommand::AlterUser {
+            user: user("ada"),
+            change,
+        })
+        .await
+        .unwrap();
+    assert_eq!(store.try_as("ada", "right").await, Err(SignInError::Refused));
+}
+
+#[tokio::test]
+async fn requests_wait_for_a_change_of_rights_that_the_leader_has_reported() {
+    let store = Store::new().await;
+    assert_eq!(store.auth.wait_for_rights().now_or_never(), Some(Ok(())));
+    let version = store.version() + 1;
+    store.catalog.hear(cluster::catalog::CatalogProgress {
+        version,
+        rights_version: version,
+    });
+    assert_eq!(store.auth.wait_for_rights().now_or_never(), None);
+    store.auth.declare_first("ada", b"right").await.unwrap();
+    assert_eq!(store.catalog.view().progress().rights_version, version);
+    assert_eq!(store.auth.wait_for_rights().await, Ok(()));
+}

@@ -9,6 +9,7 @@
 //!   producers        range u32 | topic u64 | index u32        version u8 | producer table
 //!   positions        range u32 | namespace u32 | reader       version u8 | the reader's positions and, for a group, its metadata
 //!   dropped_topics   range u32 | topic u64                    nothing
+//!   applied_ends     range u32 | topic u64 | index u32        version u8 | offset i64: the next append, while the log is ahead of it
 //!   given_up         range u32                                u8: 0 removal in progress, 1 removed once
 //! ```
 //!
@@ -19,7 +20,7 @@ use super::command::RangeCommand;
 use super::encoding::{BinaryValue, Malformed, decode, get_bytes, put_bytes};
 use super::positions::{Positions, Reader};
 use super::producers::ProducerTable;
-use crate::log::{LogCheckpoint, Logs};
+use crate::log::{LogCheckpoint, Logs, Offset};
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::meta::{Change, MetaError, MetaStore};
@@ -33,12 +34,13 @@ const LOGS: &str = "partition_logs";
 const PRODUCERS: &str = "producers";
 const POSITIONS: &str = "positions";
 const DROPPED: &str = "dropped_topics";
+const APPLIED_ENDS: &str = "applied_ends";
 const GIVEN_UP: &str = "given_up";
 const VERSION: u8 = 1;
 const SNAPSHOT_VERSION: u8 = 2;
 
 /// The tables with a range's state, without its marker.
-const STATE: [&str; 4] = [LOGS, PRODUCERS, POSITIONS, DROPPED];
+const STATE: [&str; 5] = [LOGS, PRODUCERS, POSITIONS, DROPPED, APPLIED_ENDS];
 
 impl BinaryValue for LogCheckpoint {
     const MIN_LEN: usize = 48;
@@ -73,6 +75,8 @@ pub(super) struct RangeState {
     pub(super) partitions: BTreeMap<PartitionId, (LogCheckpoint, ProducerTable)>,
     pub(super) positions: Positions,
     pub(super) dropped: BTreeSet<TopicId>,
+    /// The offset of the next append, for the partitions whose logs were fetched beyond it.
+    pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
 }
 
 impl RangeState {
@@ -92,6 +96,7 @@ impl RangeState {
         match table {
             LOGS => self.partitions.entry(decode(row)?).or_default().0 = versioned(value)?,
             PRODUCERS => self.partitions.entry(decode(row)?).or_default().1 = versioned(value)?,
+            APPLIED_ENDS => drop(self.applied_ends.insert(decode(row)?, versioned(value)?)),
             POSITIONS => {
                 let namespace = BinaryValue::get(&mut row)?;
                 let reader = std::str::from_utf8(row).map_err(|_| Malformed("not UTF-8"))?;
@@ -174,6 +179,34 @@ pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::
     Ok(())
 }
 
+/// Adds logs that were fetched ahead of the range's last checkpoint to it. They must be durable. Waits while the disk is
+/// full, until `stop`.
+pub(super) fn save_fetched_logs(
+    meta: &MetaStore,
+    range: RangeId,
+    logs: &[(PartitionId, LogCheckpoint)],
+    stop: &CancellationToken,
+) -> io::Result<()> {
+    let mut rows = CheckpointRows {
+        range,
+        changes: Vec::new(),
+    };
+    for (id, checkpoint) in logs {
+        let stored = |table| {
+            let found = meta.scan_when_space(table, &rows.key(id), stop, &format_args!("range {range}"));
+            found.map(|mut found| found.pop().map(|(_, value)| value))
+        };
+        let end = match (stored(APPLIED_ENDS)?, stored(LOGS)?) {
+            (Some(end), _) => versioned(&end)?,
+            (None, Some(log)) => versioned::<LogCheckpoint>(&log)?.log_end,
+            (None, None) => 0,
+        };
+        rows.log(*id, checkpoint);
+        rows.applied_end(*id, end, checkpoint.log_end);
+    }
+    rows.write(meta, stop)
+}
+
 /// Collects the rows of one checkpoint.
 pub(super) struct CheckpointRows {
     range: RangeId,
@@ -191,7 +224,7 @@ impl CheckpointRows {
     pub(super) fn replace_all(&mut self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<Vec<PartitionId>> {
         let mut partitions = Vec::new();
         let mut deletes = Vec::new();
-        for table in [LOGS, PRODUCERS, POSITIONS] {
+        for table in [LOGS, PRODUCERS, POSITIONS, APPLIED_ENDS] {
             let what = format_args!("range {}", self.range);
             for (key, _) in meta.scan_when_space(table, &self.range.0.to_be_bytes(), stop, &what)? {
                 if table == LOGS {
@@ -219,8 +252,17 @@ impl CheckpointRows {
 
     pub(super) fn drop_partition(&mut self, id: PartitionId) {
         let key = self.key(&id);
-        self.changes.push(Change::delete(LOGS, key.clone()));
-        self.changes.push(Change::delete(PRODUCERS, key));
+        self.changes
+            .extend([LOGS, PRODUCERS, APPLIED_ENDS].map(|table| Change::delete(table, key.clone())));
+    }
+
+    /// The offset of a partition's next append. It has a row only while the log is ahead of it.
+    pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
+        if end < log_end {
+            self.put(APPLIED_ENDS, &id, &end);
+        } else {
+            self.changes.push(Change::delete(APPLIED_ENDS, self.key(&id)));
+        }
     }
 
     pub(super) fn drop_topic(&mut self, topic: TopicId) {

@@ -6,11 +6,11 @@
 //!     item              topic u64 | index u32 | flags u8       takes one part, or two with flag SPLIT (1): head and rest;
 //!                                                              RESUMES (2)
 //!   2 TrimLogStart      count u32 | count x (topic u64 | index u32 | to i64)
-//!   3 ChangePositions   namespace u32 | reader str | count u32 | count x change
+//!   3 ChangePositions   namespace u32 | reader str | count u32 | count x change | max_bytes u64
 //!     change            0 Set: partition | position    1 SetIf: partition | seen i64 (-1: none) | position
 //!                       2 Delete: partition            3 DeleteAll
 //!                       4 SetGroup: group              5 SetGroupIf: seen generation i32 | group
-//!                       6 DeleteGroup
+//!                       6 DeleteGroup                  7 ChargeTo: user u64 | is_for_groups u8
 //!     group             generation i32 | active_ms i64 | protocol_type str
 //!     position          offset i64 | leader_epoch i32 | commit_ms i64 | metadata str
 //!   4 DropTopic         topic u64
@@ -22,7 +22,7 @@
 //!     3 fenced                current i16 | got i16
 //!     4 too old, 5 gone, 6 unreadable
 //!   2 TrimLogStart      count x log_start i64 (-1: the partition is gone)
-//!   3 ChangePositions   0 changed | 1 moved
+//!   3 ChangePositions   0 changed | 1 moved | 2 no room
 //!   4 DropTopic         nothing
 //! ```
 //!
@@ -114,6 +114,8 @@ pub(super) enum RangeCommand {
         namespace: NamespaceId,
         reader: String,
         changes: Vec<PositionChange>,
+        /// The limit on the memory of the range's positions. Part of the command so that all replicas agree.
+        max_bytes: u64,
     },
     /// Removes the topic's partitions and positions from the range, for good.
     DropTopic(TopicId),
@@ -128,10 +130,12 @@ impl RangeCommand {
                 namespace,
                 reader,
                 changes,
+                max_bytes,
             } => {
                 let mut out = encode(CHANGE_POSITIONS, namespace);
                 reader.put(&mut out);
                 changes.put(&mut out);
+                max_bytes.put(&mut out);
                 out
             }
             Self::DropTopic(topic) => encode(DROP_TOPIC, topic),
@@ -161,6 +165,7 @@ impl RangeCommand {
                 namespace: BinaryValue::get(input)?,
                 reader: BinaryValue::get(input)?,
                 changes: BinaryValue::get(input)?,
+                max_bytes: BinaryValue::get(input)?,
             },
             DROP_TOPIC => Self::DropTopic(BinaryValue::get(input)?),
             _ => return Err(Malformed("a command of an unknown kind")),
@@ -201,6 +206,7 @@ impl BinaryValue for PositionChange {
                 group.put(out);
             }
             Self::DeleteGroup => out.push(6),
+            Self::ChargeTo(account) => (7u8, *account).put(out),
         }
     }
 
@@ -217,6 +223,7 @@ impl BinaryValue for PositionChange {
             4 => Self::SetGroup(BinaryValue::get(input)?),
             5 => Self::SetGroupIf(BinaryValue::get(input)?, BinaryValue::get(input)?),
             6 => Self::DeleteGroup,
+            7 => Self::ChargeTo(BinaryValue::get(input)?),
             _ => return Err(Malformed("a position change of an unknown kind")),
         })
     }
@@ -291,6 +298,16 @@ impl BinaryValue for BatchVerdict {
     }
 }
 
+/// The outcome of a change of positions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PositionVerdict {
+    Changed = 0,
+    /// A condition failed.
+    Moved = 1,
+    /// The reader's account may not grow.
+    NoRoom = 2,
+}
+
 /// The answer to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RangeAnswer {
@@ -298,8 +315,7 @@ pub(super) enum RangeAnswer {
     Append(Vec<BatchVerdict>),
     /// The log start of each partition, `None` for a dropped one.
     TrimLogStart(Vec<Option<Offset>>),
-    /// `false`: a condition failed, and nothing was changed.
-    ChangePositions(bool),
+    ChangePositions(PositionVerdict),
     DropTopic,
     /// This version can't read the command.
     NotUnderstood,
@@ -317,7 +333,7 @@ impl RangeAnswer {
                 out.push(TRIM_LOG_START);
                 log_starts.iter().for_each(|log_start| log_start.put(&mut out));
             }
-            Self::ChangePositions(changed) => (CHANGE_POSITIONS, !changed).put(&mut out),
+            Self::ChangePositions(verdict) => out.extend([CHANGE_POSITIONS, *verdict as u8]),
             Self::DropTopic => out.push(DROP_TOPIC),
             Self::NotUnderstood => out.push(NOT_UNDERSTOOD),
         }
@@ -329,7 +345,12 @@ impl RangeAnswer {
         let answer = match u8::get(input)? {
             APPEND => Self::Append(get_rest(input)?),
             TRIM_LOG_START => Self::TrimLogStart(get_rest(input)?),
-            CHANGE_POSITIONS => Self::ChangePositions(!bool::get(input)?),
+            CHANGE_POSITIONS => Self::ChangePositions(match u8::get(input)? {
+                0 => PositionVerdict::Changed,
+                1 => PositionVerdict::Moved,
+                2 => PositionVerdict::NoRoom,
+                _ => return Err(Malformed("a verdict of an unknown kind")),
+            }),
             DROP_TOPIC => Self::DropTopic,
             NOT_UNDERSTOOD => Self::NotUnderstood,
             _ => return Err(Malformed("an answer of an unknown kind")),

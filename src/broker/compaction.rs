@@ -8,7 +8,7 @@
 //! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
 //! they were written, which a read barrier on the catalog proves.
 //!
-//! The same task repairs damaged segments, because both replace segments.
+//! The same task repairs damaged segments and relocates extents, because all three replace segments.
 
 use super::Broker;
 use super::ranges::{LocalRange, partitions_of};
@@ -17,6 +17,7 @@ use super::retention::ROLLS;
 use crate::log::{Compaction, Offset, PartitionLog};
 use cluster::catalog::{Cleanup, MemberPhase, Topic};
 use cluster::ids::{NodeId, PartitionId, RangeId};
+use cluster::planted::{self, Bug};
 use cluster::threads;
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -54,15 +55,7 @@ pub(super) async fn run(broker: Weak<Broker>, stop: CancellationToken) {
             stop.run_until_cancelled(broker.compact_range(*range, held, &mut failed))
                 .await;
         }
-    }
-}
-
-/// The disk space that a pass must leave free, in bytes. A pass never makes the node refuse records. If the node already
-/// does, the pass may use some of the headroom, because it may end that state.
-fn reserve(free: u64, headroom: u64) -> u64 {
-    match free < headroom {
-        true => headroom / 2,
-        false => headroom + headroom / 8,
+        stop.run_until_cancelled(broker.relocate_extents(&mut failed)).await;
     }
 }
 
@@ -76,9 +69,18 @@ impl Broker {
             .filter(|(_, log)| log.has_expired_tombstones(self.passed_ms()));
         let expired = expired.map(|(id, _)| *id).collect();
         let everywhere = self.compacted_everywhere(range, held, expired).await;
+        // On a full disk, all records count, and any saving is worth a pass.
+        let is_full = !logs.is_empty() && held.range.space().full;
         let rules = |id: PartitionId, up_to| {
             let topic = self.compacted_topic(id)?;
-            Some(self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(0)))
+            let mut rules = self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(0));
+            if is_full {
+                rules.min_dirty_ratio = 0.0;
+            }
+            if planted::has(Bug::DeletesAlone) {
+                rules.compacted_everywhere = self.compacted_end(id);
+            }
+            Some(rules)
         };
         let mut due = Vec::new();
         for (id, log) in logs.into_iter().filter(|(id, _)| !failed.contains_key(id)) {
@@ -88,7 +90,11 @@ impl Broker {
             let cleanup = &topic.cleanup;
             let segment_ms = cleanup.segment_ms.unwrap_or(Cleanup::SEGMENT_MS);
             let max_age_ms = segment_ms.min(cleanup.max_lag_ms.unwrap_or(u64::MAX));
-            log.roll_if(self.now_ms(), Some(max_age_ms), cleanup.segment_bytes);
+            log.roll_if(
+                self.now_ms(),
+                Some(max_age_ms),
+                if is_full { Some(0) } else { cleanup.segment_bytes },
+            );
             let up_to = log.log_end();
             let Some(rules) = rules(id, up_to).filter(|rules| log.may_compact(rules)) else {
                 continue;
@@ -115,7 +121,10 @@ impl Broker {
                 Err(error) => {
                     tracing::warn!(partition = %id, %error, "compaction failed, will retry");
                     self.metrics.compaction_failures.inc();
-                    failed.insert(id, Instant::now());
+                    // The space that the pass has freed so far returns in a moment.
+                    if !is_full {
+                        failed.insert(id, Instant::now());
+                    }
                 }
             }
         }
@@ -128,28 +137,69 @@ impl Broker {
     }
 
     async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> io::Result<u64> {
-        let pace = self.rewrite_pace(held).await?;
+        let pace = self.yielding_pace(held);
         threads::blocking(move || log.compact(&rules, &pace)).await?
+    }
+
+    /// Copies the extents that keep files of the write-ahead log alive for little use. That frees no space, so it waits
+    /// while the disk is full.
+    async fn relocate_extents(&self, failed: &mut HashMap<PartitionId, Instant>) {
+        if self.is_disk_full() {
+            return;
+        }
+        let logs = self.logs.clone();
+        for (log, offsets) in threads::blocking(move || logs.plan_relocations())
+            .await
+            .unwrap_or_default()
+        {
+            let id = log.id();
+            let Some((topic, held)) = self.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
+                continue;
+            };
+            let (rules, pace) = (self.compaction_rules(&topic, offsets.end, 0), self.yielding_pace(&held));
+            let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
+            if let Ok(Err(error)) = relocated
+                && error.kind() != io::ErrorKind::Interrupted
+            {
+                tracing::warn!(partition = %id, %error, "can't copy records out of the write-ahead log, will retry");
+                failed.insert(id, Instant::now());
+            }
+        }
+    }
+
+    /// The topic of a partition, and its range on this node.
+    pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
+        let topic = self.catalog.view().topic_by_id(id.topic)?.clone();
+        let held = self.ranges.get(*topic.partitions.get(id.index as usize)?)?;
+        Some((topic, held))
+    }
+
+    /// Like [`Self::rewrite_pace`], but also fails when new damage is found, so that its repair need not wait.
+    fn yielding_pace(&self, held: &LocalRange) -> impl Fn(usize) -> io::Result<()> + Send + use<> {
+        let (pace, logs) = (self.rewrite_pace(held), self.logs.clone());
+        let known = logs.damage_found();
+        move |bytes| {
+            if logs.damage_found() != known {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            pace(bytes)
+        }
     }
 
     /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when the
     /// node stops or disk space runs out.
-    pub(super) async fn rewrite_pace(
-        &self,
-        held: &LocalRange,
-    ) -> io::Result<impl Fn(usize) -> io::Result<()> + Clone + Send + use<>> {
-        let (stop, logs, range) = (self.stop.clone(), self.logs.clone(), held.range.clone());
-        let measured = logs.clone();
-        let reserve = threads::blocking(move || measured.free_bytes().map(|free| reserve(free, range.headroom())));
-        let reserve = reserve.await??;
-        Ok(move |bytes: usize| {
+    pub(super) fn rewrite_pace(&self, held: &LocalRange) -> impl Fn(usize) -> io::Result<()> + Clone + Send + use<> {
+        let (stop, logs) = (self.stop.clone(), self.logs.clone());
+        // The headroom is there to make room. Commands that free space need its last quarter.
+        let reserve = held.range.space().headroom / 4;
+        move |bytes: usize| {
             threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
             match logs.free_bytes()? {
                 _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
                 free if free < reserve => Err(io::ErrorKind::StorageFull.into()),
                 _ => Ok(()),
             }
-        })
+        }
     }
 
     fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {

@@ -77,9 +77,25 @@ impl Broker {
         &self,
         command: CatalogCommand,
     ) -> Result<(CatalogReply, DeclarationTarget), CatalogFailure> {
-        let (index, reply) = self.catalog.propose_at(command).await?;
+        let (index, reply) = self.catalog.propose_at(self.avoiding_down_members(command)).await?;
         let topics = topics(&reply);
         Ok((reply, DeclarationTarget { index, topics }))
+    }
+
+    /// New partitions should have leaders at once, so they avoid the members that are down.
+    fn avoiding_down_members(&self, command: CatalogCommand) -> CatalogCommand {
+        let (live, view) = ((self.live)(), self.catalog.view());
+        let holders = view
+            .members()
+            .filter(|member| member.holds_data())
+            .filter_map(|member| member.node);
+        let members: Vec<NodeId> = holders.filter(|node| !live.contains(node)).collect();
+        // A node without peers knows of no live member.
+        if members.is_empty() || live.is_empty() {
+            return command;
+        }
+        let command = Box::new(command);
+        CatalogCommand::Avoiding { members, command }
     }
 
     /// Waits until every live member knows the declaration, at most [`MEMBER_TIMEOUT`].

@@ -8,13 +8,14 @@
 //! ```
 //!
 //! The state depends on the commands alone. Replaying an entry after a restart gives the same result, because the logs
-//! are truncated to the applied index at which producer tables, positions and tombstones were saved.
+//! are truncated to the applied index at which producer tables, positions and tombstones were saved. Only a log that was
+//! fetched from another member may be ahead of that index. Appends that it has already are not repeated.
 
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
 use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use super::positions::Positions;
 use super::producers::{BatchSequence, ProducerTable, SequenceVerdict};
-use super::snapshot::{self, BatchSource, CHUNK_BYTES};
+use super::snapshot::{BatchSource, CHUNK_BYTES, Transfer};
 use super::wakeups::Wakeups;
 use crate::log::{LogCheckpoint, Logs, Offset, PartitionLog, StampedBatch};
 use crate::metrics::BrokerMetrics;
@@ -68,6 +69,8 @@ pub(super) struct MachineParts {
     pub(super) metrics: Arc<BrokerMetrics>,
     /// Cancelled when the node stops. Ends waits for a full disk.
     pub(super) stop: CancellationToken,
+    /// See [`BrokerConfig::transfer_step_bytes`](super::BrokerConfig::transfer_step_bytes).
+    pub(super) transfer_step_bytes: usize,
 }
 
 /// The state machine of a data range. Create it with [`Broker::machine`](super::Broker::machine) and pass it to the
@@ -88,6 +91,10 @@ pub struct PartitionMachine {
 struct Partition {
     log: Arc<PartitionLog>,
     producers: ProducerTable,
+    /// The offset of the next append.
+    end: Offset,
+    /// Whether the last checkpoint may say that the log is ahead of `end`.
+    was_ahead: bool,
 }
 
 #[derive(Default)]
@@ -175,8 +182,18 @@ impl PartitionMachine {
         let mut logs = Vec::with_capacity(state.partitions.len());
         for (id, (checkpoint, producers)) in state.partitions {
             let log = self.parts.logs.partition(id);
+            let end = state.applied_ends.get(&id).copied().unwrap_or(checkpoint.log_end);
+            let was_ahead = end < log.log_end();
             logs.push((id, log.clone(), checkpoint));
-            self.partitions.insert(id, Partition { log, producers });
+            self.partitions.insert(
+                id,
+                Partition {
+                    log,
+                    producers,
+                    end,
+                    was_ahead,
+                },
+            );
         }
         self.producers = self
             .partitions
@@ -263,9 +280,12 @@ impl PartitionMachine {
             Partition {
                 log: self.parts.logs.partition(id),
                 producers: ProducerTable::default(),
+                end: 0,
+                was_ahead: false,
             }
         });
-        let (log_start, base_offset) = partition.log.bounds();
+        let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
+        partition.end += batch.header.offset_count();
         if let Some(claim) = batch.claim {
             let before = partition.producers.len();
             partition.producers.record(claim, base_offset, now_ms, expiry_ms);
@@ -284,16 +304,19 @@ impl PartitionMachine {
         head[..8].copy_from_slice(&base_offset.to_be_bytes());
         head[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
         heads.extend_from_slice(&head);
-        partition.log.append(StampedBatch {
+        let stamped = StampedBatch {
             head: heads.split().freeze(),
             rest: batch.rest,
             base_offset,
-            last_offset: base_offset + i64::from(batch.header.last_offset_delta),
+            last_offset: partition.end - 1,
             leader_epoch,
             append_ms: now_ms,
             max_timestamp: batch.header.max_timestamp,
             extent: batch.extent,
-        });
+        };
+        if partition.end > log_end {
+            partition.log.append(stamped);
+        }
         *self.unsaved.partitions.entry(id).or_default() |= batch.claim.is_some();
         if self.to_wake.last() != Some(&id) {
             self.to_wake.push(id);
@@ -360,11 +383,12 @@ impl Machine for PartitionMachine {
                 namespace,
                 reader,
                 changes,
+                max_bytes,
             }) => {
                 let dropped = self.view.dropped.lock();
                 let mut positions = self.view.positions.lock();
                 RangeAnswer::ChangePositions(
-                    positions.change(namespace, &reader, changes, |topic| dropped.contains(&topic)),
+                    positions.change(namespace, &reader, changes, max_bytes, |topic| dropped.contains(&topic)),
                 )
             }
             Ok(RangeCommand::DropTopic(topic)) => {
@@ -391,6 +415,22 @@ impl Machine for PartitionMachine {
         }
     }
 
+    /// Log starts are left out: a member with a full disk raises its own ahead of the range's log.
+    fn digest(&self) -> Option<u64> {
+        let hash = |numbers: [u64; 4]| u64::from(crc_fast::crc32_iscsi(numbers.map(u64::to_be_bytes).as_flattened()));
+        let stored = self.partitions.iter().filter(|(_, partition)| partition.end > 0);
+        let partitions =
+            stored.map(|(id, p)| hash([id.topic.0, id.index.into(), p.end as u64, p.producers.len() as u64]));
+        let dropped: u64 = self
+            .view
+            .dropped
+            .lock()
+            .iter()
+            .map(|topic| hash([topic.0, 0, 0, 0]))
+            .sum();
+        Some(partitions.sum::<u64>() + dropped + self.view.positions.lock().digest())
+    }
+
     fn recovered(&self) -> Option<Vec<u8>> {
         self.marker.clone()
     }
@@ -398,11 +438,12 @@ impl Machine for PartitionMachine {
     fn snapshot(&mut self) -> io::Result<Bytes> {
         let mut rows = CheckpointRows::new(self.parts.range, Vec::new());
         for (id, partition) in &self.partitions {
-            let checkpoint = LogCheckpoint {
-                // Other members have their own segments.
-                extent_bytes: Vec::new(),
-                ..partition.log.checkpoint()
-            };
+            let mut checkpoint = partition.log.checkpoint();
+            // Other members have their own segments.
+            checkpoint.extent_bytes.clear();
+            checkpoint.log_end = partition.end;
+            checkpoint.log_start = checkpoint.log_start.min(partition.end);
+            checkpoint.epochs.retain(|(_, start)| *start < partition.end);
             rows.log(*id, &checkpoint);
             rows.producers(*id, &partition.producers);
         }
@@ -429,13 +470,14 @@ impl Machine for PartitionMachine {
         gone.extend(self.partitions.keys());
         let wanted = self.restore(state);
         self.to_wake = self.partitions.keys().copied().collect();
+        let mut transfer = Transfer::new(self.parts.clone(), fetch);
         let MachineParts { logs, meta, stop, .. } = self.parts.clone();
         Ok(Box::new(move || {
-            let mut fetch = fetch;
             for (id, log, wanted) in &wanted {
-                snapshot::fetch_missing(*id, log, wanted, &mut *fetch)?;
+                transfer.fetch_missing(log, wanted)?;
+                rows.log(*id, &log.checkpoint());
+                rows.applied_end(*id, wanted.log_end, log.log_end());
             }
-            wanted.iter().for_each(|(id, log, _)| rows.log(*id, &log.checkpoint()));
             logs.sync_job(wanted.iter().map(|(id, ..)| *id).collect())()?;
             gone.extend(rows.replace_all(&meta, &stop)?);
             for (id, ..) in &wanted {
@@ -463,13 +505,18 @@ impl Machine for PartitionMachine {
         let mut ends = Vec::with_capacity(taken.partitions.len());
         for (id, producers_changed) in &taken.partitions {
             // A partition that was dropped since it changed is in `dropped_partitions`.
-            if let Some(partition) = self.partitions.get(id) {
+            if let Some(partition) = self.partitions.get_mut(id) {
+                let log_end = partition.log.log_end();
                 rows.log(*id, &partition.log.checkpoint());
+                if partition.was_ahead {
+                    rows.applied_end(*id, partition.end, log_end);
+                    partition.was_ahead = partition.end < log_end;
+                }
                 if *producers_changed {
                     rows.producers(*id, &partition.producers);
                 }
                 sync.push(*id);
-                ends.push((partition.log.clone(), partition.log.log_end()));
+                ends.push((partition.log.clone(), log_end));
             }
         }
         taken.dropped_partitions.iter().for_each(|id| rows.drop_partition(*id));

@@ -2,7 +2,9 @@
 //!
 //! Part of the applied state of the namespace's coordinator range. Only the range's state machine changes it.
 
+use super::command::PositionVerdict;
 use super::encoding::{BinaryValue, Malformed, structs};
+use super::quota::{Account, Charges};
 use super::{Broker, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +19,8 @@ pub struct Reader {
     pub positions: BTreeMap<PartitionId, Position>,
     /// Only consumer groups with members, now or earlier, have it.
     pub group: Option<GroupMetadata>,
+    /// Who is charged for its memory.
+    pub account: Account,
 }
 
 /// The state of a consumer group that must survive its coordinator.
@@ -35,21 +39,26 @@ structs! {
 }
 
 /// ```text
-///   count u32 | count x (partition | position) | generation i32 | active_ms i64 | protocol_type str
-///                                                 only for a group
+///   count u32 | count x (partition | position) | account | generation i32 | active_ms i64 | protocol_type str
+///                                                          only for a group
 /// ```
 impl BinaryValue for Reader {
-    const MIN_LEN: usize = 4;
+    const MIN_LEN: usize = 4 + Account::MIN_LEN;
 
     fn put(&self, out: &mut Vec<u8>) {
         self.positions.put(out);
+        self.account.put(out);
         self.group.iter().for_each(|group| group.put(out));
     }
 
     fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let positions = BinaryValue::get(input)?;
+        let (positions, account) = BinaryValue::get(input)?;
         let group = (!input.is_empty()).then(|| BinaryValue::get(input)).transpose()?;
-        Ok(Self { positions, group })
+        Ok(Self {
+            positions,
+            group,
+            account,
+        })
     }
 }
 
@@ -80,37 +89,64 @@ fn position_bytes(position: &Position) -> usize {
     ENTRY + position.metadata.len()
 }
 
-/// Memory charged for a reader.
-fn charge(name: &str, reader: &Reader) -> usize {
+/// The account of a reader, and the memory charged to it.
+fn charge(name: &str, reader: &Reader) -> (Account, u64) {
     if reader.is_empty() {
-        return 0;
+        return (reader.account, 0);
     }
     let group = reader
         .group
         .as_ref()
         .map_or(0, |group| ENTRY + group.protocol_type.len());
-    reader_bytes(name) + group + reader.positions.values().map(position_bytes).sum::<usize>()
+    let positions: usize = reader.positions.values().map(position_bytes).sum();
+    (reader.account, (reader_bytes(name) + group + positions) as u64)
+}
+
+/// The reader's account after the changes, and how much more memory its positions need then. A group's metadata is
+/// always stored: the number of groups without positions has a limit of its own.
+fn growth(name: &str, reader: Option<&Reader>, changes: &[PositionChange]) -> (Account, u64) {
+    let mut account = reader.map(|reader| reader.account).unwrap_or_default();
+    // The memory charged for each changed partition afterwards.
+    let mut after: BTreeMap<PartitionId, usize> = BTreeMap::new();
+    for change in changes {
+        match change {
+            PositionChange::Set(partition, position) | PositionChange::SetIf(partition, _, position) => {
+                after.insert(*partition, position_bytes(position));
+            }
+            PositionChange::Delete(partition) => drop(after.insert(*partition, 0)),
+            PositionChange::ChargeTo(new) if reader.is_none_or(|reader| reader.positions.is_empty()) => account = *new,
+            _ => {}
+        }
+    }
+    let before = after.keys().filter_map(|id| reader?.positions.get(id));
+    let before: usize = before.map(position_bytes).sum();
+    let mut after: usize = after.values().sum();
+    if reader.is_none() && after > 0 {
+        after += reader_bytes(name);
+    }
+    (account, after.saturating_sub(before) as u64)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Positions {
     namespaces: BTreeMap<NamespaceId, BTreeMap<String, Reader>>,
     /// The sum of [`charge`] over all readers.
-    bytes: usize,
+    charges: Charges,
     /// Readers changed since the last [`Self::take_changed`].
     changed: BTreeSet<(NamespaceId, String)>,
 }
 
 impl Positions {
-    /// Applies all changes, or none (`false`) if a condition fails. Conditions are checked against the state before the
-    /// command. Positions in `dropped` topics are not stored.
+    /// Applies all changes or none. Conditions are checked against the state before the command. Positions in `dropped`
+    /// topics are not stored. `max_bytes`: the limit on the memory of all readers.
     pub(super) fn change(
         &mut self,
         namespace: NamespaceId,
         name: &str,
         changes: Vec<PositionChange>,
+        max_bytes: u64,
         dropped: impl Fn(TopicId) -> bool,
-    ) -> bool {
+    ) -> PositionVerdict {
         let reader = self.reader(namespace, name);
         let holds = |change: &PositionChange| match change {
             PositionChange::SetIf(partition, seen, _) => {
@@ -123,11 +159,16 @@ impl Positions {
             _ => true,
         };
         if !changes.iter().all(holds) {
-            return false;
+            return PositionVerdict::Moved;
+        }
+        let (account, more) = growth(name, reader, &changes);
+        if !self.charges.admits(account, more, max_bytes) {
+            return PositionVerdict::NoRoom;
         }
         let readers = self.namespaces.entry(namespace).or_default();
         let mut reader = readers.remove(name).unwrap_or_default();
-        self.bytes -= charge(name, &reader);
+        self.charges.remove(charge(name, &reader));
+        reader.account = account;
         for change in changes {
             match change {
                 PositionChange::Set(partition, position) | PositionChange::SetIf(partition, _, position) => {
@@ -139,16 +180,17 @@ impl Positions {
                 PositionChange::SetGroup(group) | PositionChange::SetGroupIf(_, group) => reader.group = Some(group),
                 PositionChange::DeleteGroup => reader.group = None,
                 PositionChange::DeleteAll => reader = Reader::default(),
+                PositionChange::ChargeTo(_) => {}
             }
         }
-        self.bytes += charge(name, &reader);
+        self.charges.add(charge(name, &reader));
         if !reader.is_empty() {
             readers.insert(name.to_owned(), reader);
         } else if readers.is_empty() {
             self.namespaces.remove(&namespace);
         }
         self.changed.insert((namespace, name.to_owned()));
-        true
+        PositionVerdict::Changed
     }
 
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
@@ -158,38 +200,13 @@ impl Positions {
                 reader.positions.retain(|partition, _| partition.topic != topic);
                 if reader.positions.len() != positions {
                     self.changed.insert((*namespace, name.clone()));
-                    self.bytes = self.bytes + charge(name, reader) - before;
+                    self.charges.remove(before);
+                    self.charges.add(charge(name, reader));
                 }
                 !reader.is_empty()
             });
         }
         self.namespaces.retain(|_, readers| !readers.is_empty());
-    }
-
-    /// Whether the changes fit, if all positions together may use `most` bytes. Changes that don't add memory always
-    /// fit. It ignores conditions, overlapping deletes and groups' metadata, as offset commits have none.
-    fn fit(&self, namespace: NamespaceId, name: &str, changes: &[PositionChange], most: usize) -> bool {
-        let reader = self.reader(namespace, name);
-        // The memory charged for each changed partition afterwards.
-        let mut after: BTreeMap<PartitionId, usize> = BTreeMap::new();
-        for change in changes {
-            match change {
-                PositionChange::Set(partition, position) | PositionChange::SetIf(partition, _, position) => {
-                    after.insert(*partition, position_bytes(position));
-                }
-                PositionChange::Delete(partition) => {
-                    after.insert(*partition, 0);
-                }
-                _ => return true,
-            }
-        }
-        let before = after.keys().filter_map(|id| reader?.positions.get(id));
-        let before: usize = before.map(position_bytes).sum();
-        let mut after: usize = after.values().sum();
-        if reader.is_none() && after > 0 {
-            after += reader_bytes(name);
-        }
-        after <= before || self.bytes + (after - before) <= most
     }
 
     pub(super) fn reader(&self, namespace: NamespaceId, name: &str) -> Option<&Reader> {
@@ -241,6 +258,20 @@ impl Positions {
             .collect()
     }
 
+    /// A hash of all readers.
+    pub(super) fn digest(&self) -> u64 {
+        let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        for (namespace, readers) in &self.namespaces {
+            for (name, reader) in readers {
+                let mut row = namespace.0.to_be_bytes().to_vec();
+                name.put(&mut row);
+                reader.put(&mut row);
+                digest.update(&row);
+            }
+        }
+        digest.finalize()
+    }
+
     /// Takes the readers that changed since the last call.
     pub(super) fn take_changed(&mut self) -> Vec<(NamespaceId, String)> {
         std::mem::take(&mut self.changed).into_iter().collect()
@@ -248,7 +279,7 @@ impl Positions {
 
     /// Adds a reader of a checkpoint.
     pub(super) fn restore(&mut self, namespace: NamespaceId, name: String, reader: Reader) {
-        self.bytes += charge(&name, &reader);
+        self.charges.add(charge(&name, &reader));
         self.namespaces.entry(namespace).or_default().insert(name, reader);
     }
 }
@@ -266,16 +297,6 @@ impl Broker {
             let old = positions.readers(namespace).filter(|(_, r)| r.active_ms() < before_ms);
             old.map(|(name, _)| name.clone()).collect()
         })
-    }
-
-    /// Whether a reader's changes fit, if all positions in the namespace's coordinator range may use about `most`
-    /// bytes. `true` if this node does not hold that range: the change itself will then be refused or forwarded.
-    pub fn positions_fit(&self, namespace: NamespaceId, reader: &str, changes: &[PositionChange], most: usize) -> bool {
-        let held = self
-            .coordinator_range(namespace)
-            .ok()
-            .and_then(|id| self.ranges.get(id));
-        held.is_none_or(|held| held.view.positions.lock().fit(namespace, reader, changes, most))
     }
 }
 
@@ -306,7 +327,8 @@ mod tests {
     fn memory_count_equals_stored_positions_after_any_change() {
         let mut positions = Positions::default();
         let mut change = |name: &str, changes: Vec<PositionChange>| {
-            assert!(positions.change(NAMESPACE, name, changes, |topic| topic == TopicId(9)));
+            let verdict = positions.change(NAMESPACE, name, changes, u64::MAX, |topic| topic == TopicId(9));
+            assert_eq!(verdict, PositionVerdict::Changed);
         };
         change("a", vec![set(1, 0, "first"), set(2, 0, "x"), set(9, 0, "dropped")]);
         change("a", vec![set(1, 0, "longer than the first")]);
@@ -318,25 +340,32 @@ mod tests {
         change("d", vec![set(9, 0, "dropped")]);
         let text = "longer than the first".len() + "x".len();
         assert_eq!(
-            positions.bytes,
+            positions.charges.total() as usize,
             reader_bytes("a") + reader_bytes("b") + 3 * ENTRY + text
         );
         positions.drop_topic(TopicId(1));
-        assert_eq!(positions.bytes, reader_bytes("a") + ENTRY + 1);
+        assert_eq!(positions.charges.total() as usize, reader_bytes("a") + ENTRY + 1);
         let reader = positions.reader(NAMESPACE, "a").unwrap().clone();
         let mut restored = Positions::default();
         restored.restore(NAMESPACE, "a".into(), reader);
-        assert_eq!(restored.bytes, positions.bytes);
-        positions.change(NAMESPACE, "a", vec![PositionChange::DeleteAll], |_| false);
-        assert_eq!(positions.bytes, 0);
+        assert_eq!(restored.charges, positions.charges);
+        positions.change(NAMESPACE, "a", vec![PositionChange::DeleteAll], 0, |_| false);
+        assert_eq!(positions.charges, Charges::default());
     }
 
     #[test]
-    fn a_full_range_refuses_only_growth() {
+    fn a_full_account_refuses_only_growth() {
         let mut positions = Positions::default();
-        positions.change(NAMESPACE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], |_| false);
-        let full = positions.bytes;
-        let fit = |name: &str, changes: &[PositionChange], most: usize| positions.fit(NAMESPACE, name, changes, most);
+        positions.change(NAMESPACE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| {
+            false
+        });
+        let full = positions.charges.total() as usize;
+        let fit = |name: &str, changes: &[PositionChange], share: usize| {
+            let verdict = positions
+                .clone()
+                .change(NAMESPACE, name, changes.to_vec(), 2 * share as u64, |_| false);
+            verdict == PositionVerdict::Changed
+        };
         assert!(fit("a", &[set(1, 0, "xyz"), set(1, 1, "")], full));
         assert!(fit("a", &[set(1, 0, "")], full - 1), "an earlier bound was higher");
         assert!(!fit("a", &[set(1, 0, "abcd")], full));

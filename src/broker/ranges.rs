@@ -72,6 +72,7 @@ impl Broker {
             wakeups: self.wakeups.clone(),
             metrics: self.metrics.clone(),
             stop: self.stop.clone(),
+            transfer_step_bytes: self.config.transfer_step_bytes,
         })?;
         self.ranges.starting.lock().insert(range, machine.view());
         Ok(machine)

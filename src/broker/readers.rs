@@ -1,6 +1,6 @@
 //! Reader positions: the interface for protocol servers and group coordinators.
 
-use super::command::{RangeAnswer, RangeCommand};
+use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::{GroupMetadata, Positions, Reader};
 use super::{Broker, Position, PositionChange, PositionError, StoredPosition};
 use crate::log::Offset;
@@ -25,7 +25,7 @@ impl Broker {
             return Ok(());
         }
         let range = self.coordinator_range(namespace)?;
-        let answer = self.propose(range, &change(namespace, reader, changes)).await?;
+        let answer = self.propose(range, &self.command(namespace, reader, changes)).await?;
         changed(&answer)
     }
 
@@ -47,8 +47,17 @@ impl Broker {
             now.here && now.term == term
         });
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
-        let command = change(namespace, reader, changes).encode();
+        let command = self.command(namespace, reader, changes).encode();
         changed(&held.range.propose(Payload::head(command)).await?)
+    }
+
+    fn command(&self, namespace: NamespaceId, reader: &str, changes: Vec<PositionChange>) -> RangeCommand {
+        RangeCommand::ChangePositions {
+            namespace,
+            reader: reader.to_owned(),
+            changes,
+            max_bytes: self.config.max_position_bytes,
+        }
     }
 
     /// All positions of one reader.
@@ -257,18 +266,11 @@ fn stored(row: PositionRow) -> StoredPosition {
     (NamespaceId(row.namespace), row.reader, row.index, position)
 }
 
-fn change(namespace: NamespaceId, reader: &str, changes: Vec<PositionChange>) -> RangeCommand {
-    RangeCommand::ChangePositions {
-        namespace,
-        reader: reader.to_owned(),
-        changes,
-    }
-}
-
 fn changed(answer: &[u8]) -> Result<(), PositionError> {
     match RangeAnswer::decode(answer) {
-        Ok(RangeAnswer::ChangePositions(true)) => Ok(()),
-        Ok(RangeAnswer::ChangePositions(false)) => Err(PositionError::Moved),
+        Ok(RangeAnswer::ChangePositions(PositionVerdict::Changed)) => Ok(()),
+        Ok(RangeAnswer::ChangePositions(PositionVerdict::Moved)) => Err(PositionError::Moved),
+        Ok(RangeAnswer::ChangePositions(PositionVerdict::NoRoom)) => Err(PositionError::NoRoom),
         _ => Err(ProposeError::Unknown("the range's answer cannot be read").into()),
     }
 }

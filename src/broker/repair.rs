@@ -7,6 +7,7 @@ use crate::log::{Offset, PartitionLog, Repair, RepairStart};
 use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, TopicId};
 use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
+use cluster::planted::{self, Bug};
 use cluster::threads;
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -57,7 +58,7 @@ async fn repair(broker: &Broker, log: Arc<PartitionLog>, offset: Offset) -> io::
     let Some((held, sources)) = sources(broker, partition) else {
         return Ok(());
     };
-    let pace = broker.rewrite_pace(&held).await?;
+    let pace = broker.rewrite_pace(&held);
     let mut repair = match threads::blocking(move || log.begin_repair(offset)).await?? {
         RepairStart::Begun(repair) => repair,
         RepairStart::NeedsCheckpoint => {
@@ -65,6 +66,9 @@ async fn repair(broker: &Broker, log: Arc<PartitionLog>, offset: Offset) -> io::
             return Ok(());
         }
     };
+    if planted::has(Bug::RepairsWithoutCopy) {
+        (repair, _) = step(repair, Repair::skip_damaged).await?;
+    }
     loop {
         let copying = pace.clone();
         let (copied, lacking) = step(repair, move |repair| repair.copy_sound(&copying)).await?;
@@ -90,13 +94,8 @@ async fn repair(broker: &Broker, log: Arc<PartitionLog>, offset: Offset) -> io::
 
 /// The range of a partition, and its other members. `None` if there are none.
 fn sources(broker: &Broker, partition: PartitionId) -> Option<(Arc<LocalRange>, BTreeSet<NodeId>)> {
-    let catalog = broker.catalog.view();
-    let range = *catalog
-        .topic_by_id(partition.topic)?
-        .partitions
-        .get(partition.index as usize)?;
-    let held = broker.ranges.all().get(&range)?.clone();
-    let others = broker.replicas(range, &held);
+    let (_, held) = broker.holder_of(partition)?;
+    let others = broker.replicas(held.range.id(), &held);
     (!others.is_empty()).then_some((held, others))
 }
 

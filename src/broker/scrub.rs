@@ -1,53 +1,132 @@
 //! The scrubber reads all records of this member at a low rate, followers' too. It finds damage while the other copies
 //! can still repair it.
 
+use super::Broker;
 use crate::log::{Logs, PartitionLog};
 use crate::metrics::BrokerMetrics;
+use cluster::planted::{self, Bug};
 use cluster::threads;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A terabyte takes a day and a half.
-const BYTES_PER_SECOND: f64 = 8e6;
-
 /// A step counts as at least this many bytes, because it opens files.
 const MIN_STEP_BYTES: usize = 64 << 10;
 
-/// Pause before the first round. Ranges replay their logs first, which deletes the records of missing files.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-
-/// The pause after a round is this many times its duration, within [`MIN_PAUSE`] and [`MAX_PAUSE`].
+/// The pause after a round is this many times its duration, up to [`MAX_PAUSE_FACTOR`] times the least pause.
 const PAUSE_FACTOR: u32 = 10;
-const MIN_PAUSE: Duration = Duration::from_secs(20);
-const MAX_PAUSE: Duration = Duration::from_secs(3600);
+const MAX_PAUSE_FACTOR: u32 = 180;
 
-/// Scrubs until it is dropped.
-pub(super) async fn run(logs: Weak<Logs>, metrics: Arc<BrokerMetrics>) {
-    sleep(FIRST_PAUSE).await;
-    while let Some(all) = logs.upgrade().map(|logs| logs.all()) {
-        let begun = Instant::now();
-        for log in all {
-            scrub(log, &metrics).await;
+/// The pace of a scrubber.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubConfig {
+    /// At least 1. Default 8 MB, at which a terabyte takes a day and a half.
+    pub bytes_per_second: u64,
+    /// The least pause between two rounds. Default 20 s. The first round begins after half of it: ranges replay their
+    /// logs first, which deletes the records of missing files.
+    pub pause: Duration,
+}
+
+impl Default for ScrubConfig {
+    fn default() -> Self {
+        Self {
+            bytes_per_second: 8_000_000,
+            pause: Duration::from_secs(20),
         }
-        metrics.scrub_rounds.inc();
-        sleep((begun.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }
 
-async fn scrub(log: Arc<PartitionLog>, metrics: &BrokerMetrics) {
-    let (mut from, end) = log.bounds();
-    while from < end {
-        let scrubbing = log.clone();
-        // The panic hook has logged a panic.
-        let Ok(step) = threads::blocking(move || scrubbing.scrub(from)).await else {
-            return;
-        };
-        metrics.scrubbed_bytes.inc_by(step.bytes as u64);
-        sleep(Duration::from_secs_f64(
-            step.bytes.max(MIN_STEP_BYTES) as f64 / BYTES_PER_SECOND,
-        ))
-        .await;
-        from = step.next;
+impl ScrubConfig {
+    /// Waits after a step that has read this many bytes.
+    pub async fn pace(&self, bytes: usize) {
+        let seconds = bytes.max(MIN_STEP_BYTES) as f64 / self.bytes_per_second as f64;
+        sleep(Duration::from_secs_f64(seconds)).await;
     }
+
+    /// Waits after a round.
+    pub async fn rest(&self, begun: Instant) {
+        sleep((begun.elapsed() * PAUSE_FACTOR).clamp(self.pause, self.pause * MAX_PAUSE_FACTOR)).await;
+    }
+}
+
+/// The scrubber's progress in its current round, or in the last one.
+#[derive(Debug, Default)]
+pub struct ScrubProgress {
+    done: AtomicU64,
+    total: AtomicU64,
+}
+
+impl ScrubProgress {
+    /// The bytes that it has verified, and about how many the round has.
+    pub fn bytes(&self) -> (u64, u64) {
+        let total = self.total.load(Relaxed);
+        (self.done.load(Relaxed).min(total), total)
+    }
+}
+
+pub(super) struct Scrubber {
+    logs: Weak<Logs>,
+    config: ScrubConfig,
+    metrics: Arc<BrokerMetrics>,
+    progress: Arc<ScrubProgress>,
+}
+
+impl Scrubber {
+    pub fn of(broker: &Broker) -> Self {
+        Self {
+            logs: Arc::downgrade(&broker.logs),
+            config: broker.config.scrub,
+            metrics: broker.metrics.clone(),
+            progress: broker.scrub_progress.clone(),
+        }
+    }
+
+    /// Scrubs until it is dropped.
+    pub async fn run(self) {
+        sleep(self.config.pause / 2).await;
+        while let Some(logs) = self.logs.upgrade() {
+            let (begun, mut all) = (Instant::now(), logs.all());
+            if let Ok(Err(error)) = threads::blocking(move || check_extent_files(&logs)).await {
+                tracing::warn!(%error, "can't rebuild a damaged list of extents yet");
+            }
+            // A node that restarts often would otherwise never reach its last partitions.
+            let first = rand::random_range(0..=all.len());
+            all.rotate_left(first);
+            self.progress.done.store(0, Relaxed);
+            self.progress
+                .total
+                .store(all.iter().map(|log| log.size()).sum(), Relaxed);
+            for log in all.into_iter().filter(|_| !planted::has(Bug::IdleScrubber)) {
+                self.scrub(log).await;
+            }
+            self.progress.done.store(self.progress.total.load(Relaxed), Relaxed);
+            self.metrics.scrub_rounds.inc();
+            self.config.rest(begun).await;
+        }
+    }
+
+    async fn scrub(&self, log: Arc<PartitionLog>) {
+        let (mut from, end) = log.bounds();
+        while from < end {
+            let scrubbing = log.clone();
+            // The panic hook has logged a panic.
+            let Ok(step) = threads::blocking(move || scrubbing.scrub(from)).await else {
+                return;
+            };
+            self.metrics.scrubbed_bytes.inc_by(step.bytes as u64);
+            self.progress.done.fetch_add(step.bytes as u64, Relaxed);
+            self.config.pace(step.bytes).await;
+            from = step.next;
+        }
+    }
+}
+
+fn check_extent_files(logs: &Logs) -> std::io::Result<()> {
+    logs.close_extent_files();
+    let lists = logs.rebuild_extent_lists()?;
+    if lists > 0 {
+        tracing::warn!(lists, "rebuilt damaged lists of extents");
+    }
+    Ok(())
 }

@@ -8,12 +8,14 @@
 //!   request     version u8 | topic u64 | index u32 | from i64 | to i64
 //! ```
 
+use super::checkpoint::save_fetched_logs;
 use super::encoding::{BinaryValue, Malformed, decode};
-use super::machine::RangeView;
+use super::machine::{MachineParts, RangeView};
 use crate::log::{LogCheckpoint, Logs, Offset, PartitionLog};
 use bytes::Bytes;
 use cluster::ids::PartitionId;
 use cluster::machine::{BulkFetcher, BulkSource};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -43,31 +45,66 @@ impl BulkSource for BatchSource {
     }
 }
 
-/// Fetches batches until the log reaches the snapshot's end. Blocks.
-///
-/// # Errors
-///
-/// Only if the node is stopping or the log can't be written.
-pub(super) fn fetch_missing(
-    id: PartitionId,
-    log: &Arc<PartitionLog>,
-    wanted: &LogCheckpoint,
-    fetch: &mut dyn BulkFetcher,
-) -> io::Result<()> {
-    let to = wanted.log_end;
-    let mut at = log.log_end();
-    while at < to {
-        let answer = fetch.fetch(encode_request(id, at, to))?;
-        match log.append_chunk(answer, to) {
-            Ok(next) if next > at => at = next,
-            Ok(_) => fetch.refuse(&Malformed("an empty chunk before the end of the log").into())?,
-            Err(error) => fetch.refuse(&error)?,
-        }
-        // Batches before the malformed one were appended.
-        at = log.log_end().max(at);
+/// The receiving side. It saves its progress now and then, so that a restart goes on from there.
+pub(super) struct Transfer {
+    parts: MachineParts,
+    fetch: Box<dyn BulkFetcher>,
+    /// The logs that have grown since the progress was saved, and by how many bytes.
+    unsaved: (BTreeMap<PartitionId, Arc<PartitionLog>>, usize),
+}
+
+impl Transfer {
+    pub fn new(parts: MachineParts, fetch: Box<dyn BulkFetcher>) -> Self {
+        let unsaved = Default::default();
+        Self { parts, fetch, unsaved }
     }
-    log.finish_transfer(wanted.log_start, wanted.epochs.clone());
-    Ok(())
+
+    /// Fetches batches until the log reaches the snapshot's end. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Only if the node is stopping or its files can't be written.
+    pub fn fetch_missing(&mut self, log: &Arc<PartitionLog>, wanted: &LogCheckpoint) -> io::Result<()> {
+        let to = wanted.log_end;
+        while log.log_end() < to {
+            let at = log.log_end();
+            let chunk = self.fetch.fetch(encode_request(log.id(), at, to))?;
+            self.unsaved.1 += chunk.len();
+            // After an error, the batches before the malformed one were appended.
+            match log.append_chunk(chunk, to) {
+                Ok(next) if next > at => {}
+                Ok(_) => self
+                    .fetch
+                    .refuse(&Malformed("an empty chunk before the end of the log").into())?,
+                Err(error) => self.fetch.refuse(&error)?,
+            }
+            self.unsaved.0.insert(log.id(), log.clone());
+            if self.unsaved.1 >= self.parts.transfer_step_bytes {
+                self.save_progress()?;
+            }
+        }
+        // An earlier transfer may have been for a later snapshot.
+        if log.log_end() == to {
+            log.finish_transfer(wanted.log_start, wanted.epochs.clone());
+        } else {
+            log.trim(wanted.log_start);
+        }
+        Ok(())
+    }
+
+    fn save_progress(&mut self) -> io::Result<()> {
+        let MachineParts {
+            range,
+            logs,
+            meta,
+            stop,
+            ..
+        } = &self.parts;
+        let (grown, _) = std::mem::take(&mut self.unsaved);
+        let checkpoints: Vec<_> = grown.iter().map(|(id, log)| (*id, log.checkpoint())).collect();
+        logs.sync_job(grown.into_keys().collect())()?;
+        save_fetched_logs(meta, *range, &checkpoints, stop)
+    }
 }
 
 fn encode_request(id: PartitionId, from: Offset, to: Offset) -> Bytes {

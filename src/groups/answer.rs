@@ -82,6 +82,7 @@ impl From<PositionError> for GroupError {
         match error {
             PositionError::Propose(error) => error.into(),
             PositionError::Moved => Self::CoordinatorNotAvailable,
+            PositionError::NoRoom => Self::NoRoomForOffsets,
             PositionError::NoNamespace => Self::NotCoordinator,
         }
     }

@@ -24,9 +24,6 @@ pub struct GroupConfig {
     pub max_bytes: usize,
     /// Maximal bytes of metadata per committed offset (`offset.metadata.max.bytes`). Default 4096.
     pub max_offset_metadata: usize,
-    /// Approximate limit on the storage for committed offsets, in bytes. It covers everything in the coordinator range
-    /// of the group's namespace, also the positions of other readers. Default 256 MiB.
-    pub max_offset_bytes: usize,
     /// How long committed offsets are kept after the last member has left and after the last commit
     /// (`offsets.retention.minutes`). `None`: until they are deleted. Default 7 days.
     pub offsets_retention: Option<Duration>,
@@ -45,7 +42,6 @@ impl Default for GroupConfig {
             max_groups: 100_000,
             max_bytes: 256 << 20,
             max_offset_metadata: 4096,
-            max_offset_bytes: 256 << 20,
             offsets_retention: Some(Duration::from_secs(7 * 24 * 60 * 60)),
             forget_empty: Duration::from_secs(10 * 60),
         }

@@ -7,7 +7,7 @@ use super::coordinator::{Coordinator, GroupLookup};
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, group_of_reader, reader_name};
 use super::subscription;
-use crate::broker::{Position, PositionChange};
+use crate::broker::{Account, Position, PositionChange};
 use crate::log::Offset;
 use cluster::ids::{NamespaceId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,8 +54,8 @@ impl Coordinator {
     /// OffsetCommit for all partitions or none. The caller must check `GroupConfig::max_offset_metadata`. For an
     /// unknown group, returns [`GroupError::UnknownGroup`], unless the request has no generation.
     ///
-    /// If the storage exceeds `GroupConfig::max_offset_bytes`, commits that need more are refused. The check comes
-    /// before the proposal, so concurrent commits may exceed the limit slightly.
+    /// A group's offsets are charged to the user that commits its first ones. Commits that need more memory than this
+    /// user may have are refused.
     pub async fn commit(
         &self,
         address: &GroupAddress,
@@ -91,12 +91,11 @@ impl Coordinator {
                 },
             ),
         });
-        let changes: Vec<PositionChange> = changes.collect();
-        let reader = reader_name(&address.group);
-        let most = self.config.max_offset_bytes;
-        if !self.broker.positions_fit(namespace, &reader, &changes, most) {
-            return Err(GroupError::NoRoomForOffsets);
+        let mut changes: Vec<PositionChange> = changes.collect();
+        if !changes.is_empty() {
+            changes.push(PositionChange::ChargeTo(Account::for_groups(address.user)));
         }
+        let reader = reader_name(&address.group);
         // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
         let broker = self.broker.clone();
         let work = tokio::spawn(async move {

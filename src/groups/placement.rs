@@ -3,7 +3,7 @@
 use super::answer::GroupError;
 use super::coordinator::Coordinator;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
-use cluster::ids::{NamespaceId, NodeId, RangeId, SYSTEM_RANGE};
+use cluster::ids::{NamespaceId, NodeId, RangeId, SYSTEM_RANGE, UserId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -35,6 +35,8 @@ pub struct GroupAddress {
     pub scope: Option<NamespaceId>,
     /// The namespace of the first topic in the request, if any. It decides if nothing else does.
     pub topic_namespace: Option<NamespaceId>,
+    /// The user that sends the request, if the store has users.
+    pub user: Option<UserId>,
 }
 
 /// The name under which the coordinator range stores a group.

@@ -50,6 +50,7 @@ impl Coordinator {
                                 group: group.into(),
                                 scope: scope.map(NamespaceId),
                                 topic_namespace: None,
+                                user: None,
                             };
                             let described = groups.describe(&address).await.map_err(refused)?;
                             let description = described.map(encode);

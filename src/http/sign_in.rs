@@ -3,7 +3,7 @@
 //! A store without users ignores credentials.
 
 use super::server::HttpClient;
-use super::{HttpContext, response};
+use super::{HttpContext, rebinding, response};
 use crate::auth::{Caller, Origin, SignInError, Subject, Surface, access_rights};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -68,8 +68,21 @@ pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::
         let sentence = "pages of other sites may not run scripts; a proxy must pass the header Host on";
         return Err(response::failure(StatusCode::FORBIDDEN, sentence, "forbidden"));
     }
-    let origin = origin(request);
-    if shared.auth.view().is_open() {
+    if let Err(lags) = shared.auth.wait_for_rights().await {
+        return Err(response::failure(
+            StatusCode::SERVICE_UNAVAILABLE,
+            &lags.to_string(),
+            "unavailable",
+        ));
+    }
+    let (origin, view) = (origin(request), shared.auth.view());
+    if view.is_open() {
+        if let Some(name) = rebinding::foreign_name(&request.headers, &shared.names, &view) {
+            let sentence = format!(
+                "a store without users runs no scripts for pages of {name}; if that is a name of this node, add it to --serve-names"
+            );
+            return Err(response::failure(StatusCode::FORBIDDEN, &sentence, "forbidden"));
+        }
         return Ok(Caller::new(Subject::Anonymous, origin));
     }
     let subject = match credentials(&request.headers) {

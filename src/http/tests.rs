@@ -90,7 +90,14 @@ async fn start_within(budget: &MemoryBudget) -> Running {
         ..PortLimits::default()
     };
     let server = Server::start(listener, Acceptor::plain(), limits, NotReadyReason::default());
-    server.set_ready(fake.clone(), auth.clone(), is_ready, vec![collector], vec![named]);
+    server.set_ready(
+        fake.clone(),
+        auth.clone(),
+        Vec::new(),
+        is_ready,
+        vec![collector],
+        vec![named],
+    );
     Running {
         address: server.local_addr(),
         _host: host,

@@ -361,6 +361,9 @@ async fn start(request: Box<Request>) -> Pending {
         bare_token,
         running: _running,
     } = *request;
+    if let Err(lags) = call.shared.auth.wait_for_rights().await {
+        return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
+    }
     let done = match bare_token {
         true => dispatch::bare_token(call, body).await.map(RequestProgress::Answered),
         false => dispatch::execute(call, body, &mut hold.held).await,

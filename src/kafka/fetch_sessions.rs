@@ -2,10 +2,11 @@
 //!
 //! A fetch takes its session out of the table and puts it back with the response, so two fetches never use it
 //! at once. A session belongs to the user that created it and is hidden from others. The number of sessions and
-//! the total number of their partitions are limited.
+//! their total memory are limited.
 
 use crate::auth::Subject;
 use crate::broker::FetchFrom;
+use cluster::catalog::MAX_NAME;
 use cluster::ids::UserId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
@@ -17,8 +18,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Maximum number of partitions in all sessions.
-const MOST_PARTITIONS: usize = 1_000_000;
+/// Maximum memory of all sessions: about a million partitions.
+const MOST_BYTES: usize = 64 << 20;
+/// A request that names a longer topic gets no session. No topic has such a name.
+const LONGEST_NAME: usize = 3 * MAX_NAME + 2;
 /// A session unused for this long may be evicted.
 const STALE: Duration = Duration::from_secs(120);
 
@@ -70,6 +73,23 @@ impl RequestedPartitions {
         let mut wants = Self::default();
         wants.merge(listed);
         wants
+    }
+
+    /// The memory that a session needs for them. More than all sessions may have, if a name is too long.
+    fn bytes(&self) -> usize {
+        let name = |topic: &TopicKey| {
+            if topic.name.len() > LONGEST_NAME {
+                MOST_BYTES
+            } else {
+                topic.name.len()
+            }
+        };
+        let topics: usize = self
+            .topics
+            .iter()
+            .map(|topic| size_of::<TopicKey>() + name(topic))
+            .sum();
+        topics + self.partitions.len() * size_of::<RequestedPartition>()
     }
 
     /// True if no partition is repeated. A quick check: it expects them in order, as clients send them.
@@ -160,8 +180,8 @@ struct SessionEntry {
     epoch: i32,
     /// `None` while a fetch uses the session.
     wants: Option<RequestedPartitions>,
-    /// Number of partitions.
-    partitions: usize,
+    /// The memory of `wants`.
+    bytes: usize,
     used: Instant,
 }
 
@@ -173,7 +193,7 @@ pub(crate) struct FetchSessions {
 #[derive(Default)]
 struct Sessions {
     by_number: HashMap<i32, SessionEntry>,
-    partitions: usize,
+    bytes: usize,
 }
 
 /// The partitions to serve, and their session, if there is one.
@@ -210,10 +230,7 @@ impl FetchSessions {
         topics: Vec<FetchTopic>,
         forgotten: Vec<ForgottenTopic>,
     ) -> Result<FetchContext<'_>, ResponseError> {
-        let owner = match subject {
-            Subject::Anonymous | Subject::LocalShell => None,
-            Subject::User(user) => Some(user.id),
-        };
+        let owner = subject.user_id();
         let session = |number| FetchSession {
             sessions: self,
             number,
@@ -226,7 +243,7 @@ impl FetchSessions {
                 kept.remove(number);
             }
             let number = match epoch {
-                0 => kept.reserve(owner, by_id, self.most, wants.partitions.len()),
+                0 => kept.reserve(owner, by_id, self.most, wants.bytes()),
                 _ => None,
             };
             drop(kept);
@@ -274,13 +291,16 @@ impl FetchSessions {
 impl Sessions {
     fn remove(&mut self, number: i32) {
         if let Some(entry) = self.by_number.remove(&number) {
-            self.partitions -= entry.partitions;
+            self.bytes -= entry.bytes;
         }
     }
 
     /// Creates a session in use, and evicts a stale session if necessary. `None` if there is no room.
-    fn reserve(&mut self, owner: Owner, by_id: bool, most: usize, partitions: usize) -> Option<i32> {
-        while self.by_number.len() >= most || self.partitions + partitions > MOST_PARTITIONS {
+    fn reserve(&mut self, owner: Owner, by_id: bool, most: usize, bytes: usize) -> Option<i32> {
+        if bytes > MOST_BYTES {
+            return None;
+        }
+        while self.by_number.len() >= most || self.bytes + bytes > MOST_BYTES {
             let free = self.by_number.iter().filter(|(_, entry)| entry.wants.is_some());
             let stale = free.filter(|(_, entry)| entry.used.elapsed() >= STALE);
             let (number, _) = stale.min_by_key(|(_, entry)| entry.used)?;
@@ -294,10 +314,10 @@ impl Sessions {
                     by_id,
                     epoch: 1,
                     wants: None,
-                    partitions,
+                    bytes,
                     used: Instant::now(),
                 });
-                self.partitions += partitions;
+                self.bytes += bytes;
                 return Some(number);
             }
         }
@@ -308,20 +328,21 @@ impl FetchSession<'_> {
     /// Stores the session for the next fetch.
     pub(crate) fn put_back(mut self, wants: RequestedPartitions) {
         self.back = true;
+        let bytes = wants.bytes();
         let mut kept = self.sessions.kept.lock();
-        let all = kept.partitions;
+        let all = kept.bytes;
         // If a full fetch has removed the session meanwhile, it stays removed.
         let Some(entry) = kept.by_number.get_mut(&self.number) else {
             return;
         };
-        let total = all - entry.partitions + wants.partitions.len();
-        if total > MOST_PARTITIONS && wants.partitions.len() > entry.partitions {
+        let total = all - entry.bytes + bytes;
+        if total > MOST_BYTES {
             return kept.remove(self.number);
         }
-        entry.partitions = wants.partitions.len();
+        entry.bytes = bytes;
         entry.wants = Some(wants);
         entry.used = Instant::now();
-        kept.partitions = total;
+        kept.bytes = total;
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) enum RequestError {
     AfterEnd,
     #[error("the signed-in user was dropped or has changed its password")]
     UserChanged,
+    #[error(transparent)]
+    CatalogLags(#[from] cluster::catalog::CatalogLags),
     /// The sign-in has expired (KIP-368).
     #[error("the sign-in has expired")]
     SessionExpired,

@@ -172,15 +172,42 @@ impl PartitionLog {
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
-            segments.retain(|segment| segment.id.base < pass.end);
+            // After a repair, later segments may be marked as compacted beyond this pass, although earlier ones still
+            // have their keys. The log's compacted end must stop at a lower mark, so that one is written first.
+            let is_overtaken = self
+                .state
+                .lock()
+                .segments
+                .iter()
+                .any(|s| s.marks.compacted_end > pass.end);
+            if is_overtaken && segments.iter().any(|segment| segment.end == pass.end) {
+                pass.end -= 1;
+                segments.retain(|segment| segment.id.base <= pass.end);
+            } else {
+                segments.retain(|segment| segment.id.base < pass.end);
+            }
+            if is_overtaken && let Some(last) = segments.pop() {
+                return Ok(pass.rewrite(&[last])? + pass.rewrite_all(&segments)?);
+            }
         }
-        let (mut rest, mut saved) = (&segments[..], 0);
-        while !rest.is_empty() {
-            let (group, later) = rest.split_at(pass.mergeable(rest));
-            saved += pass.rewrite(group)?;
-            rest = later;
-        }
-        Ok(saved)
+        pass.rewrite_all(&segments)
+    }
+
+    /// Rewrites the closed segments from the one with `from` on, up to `rules.up_to`, and removes no record. Blocks, and
+    /// fails as [`Self::compact`] does.
+    pub(super) fn copy_segments(
+        self: &Arc<Self>,
+        from: Offset,
+        rules: &Compaction,
+        pace: &dyn Fn(usize) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut segments = self.state.lock().candidates(rules);
+        segments.retain(|segment| segment.end > from);
+        let pass = CompactionPass {
+            end: 0,
+            ..CompactionPass::new(self, rules, pace)
+        };
+        pass.rewrite_all(&segments).map(drop)
     }
 }
 
@@ -259,11 +286,7 @@ impl<'a> CompactionPass<'a> {
     /// How many of the first segments become one. At least 1.
     fn mergeable(&self, segments: &[Candidate]) -> usize {
         let (log, first) = (self.log, &segments[0]);
-        let limit = log
-            .shared
-            .config
-            .segment_bytes
-            .min(self.rules.merge_bytes.unwrap_or(u64::MAX));
+        let limit = self.rules.merge_bytes.unwrap_or(u64::MAX);
         let is_near = |segment: &Candidate, ms: u64| {
             let period = ms.clamp(1, i64::MAX as u64) as i64;
             let times = log.last_append_ms(first.id).zip(log.last_append_ms(segment.id));
@@ -274,9 +297,21 @@ impl<'a> CompactionPass<'a> {
             bytes += pair[1].bytes;
             pair[0].end == pair[1].id.base
                 && bytes <= limit
+                && log.fits_into_segment(bytes)
                 && self.rules.merge_ms.is_none_or(|ms| is_near(&pair[1], ms))
         });
         1 + more.count()
+    }
+
+    /// Rewrites segments in order, and merges small ones. Returns the bytes saved.
+    fn rewrite_all(&self, mut segments: &[Candidate]) -> io::Result<u64> {
+        let mut saved = 0;
+        while !segments.is_empty() {
+            let (group, later) = segments.split_at(self.mergeable(segments));
+            saved += self.rewrite(group)?;
+            segments = later;
+        }
+        Ok(saved)
     }
 
     /// Replaces consecutive segments by one with the records that stay. Returns the bytes saved.

@@ -6,12 +6,12 @@ use super::recovery::Listing;
 use super::shared::{LogContext, LogHealth};
 use super::writer::{remove_files, retry_while_full, write_rounds};
 use super::{LogCheckpoint, LogConfig, Offset};
-use cluster::fs::{FileSystem, is_full};
+use cluster::fs::{FileSystem, WriteTimer, is_full};
 use cluster::ids::{PartitionId, TopicId};
 use cluster::threads::{self, Thread};
 use cluster::wal::Extents;
 use parking_lot::{Mutex, RwLock};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,9 +25,13 @@ const VOLUME_SYNC: usize = 32;
 /// Number of concurrent syncs. The file system combines their commits.
 const SYNC_THREADS: usize = 8;
 
+/// Largest segment of a compacted topic. Compaction writes a new segment before it deletes the old one, so one must fit
+/// into the headroom of a full disk.
+pub const COMPACTED_SEGMENT_BYTES: u64 = 64 << 20;
+
 /// All partition logs of a node.
 pub struct Logs {
-    shared: Arc<LogContext>,
+    pub(super) shared: Arc<LogContext>,
     partitions: Arc<Partitions>,
     /// What clients wrote to and read from partitions that have moved to other members since.
     moved: Mutex<HashMap<PartitionId, ClientTraffic>>,
@@ -48,7 +52,7 @@ impl Logs {
     ///
     /// # Errors
     ///
-    /// `InvalidData` if files contain less than their checkpoint says: durable bytes were lost.
+    /// `InvalidData` if a checkpoint is invalid. Damaged and missing files are left to reads and repairs.
     pub fn open(
         fs: Arc<dyn FileSystem>,
         config: LogConfig,
@@ -113,6 +117,26 @@ impl Logs {
             Some((log?, offset))
         };
         known.into_iter().filter_map(still_stored).collect()
+    }
+
+    /// How many damaged segments were found since the start.
+    pub fn damage_found(&self) -> u64 {
+        self.shared.damage_found.load(Ordering::Relaxed)
+    }
+
+    /// Sets the topics that are compacted. Their segments have at most [`COMPACTED_SEGMENT_BYTES`] from now on.
+    pub fn set_compacted(&self, topics: HashSet<TopicId>) {
+        self.shared.compacted.store(Arc::new(topics));
+    }
+
+    /// Measures the writes of batches to their files.
+    pub fn write_timer(&self) -> Arc<WriteTimer> {
+        self.shared.timer.clone()
+    }
+
+    /// The offset below which a partition needs no extents.
+    pub(super) fn first_needed_extent(&self, id: PartitionId) -> Offset {
+        first_needed_extent(&self.partitions, id)
     }
 
     /// Removes a partition and deletes its files in the background. Readers that hold pieces are not affected. The same
@@ -257,7 +281,7 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     shared.files.sync_names()
 }
 
-fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
+pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
     let _one = shared.syncing.lock();
     shared.check()?;
     // Fails under the lock, so that no other job repeats a failed sync.
@@ -268,14 +292,14 @@ fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
     })
 }
 
+fn first_needed_extent(partitions: &Partitions, id: PartitionId) -> Offset {
+    let partitions = partitions.read();
+    partitions.get(&id).map_or(Offset::MAX, |log| log.first_needed_extent())
+}
+
 /// The sweeper thread.
 fn sweep_extents(shared: &LogContext, partitions: &Partitions) {
-    let first_needed = |id| {
-        partitions
-            .read()
-            .get(&id)
-            .map_or(Offset::MAX, |log| log.first_needed_extent())
-    };
+    let first_needed = |id| first_needed_extent(partitions, id);
     if let Some(extents) = &shared.config.extents
         && let Err(error) = extents.run_sweeper(&first_needed)
     {

@@ -6,7 +6,7 @@ use super::format::{FileId, FileKind, SegmentId};
 use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
-use super::{LogCheckpoint, Offset, StampedBatch};
+use super::{COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch};
 use cluster::ids::PartitionId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -156,7 +156,7 @@ impl PartitionLog {
             extents.is_some_and(|extents| extents.claim(*extent, self.id, batch.last_offset))
         });
         state.epochs.note(batch.leader_epoch, batch.base_offset);
-        let has_room = |s: &Segment| !s.closed && s.len + s.extent_bytes + len <= config.segment_bytes;
+        let has_room = |s: &Segment| !s.closed && self.fits_into_segment(s.len + s.extent_bytes + len);
         if !state.segments.back().is_some_and(has_room) {
             if let Some(last) = state.segments.back_mut() {
                 last.close(batch.base_offset);
@@ -180,6 +180,12 @@ impl PartitionLog {
         self.shared.charge_tail(cost);
         drop(guard);
         self.shared.appended(queue.then(|| self.clone()));
+    }
+
+    /// Whether a segment may have this size.
+    pub(super) fn fits_into_segment(&self, bytes: u64) -> bool {
+        let is_compacted = || self.shared.compacted.load().contains(&self.id.topic);
+        bytes <= self.shared.config.segment_bytes && (bytes <= COMPACTED_SEGMENT_BYTES || !is_compacted())
     }
 
     /// The partition.

@@ -2,8 +2,8 @@
 //!
 //! A trim or the installation of a snapshot deletes files before the next checkpoint, and a replay repeats it. So the
 //! first segments of a log may be missing, or all of them. Until the replay has deleted their records, reads of these
-//! fail. If it never does, the files were lost. A missing active segment after an existing one, or one shorter than its
-//! checkpoint, is damage in any case: recovery fails. Other damage is left to reads and repairs.
+//! fail. If it never does, the files were lost. All damage is left to reads and repairs. If the active segment is
+//! damaged or missing, appends go to a new one.
 //!
 //! Compaction replaces only segments that a checkpoint covers. If a crash leaves both, the new segment counts.
 
@@ -106,15 +106,20 @@ impl Listing {
             let id = segment_file(partition, name);
             let indexed = lens.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64;
             let mut segment = if is_active {
-                if len < checkpoint.segment_len {
-                    let why = format!("{len} bytes, but its checkpoint has {}", checkpoint.segment_len);
-                    return Err(damaged(files, id, &why));
-                }
                 if len > checkpoint.segment_len {
                     files.cut(id, checkpoint.segment_len)?;
                 }
                 let end = (checkpoint.segment_len, log_end);
-                match open_active(files, id, end, checkpoint.last_append_ms, indexed, index_interval) {
+                let opened = if len < checkpoint.segment_len {
+                    Err(damaged(
+                        files,
+                        id,
+                        &format!("{len} bytes, but its checkpoint has {}", checkpoint.segment_len),
+                    ))
+                } else {
+                    open_active(files, id, end, checkpoint.last_append_ms, indexed, index_interval)
+                };
+                match opened {
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                         tracing::error!(%partition, %error, "the newest segment is damaged: appends go to a new one");
                         Segment::found(base, checkpoint.segment_len, 0)
@@ -139,11 +144,13 @@ impl Listing {
                 .rewrite
                 .map_or(newest.base != base, |rewrite| rewrite.end != log_end)
         {
-            return Err(damaged(
-                files,
-                segment_file(partition, SegmentId::appended(base)),
-                "missing",
-            ));
+            let error = damaged(files, segment_file(partition, SegmentId::appended(base)), "missing");
+            tracing::error!(%partition, %error, "the newest segment is lost: appends go to a new one");
+            // If a rewrite has replaced it, the lost file is that one.
+            let base = newest.rewrite.map_or(base, |rewrite| rewrite.end);
+            let lost = Segment::found(base, checkpoint.segment_len.max(FILE_HEADER), 0);
+            state.size += lost.data_len();
+            state.segments.push_back(lost);
         }
         if log_start < log_end && state.segment_of(log_start).is_none() {
             let first = state.segments.front().map_or(log_end, |segment| segment.base);

@@ -147,6 +147,24 @@ impl Repair {
         Ok(())
     }
 
+    /// Completes the draft without another copy: it keeps the sound batches, and leaves out the damaged ones. Returns the
+    /// offsets that it leaves out. Batches whose index is damaged lose their append times.
+    ///
+    /// # Errors
+    /// As for [`Self::copy_sound`].
+    pub fn skip_damaged(&mut self) -> io::Result<Vec<Range<Offset>>> {
+        self.has_index = true;
+        let mut skipped = Vec::new();
+        loop {
+            let lacking = self.copy_sound(&|_| Ok(()))?;
+            if lacking.is_empty() {
+                return Ok(skipped);
+            }
+            self.rest.start = self.log.next_readable(lacking.start, lacking.end);
+            skipped.push(lacking.start..self.rest.start);
+        }
+    }
+
     fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
         // The draft makes its own fillers.
         if !batch.rest.is_empty() {

@@ -5,6 +5,7 @@ use super::extent::{REFERENCE_LEN, Reference};
 use crate::record::{self, BatchHeader, HEADER_LEN};
 use bytes::{Buf, Bytes};
 use cluster::fs::File;
+use cluster::planted::{self, Bug};
 
 /// Read size while batches are small.
 pub(super) const WINDOW: usize = 4096;
@@ -51,7 +52,7 @@ pub(super) fn check_crc(batch: &[u8]) -> Result<(), String> {
 /// Compares a checksum with the one in a batch's header.
 pub(super) fn compare_crc(head: &[u8], crc: u32) -> Result<(), String> {
     match (crc, (&head[17..]).get_u32()) {
-        (crc, expected) if crc == expected => Ok(()),
+        (crc, expected) if crc == expected || planted::has(Bug::TrustsDisk) => Ok(()),
         (crc, expected) => Err(format!("checksum {crc:08x}, but the batch header has {expected:08x}")),
     }
 }

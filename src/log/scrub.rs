@@ -4,6 +4,7 @@ use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::partition::PartitionLog;
 use super::{Offset, ReadError};
 use std::io;
+use std::sync::atomic::Ordering;
 
 /// Bytes of batches in one step.
 const STEP_BYTES: usize = 1 << 20;
@@ -14,7 +15,7 @@ const ENTRIES: u64 = 4096;
 /// The result of [`PartitionLog::scrub`].
 #[derive(Debug)]
 pub struct Scrubbed {
-    /// Where the next step begins. After damage, at the next segment.
+    /// Where the next step begins. After damaged batches, at the next sound one.
     pub next: Offset,
     /// Bytes of batches that were verified.
     pub bytes: usize,
@@ -39,11 +40,27 @@ impl PartitionLog {
             }
             Err(ReadError::OutOfRange { log_start, .. }) => (log_start, 0, None),
             // The read has noted it.
-            Err(damage) => (end, 0, Some(damage)),
+            Err(damage) => (self.next_readable(from, end), 0, Some(damage)),
         };
         // A segment may have been removed or replaced meanwhile.
         let next = next.max(from + 1);
         Scrubbed { next, bytes, damage }
+    }
+
+    /// The end of the damage at `damaged`: the next offset that can be read, or `end`. It may miss sound batches
+    /// between two damaged places, if they are fewer than the damaged ones before them.
+    pub(super) fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
+        let is_sound = |offset| offset >= end || !matches!(self.read(offset, 0, true), Err(ReadError::Storage { .. }));
+        let mut step = 1;
+        while !is_sound(damaged + step) {
+            (damaged, step) = (damaged + step, step * 2);
+        }
+        let mut sound = end.min(damaged + step);
+        while sound - damaged > 1 {
+            let middle = damaged.midpoint(sound);
+            *(if is_sound(middle) { &mut sound } else { &mut damaged }) = middle;
+        }
+        sound
     }
 
     /// Looks at known damage again, and forgets it if it is gone: the error was temporary, or the file was restored.
@@ -63,6 +80,7 @@ impl PartitionLog {
     pub(super) fn note_damage(&self, offset: Offset, error: &ReadError) {
         let base = self.segment_around(offset).0.map_or(-1, |segment| segment.base);
         self.shared.damaged.lock().entry((self.id, base)).or_insert_with(|| {
+            self.shared.damage_found.fetch_add(1, Ordering::Relaxed);
             tracing::error!(partition = %self.id, offset, %error, "stored records can't be read");
             offset
         });

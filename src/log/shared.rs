@@ -6,13 +6,15 @@ use super::Offset;
 use super::files::FileCache;
 use super::format::SegmentId;
 use super::partition::PartitionLog;
-use cluster::ids::PartitionId;
+use arc_swap::ArcSwap;
+use cluster::fs::WriteTimer;
+use cluster::ids::{PartitionId, TopicId};
 use cluster::threads::WakeSignal;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -50,6 +52,12 @@ pub(super) struct LogContext {
     pub health: watch::Sender<LogHealth>,
     /// Known damage: for each partition and segment's base offset, the first offset that can't be read.
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
+    /// How many damaged segments were found since the start.
+    pub damage_found: AtomicU64,
+    /// The topics that are compacted.
+    pub compacted: ArcSwap<HashSet<TopicId>>,
+    /// Measures the writer thread.
+    pub timer: Arc<WriteTimer>,
     /// One sync job at a time.
     pub syncing: Mutex<()>,
     /// Read while compaction touches files, so that closing can wait for it.
@@ -106,6 +114,9 @@ impl LogContext {
             files,
             health: watch::Sender::default(),
             damaged: Mutex::default(),
+            damage_found: AtomicU64::default(),
+            compacted: ArcSwap::default(),
+            timer: Arc::default(),
             syncing: Mutex::default(),
             compacting: RwLock::default(),
             unwritten: AtomicUsize::new(0),

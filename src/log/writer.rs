@@ -218,7 +218,14 @@ pub(super) fn retry_while_full(shared: &LogContext, write: impl Fn() -> io::Resu
 pub(super) fn write_rounds(shared: &LogContext) {
     while let Some(logs) = shared.next_round() {
         for log in logs {
-            if retry_while_full(shared, || log.flush(false)).is_err() {
+            let timed = || {
+                let bytes = shared.unwritten() as u64;
+                shared.timer.begin();
+                let flushed = log.flush(false);
+                shared.timer.end(bytes);
+                flushed
+            };
+            if retry_while_full(shared, timed).is_err() {
                 // Writing failed, or the logs close with a full disk. The write-ahead log has the remaining batches.
                 return;
             }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const MAGIC: &str = "tessaridb-cluster 1";
-const FILE: &str = "cluster";
+pub(super) const CLUSTER: &str = "cluster";
 const JOINING: &str = "joining";
 const JOINED: &str = "joined";
 
@@ -39,7 +39,7 @@ pub(super) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Opti
             tracing::warn!(%error, "ignoring the file with the store's id");
             Ok(None)
         }
-        Err(error) => Err(error).with_context(|| dir.join(FILE).display().to_string()),
+        Err(error) => Err(error).with_context(|| dir.join(CLUSTER).display().to_string()),
     }
 }
 
@@ -50,7 +50,7 @@ pub(super) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
 
 /// The state and the store in the file. `None` if it is missing.
 fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, Uuid)>> {
-    let path = dir.join(FILE);
+    let path = dir.join(CLUSTER);
     let text = match fs::read(files, &path, 256) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => String::from_utf8_lossy(&text?).into_owned(),
@@ -71,7 +71,7 @@ pub(super) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bo
 
 /// Empties a folder, so that its node can join `store`. No process may have the folder open.
 pub(super) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
-    let path = dir.join(FILE);
+    let path = dir.join(CLUSTER);
     fs::replace(files, &path, line(JOINING, store).as_bytes())?;
     for folder in ["wal", "topics"] {
         empty(files, &dir.join(folder))?;
@@ -118,7 +118,7 @@ pub(super) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catal
         }
     };
     let recorded = cluster::threads::blocking(move || {
-        let path = dir.join(FILE);
+        let path = dir.join(CLUSTER);
         fs::replace(&*files, &path, line(JOINED, store).as_bytes())
     });
     if let Err(error) = recorded.await.map_err(io::Error::other).flatten() {

@@ -2,8 +2,8 @@
 //! nothing is changed.
 
 use super::folder::{Folder, existing_node_id};
-use super::storage::{Damaged, Storage, mark_damage};
-use super::{adoption, runtime};
+use super::storage::{Damaged, Storage, is_disk_error, mark_damage};
+use super::{adoption, runtime, settings};
 use crate::broker::replay_trims;
 use crate::config::Config;
 use crate::log::PartitionLog;
@@ -28,7 +28,7 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
         match open_view(config, &folder).await {
             Ok(storage) => {
                 let found = stored_faults(&storage);
-                storage.host.shutdown().await;
+                storage.close().await;
                 faults.extend(found?);
             }
             Err(error) if error.is::<Damaged>() => faults.push(format!("{error:#}")),
@@ -42,7 +42,7 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
 pub(super) async fn is_damaged(config: &Config) -> anyhow::Result<bool> {
     match open_view(config, &Folder::claim(config)?).await {
         Ok(storage) => {
-            storage.host.shutdown().await;
+            storage.close().await;
             Ok(false)
         }
         Err(error) => Ok(error.is::<Damaged>()),
@@ -50,21 +50,43 @@ pub(super) async fn is_damaged(config: &Config) -> anyhow::Result<bool> {
 }
 
 async fn open_view(config: &Config, folder: &Folder) -> anyhow::Result<Storage> {
-    let view: Arc<dyn FileSystem> = Arc::new(Overlay::new(folder.files.clone()));
-    let node = existing_node_id(&*view, &folder.dir).map_err(mark_damage)?;
-    Storage::open(view, &folder.dir, node, config, None)
-        .await
-        .map_err(mark_damage)
+    let opened = open_files(config, Arc::new(Overlay::new(folder.files.clone())), &folder.dir).await;
+    // The view writes nothing, so the disk has failed a read.
+    opened.map_err(|error| {
+        if is_disk_error(&error) {
+            error.context(Damaged)
+        } else {
+            error
+        }
+    })
 }
 
-/// The faults that do not prevent a start.
-fn stored_faults(Storage { host, meta, logs }: &Storage) -> anyhow::Result<Vec<String>> {
+/// Opens the files of a node that does not run.
+pub(super) async fn open_files(config: &Config, files: Arc<dyn FileSystem>, dir: &Path) -> anyhow::Result<Storage> {
+    let node = existing_node_id(&*files, dir).map_err(mark_damage)?;
+    Storage::open(files, dir, node, settings::storage(config, dir), None).await
+}
+
+/// The catalog with all of the node's log applied. Also repeats the deletions of records since the last checkpoints.
+pub(super) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
     let mut catalog = CatalogMachine::open(meta.clone())?;
     host.apply_all(SYSTEM_RANGE, &mut catalog)?;
     replay_trims(host, meta, logs)?;
-    let mut faults: Vec<String> = host.extents().verify_lists().iter().map(ToString::to_string).collect();
-    for log in logs.all() {
-        faults.extend(partition_faults(&log, catalog.state()));
+    Ok(catalog.state().clone())
+}
+
+/// The faults that do not prevent a start.
+fn stored_faults(storage: &Storage) -> anyhow::Result<Vec<String>> {
+    let catalog = stored_catalog(storage)?;
+    let mut faults: Vec<String> = storage
+        .host
+        .extents()
+        .verify_lists()
+        .values()
+        .map(ToString::to_string)
+        .collect();
+    for log in storage.logs.all() {
+        faults.extend(partition_faults(&log, &catalog));
     }
     Ok(faults)
 }
@@ -80,7 +102,7 @@ fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
         if let Some(damage) = step.damage {
             let (name, last) = (topic.full_name(), step.next - 1);
             faults.push(format!(
-                "{name}, partition {}, within offsets {from} to {last}: {damage}",
+                "{name}, partition {}, offsets {from} to {last}: {damage}",
                 id.index
             ));
         }

@@ -26,6 +26,8 @@ pub fn update(metrics: &ClusterMetrics, broker: &Broker, host: &RangeHost) {
 /// Updates everything but the lag. Returns the ranges that this member leads.
 fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Vec<RangeId> {
     let members = routes.members();
+    let diverged = members.diverged.iter().filter(|(node, _)| *node == routes.node());
+    metrics.diverged_ranges.set(diverged.count() as i64);
     let is_led = |range: RangeId| routes.range(range).is_some_and(|leader| leader.node == routes.node());
     let (mut leaderless, mut partitions_led, mut under_replicated) = (0, 0, 0);
     for row in catalog.ranges() {

@@ -11,7 +11,7 @@ impl Node {
     pub(super) fn collector(&self, budget: &MemoryBudget) -> Collector {
         let (broker, auth, host) = (self.broker.clone(), self.auth.clone(), self.host.clone());
         let (logs, groups, budget) = (self.logs.clone(), self.groups.clone(), budget.clone());
-        let times = host.log_times();
+        let (meter, times) = (self.load.clone(), host.log_times());
         let node = NodeMetrics {
             write_ahead_log_write_seconds: Durations(times.writes),
             write_ahead_log_sync_seconds: Durations(times.syncs),
@@ -26,7 +26,18 @@ impl Node {
             node.disk_free_bytes.set(space.free as i64);
             node.disk_headroom_bytes.set(space.headroom as i64);
             node.disk_full.set(space.full.into());
-            node.damaged_segments.set(logs.damaged().len() as i64);
+            let load = meter.measure();
+            node.disk_slow.set(load.disk_slow.into());
+            node.damaged_segments.set(load.damaged_segments as i64);
+            node.damaged_folder.set((!load.damaged_folder.is_empty()).into());
+            node.scrub_remaining_bytes
+                .set((load.scrub_total_bytes - load.scrub_done_bytes) as i64);
+            members.catalog_lags.set(load.catalog_lags.into());
+            for (peers, expiry) in meter.certificates() {
+                node.certificate_expiry_timestamp_seconds
+                    .get_or_create(&[("for", peers)])
+                    .set(expiry.seconds());
+            }
             node.write_ahead_log_bytes.set(host.log_span() as i64);
             let [arriving, requests, responses] = budget.usage();
             for (name, (used, limit)) in [

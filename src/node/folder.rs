@@ -94,7 +94,7 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
 }
 
 /// The file with the node's id.
-const NODE: &str = "node";
+pub const NODE: &str = "node";
 /// Entries that a folder may have before its first node: leftovers of an interrupted first start, and those of a new
 /// file system.
 const BEFORE_NODE: [&str; 6] = ["lock", "wal", "wal.anchor", "wal.anchor.tmp", "node.tmp", "lost+found"];
@@ -203,7 +203,7 @@ fn parse_node(dir: &Path, content: &[u8]) -> anyhow::Result<Option<[NodeId; 2]>>
     let line = String::from_utf8_lossy(content);
     let fields = line
         .rsplit_once(' ')
-        .filter(|(text, _)| with_checksum((*text).to_owned()) == line)
+        .filter(|_| has_checksum(content))
         .and_then(|(text, _)| text.strip_prefix(NODE_MAGIC)?.trim_start().split_once(' '))
         .and_then(|(format, ids)| Some((format.parse::<u32>().ok()?, ids)));
     let Some((format, ids)) = fields else { return Ok(None) };
@@ -235,6 +235,13 @@ fn check_format(dir: &Path) -> anyhow::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(e) => Err(e).with_context(|| format!("can't read {}", path.display())),
     }
+}
+
+/// Whether this is a line of [`with_checksum`].
+pub fn has_checksum(content: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(content);
+    line.rsplit_once(' ')
+        .is_some_and(|(text, _)| with_checksum(text.to_owned()) == line)
 }
 
 /// A line of text with its CRC-32C.

@@ -1,9 +1,12 @@
 //! Measures what this node does and uses, for INFO FOR NODE and for the reports to the other members.
 
-use crate::broker::{AppendTotals, Broker};
+use super::folder_scrub::FolderDamage;
+use crate::broker::{AppendTotals, Broker, ScrubProgress};
 use crate::connections::TrafficMeter;
 use crate::log::Logs;
 use crate::metrics::BrokerMetrics;
+use crate::tls::Expiry;
+use cluster::catalog::Catalog;
 use cluster::clock::Clock;
 use cluster::membership::LoadSource;
 use cluster::peer::proto::MemberLoad;
@@ -27,6 +30,11 @@ pub struct LoadMeter {
     appends: Arc<AppendTotals>,
     /// Shared with the broker, so that the load agrees with `/metrics`.
     metrics: BrokerMetrics,
+    catalog: Catalog,
+    scrub: Arc<ScrubProgress>,
+    folder_damage: FolderDamage,
+    /// By whom they are for.
+    certificates: Mutex<Vec<(&'static str, Expiry)>>,
     ports: Mutex<Vec<TrafficMeter>>,
     recent: Mutex<RecentAppends>,
 }
@@ -60,7 +68,13 @@ impl RecentAppends {
 
 impl LoadMeter {
     /// Needs a tokio runtime.
-    pub fn start(host: RangeHost, logs: &Arc<Logs>, clock: Arc<Clock>, broker: &Broker) -> Arc<Self> {
+    pub fn start(
+        host: RangeHost,
+        logs: &Arc<Logs>,
+        clock: Arc<Clock>,
+        broker: &Broker,
+        folder_damage: FolderDamage,
+    ) -> Arc<Self> {
         let started = Instant::now();
         let meter = Arc::new(Self {
             started,
@@ -69,6 +83,10 @@ impl LoadMeter {
             clock,
             appends: broker.append_totals(),
             metrics: broker.metrics().clone(),
+            catalog: broker.catalog().clone(),
+            scrub: broker.scrub_progress(),
+            folder_damage,
+            certificates: Mutex::default(),
             ports: Mutex::default(),
             recent: Mutex::new(RecentAppends::new(started)),
         });
@@ -89,6 +107,15 @@ impl LoadMeter {
         self.ports.lock().push(port);
     }
 
+    /// Sets the node's certificates, each with whom it is for.
+    pub fn set_certificates(&self, certificates: Vec<(&'static str, Expiry)>) {
+        *self.certificates.lock() = certificates;
+    }
+
+    pub fn certificates(&self) -> Vec<(&'static str, Expiry)> {
+        self.certificates.lock().clone()
+    }
+
     pub fn source(self: &Arc<Self>) -> LoadSource {
         let meter = self.clone();
         Arc::new(move || meter.measure())
@@ -101,7 +128,7 @@ impl LoadMeter {
         (appends, micros, recent.average(Instant::now(), appends, micros))
     }
 
-    fn measure(&self) -> MemberLoad {
+    pub fn measure(&self) -> MemberLoad {
         let (mut received_bytes, mut sent_bytes) = (0, 0);
         for port in &*self.ports.lock() {
             let (received, sent) = port();
@@ -110,6 +137,7 @@ impl LoadMeter {
         }
         let (appends, append_micros, recent_append_micros) = self.append_times();
         let space = self.host.space();
+        let (scrub_done_bytes, scrub_total_bytes) = self.scrub.bytes();
         MemberLoad {
             received_bytes,
             sent_bytes,
@@ -126,6 +154,19 @@ impl LoadMeter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_off: self.clock.is_wrong(),
             damaged_segments: self.logs.upgrade().map_or(0, |logs| logs.damaged().len() as u64),
+            damaged_folder: self.folder_damage.borrow().clone().unwrap_or_default(),
+            repaired_segments: self.metrics.repaired_segments.get(),
+            scrub_rounds: self.metrics.scrub_rounds.get(),
+            scrub_done_bytes,
+            scrub_total_bytes,
+            disk_slow: self.host.is_disk_slow(),
+            catalog_lags: self.catalog.lags(),
+            certificate_expiry: self
+                .certificates
+                .lock()
+                .iter()
+                .map(|(_, expiry)| expiry.seconds())
+                .min(),
         }
     }
 }
@@ -146,7 +187,13 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn appended_records_are_counted_like_the_metrics() {
         let store = Store::new().await;
-        let meter = LoadMeter::start(store.host.clone(), &store.logs, Arc::default(), &store.broker);
+        let meter = LoadMeter::start(
+            store.host.clone(),
+            &store.logs,
+            Arc::default(),
+            &store.broker,
+            tokio::sync::watch::channel(None).1,
+        );
         // As if another member had forwarded them.
         store.broker.metrics().appended_records.inc_by(7);
         store.broker.metrics().appended_bytes.inc_by(700);

@@ -1,20 +1,20 @@
 //! Connections to the other members of the store.
 
+use super::folder_scrub::FolderDamage;
 use super::ports::bind;
 use super::serve::StopReason;
 use crate::config::Cluster;
-use anyhow::Context;
+use crate::tls::MemberCertificate;
 use cluster::catalog::{Catalog, ReportedAddresses};
 use cluster::forward::Forward;
 use cluster::ids::NodeId;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
-use cluster::peer::{LeadershipFeed, PeerCredentials, PeerServer, Peers, Serving, Transport};
+use cluster::peer::{LeadershipFeed, PeerServer, Peers, Serving};
 use cluster::raft::RangeHost;
 use cluster::routes::Routes;
-use std::fs;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -24,10 +24,14 @@ use uuid::Uuid;
 /// Grace period for a store's adoption request after its members' first calls.
 const CLAIM: Duration = Duration::from_secs(1);
 
+/// Time in which the other members learn that this node's folder is damaged, so that no two leave together.
+const ANNOUNCED: Duration = Duration::from_secs(2);
+
 /// The port for other members, and the node's credentials.
 pub(super) struct PeerPort {
     listener: TcpListener,
-    transport: Transport,
+    pub certificate: Arc<MemberCertificate>,
+    seeds: Vec<String>,
     announcement: ReportedAddresses,
 }
 
@@ -42,15 +46,10 @@ impl PeerPort {
         ) else {
             return Ok(None);
         };
-        let read = |path: &Path| fs::read(path).with_context(|| format!("can't read {}", path.display()));
-        let transport = Transport::Tls(PeerCredentials {
-            certificate: read(credential)?,
-            key: read(key)?,
-            authority: read(authority)?,
-        });
         Ok(Some(Self {
+            certificate: Arc::new(MemberCertificate::open(credential, key, authority)?),
             listener: bind(address).await?,
-            transport,
+            seeds: config.cluster_members.clone(),
             announcement,
         }))
     }
@@ -63,7 +62,8 @@ impl PeerPort {
         let listener = std::net::TcpListener::from(self.listener.as_fd().try_clone_to_owned()?);
         Ok(Self {
             listener: TcpListener::from_std(listener)?,
-            transport: self.transport.clone(),
+            certificate: self.certificate.clone(),
+            seeds: self.seeds.clone(),
             announcement: self.announcement.clone(),
         })
     }
@@ -99,10 +99,10 @@ pub(super) struct ClusterLinks {
 impl Peering {
     /// `adopted`: the store that adopted the node's folder.
     pub fn new(port: PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
-        let identity = Identity::new(node, adopted);
+        let identity = Identity::new(node, adopted).with_seeds(&port.seeds);
         let peers = Peers::new(
             node,
-            port.transport.clone(),
+            port.certificate.transport(),
             identity.node_status(),
             identity.addresses(),
         );
@@ -116,15 +116,15 @@ impl Peering {
     }
 
     /// Answers peers before the node has a store.
-    pub fn wait(self, node: NodeId) -> anyhow::Result<UnjoinedNode> {
+    pub fn wait(self, node: NodeId) -> UnjoinedNode {
         let server = PeerServer::new(node, self.identity.node_status(), LeadershipFeed::default());
         let server = self.membership.serve(server);
-        Ok(UnjoinedNode {
+        UnjoinedNode {
             claimed: server.claimed(),
-            serving: server.serve(self.port.listener, &self.port.transport)?,
+            serving: server.serve(self.port.listener, &self.port.certificate.transport()),
             peers: self.peers,
             membership: self.membership,
-        })
+        }
     }
 
     /// Answers peers. The node may get its catalog only this way.
@@ -135,12 +135,12 @@ impl Peering {
         catalog: &Catalog,
         routes: &Routes,
         forward: &Forward,
-    ) -> anyhow::Result<ClusterLinks> {
+    ) -> ClusterLinks {
         let server = PeerServer::new(node, self.identity.node_status(), host.feed());
         let server = forward.serve(self.membership.serve(host.serve(server)));
         let claimed = server.claimed();
-        let serving = server.serve(self.port.listener, &self.port.transport)?;
-        Ok(ClusterLinks {
+        let serving = server.serve(self.port.listener, &self.port.certificate.transport());
+        ClusterLinks {
             membership: self.membership,
             identity: tokio::spawn(self.identity.follow(catalog.clone(), self.peers.clone())),
             store: StoreHandles {
@@ -152,7 +152,7 @@ impl Peering {
             claimed,
             serving,
             running: None,
-        })
+        }
     }
 }
 
@@ -162,14 +162,26 @@ impl ClusterLinks {
         self.running = Some(self.membership.start(self.store.clone()));
     }
 
-    /// Resolves when another store requests this node, or when its members treat the node as their own. Fails when the
-    /// node was dropped from its store.
-    pub async fn stop_reason(&self) -> anyhow::Result<StopReason> {
+    /// Resolves when another store requests this node, when its members treat the node as their own, or when the node
+    /// should give up its damaged folder. Fails when the node was dropped from its store.
+    pub async fn stop_reason(&self, damage: FolderDamage) -> anyhow::Result<StopReason> {
         tokio::select! {
+            () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
             store = named(self.membership.wanted()) => Ok(StopReason::Wanted(store)),
             store = self.claimed() => Ok(StopReason::Claimed(store)),
             () = self.dropped() => Err(super::dropped(self.store.peers.node())),
         }
+    }
+
+    /// Resolves when the folder is damaged, and the other members can replace it.
+    async fn must_rejoin(&self, mut damage: FolderDamage) {
+        while damage.wait_for(Option::is_some).await.is_ok() {
+            tokio::time::sleep(ANNOUNCED).await;
+            if self.membership.may_rejoin(&self.store.catalog.view()) {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Resolves when members of another store treat this node as their own, and it has no declarations.

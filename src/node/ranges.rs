@@ -113,7 +113,7 @@ impl MovedRanges {
         let state = broker.catalog().view();
         let given_up = |id: &RangeId| {
             let term = host.range(*id).map(|range| range.leadership().borrow().term);
-            term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
+            state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
         let given_up: BTreeSet<RangeId> = host.ranges_in_log().into_iter().filter(given_up).collect();
         // If the node becomes a replica again, it first receives an entry.

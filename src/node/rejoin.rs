@@ -37,7 +37,7 @@ pub(super) async fn rejoin(
     tracing::error!("{waits}");
     reason.set(waits);
     let id = NodeId::random();
-    let waiting = Peering::new(port.share()?, id, None).wait(id)?;
+    let waiting = Peering::new(port.share()?, id, None).wait(id);
     let mut wanted = waiting.membership.wanted();
     // Another store knows nothing of this folder's data.
     wanted.wait_for(|wanted| *wanted == Some(store)).await?;

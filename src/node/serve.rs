@@ -2,10 +2,10 @@
 
 use super::adoption;
 use super::folder::Folder;
-use super::peering::{ClusterLinks, PeerPort};
+use super::peering::PeerPort;
 use super::ports::{bind, listen, reserve};
 use super::rejoin::rejoin;
-use super::storage::Damaged;
+use super::storage::{Damaged, is_disk_error};
 use super::{Node, advertise, bootstrap, check, name_check, settings};
 use crate::config::{Config, Listen};
 use crate::connections::{MemoryBudget, Port};
@@ -17,6 +17,7 @@ use crate::tls::{Acceptor, CertificateError, NodeCertificate};
 use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;
+use cluster::raft::DiskState;
 use futures::future::OptionFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(super) enum StopReason {
     Wanted(Uuid),
     /// Members of another store treat the node as their own.
     Claimed(Uuid),
-    /// The member can no longer write, and its folder is damaged.
+    /// The member's folder is damaged.
     Damaged,
 }
 
@@ -81,6 +82,8 @@ async fn serve_once(
     let announced = announced_addresses(config, http, kafka);
     let lacks_address = kafka.is_some() && announced.kafka.is_none();
     let port = PeerPort::bind(&config.cluster, announced).await?;
+    // Kept here, because it is reloaded only as long as it exists.
+    let member_certificate = port.as_ref().map(|port| port.certificate.clone());
     let node = tokio::select! {
         node = Box::pin(open(config, port, claimed, &reason)) => node?,
         signal = next(signals) => {
@@ -96,6 +99,13 @@ async fn serve_once(
         let declared = node.auth.declare_first(&first.name, first.password.as_bytes()).await;
         declared.context("can't create the first owner")?;
     }
+    let expiries = [
+        ports.tls.as_ref().map(|tls| ("clients", tls.expiry())),
+        member_certificate
+            .as_ref()
+            .map(|certificate| ("members", certificate.expiry())),
+    ];
+    node.load.set_certificates(expiries.into_iter().flatten().collect());
     let servers = ports.serve(config, &node)?;
     let mut tasks = JoinSet::new();
     tasks.spawn(name_check::warn(config.kafka.clone(), node.broker.catalog().view()));
@@ -110,10 +120,10 @@ async fn serve_once(
             let why = reason.ok().and_then(|reason| reason.clone()).unwrap_or_default();
             Err(anyhow::anyhow!("this node no longer writes: {why}"))
         }
-        Some(end) = OptionFuture::from(links.map(ClusterLinks::stop_reason)) => end,
+        Some(end) = OptionFuture::from(links.map(|links| links.stop_reason(node.folder_damage.clone()))) => end,
     };
     servers.ready.send_replace(false);
-    if let (Ok(StopReason::Signal), Some(links)) = (&end, links) {
+    if let (Ok(StopReason::Signal | StopReason::Damaged), Some(links)) = (&end, links) {
         links.membership.transfer_leaderships(&links.store).await;
     }
     servers.stop(&node).await;
@@ -147,6 +157,9 @@ async fn open(
     loop {
         match Box::pin(Node::open_with_peers(config, Some(port.share()?), reason)).await {
             Err(error) if error.is::<Damaged>() => rejoin(config, &port, error, reason).await?,
+            Err(error) if is_disk_error(&error) && check::is_damaged(config).await? => {
+                rejoin(config, &port, error, reason).await?
+            }
             opened => return opened,
         }
     }
@@ -174,7 +187,7 @@ struct ClientPorts {
 impl ClientPorts {
     async fn bind(config: &Config, reason: &NotReadyReason) -> anyhow::Result<Self> {
         let tls = open_tls(config)?;
-        let Listen { serve, kafka, resp } = &config.listen;
+        let Listen { serve, kafka, resp, .. } = &config.listen;
         let http = OptionFuture::from(serve.as_deref().map(bind)).await.transpose()?;
         let kafka = OptionFuture::from(kafka.as_deref().map(reserve)).await.transpose()?;
         let resp = OptionFuture::from(resp.as_deref().map(reserve)).await.transpose()?;
@@ -237,7 +250,14 @@ impl ClientPorts {
             node.load.add_port(server.traffic());
             let readiness = node.readiness(ready.subscribe());
             let named = vec![node.named_collector(config.metrics_partitions)];
-            server.set_ready(engine.clone(), auth.clone(), readiness, collectors, named);
+            let names = config
+                .listen
+                .serve_names
+                .iter()
+                .chain(&config.listen.serve)
+                .cloned()
+                .collect();
+            server.set_ready(engine.clone(), auth.clone(), names, readiness, collectors, named);
         }
         let [http, kafka, resp] = self
             .addresses
@@ -264,17 +284,24 @@ impl ClientPorts {
 }
 
 impl Node {
-    /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready: consumers
-    /// can continue, and so can requests that free space.
+    /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
+    /// the other members can do without it: consumers can continue, and so can requests that free space.
     fn readiness(&self, serving: watch::Receiver<bool>) -> http::ReadinessCheck {
         let (broker, host) = (self.broker.clone(), self.host.clone());
-        Arc::new(move || match &broker.routes().members().no_majority {
-            _ if !*serving.borrow() => Err("the node is stopping".to_owned()),
-            Some(missing) => Err(format!("no majority, so nothing can be stored: {missing}")),
-            None if host.space().full => Ok(Some(
-                "the disk is full: records are refused until space is freed".to_owned(),
-            )),
-            None => Ok(None),
+        Arc::new(move || {
+            let members = broker.routes().members();
+            let disk = match host.disk_state() {
+                DiskState::Sound => None,
+                DiskState::Full => Some("the disk is full: records are refused until space is freed".to_owned()),
+                DiskState::Slow => Some("the disk hangs, or is very slow".to_owned()),
+            };
+            match (&members.no_majority, disk) {
+                _ if !*serving.borrow() => Err("the node is stopping".to_owned()),
+                (Some(missing), _) => Err(format!("no majority, so nothing can be stored: {missing}")),
+                (None, Some(disk)) if members.steps_back => Err(disk),
+                _ if broker.catalog().lags() => Err("the catalog lags behind that of the other members".to_owned()),
+                (None, disk) => Ok(disk),
+            }
         })
     }
 }

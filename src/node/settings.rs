@@ -1,18 +1,23 @@
 //! Converts flags to the configurations of the modules.
 
 use super::Node;
+use crate::broker::{BrokerConfig, ScrubConfig};
 use crate::config::{Config, Validate};
 use crate::connections::{MemoryBudget, PortLimits};
 use crate::groups::GroupConfig;
 use crate::kafka::KafkaConfig;
 use crate::log::LogConfig;
 use crate::resp::{CommandLimits, RespConfig};
-use cluster::raft::{HostConfig, RangeHost};
+use cluster::raft::HostConfig;
 use cluster::wal::WalConfig;
 use std::path::Path;
 use std::time::Duration;
 
-pub fn host(config: &Config) -> HostConfig {
+pub fn storage(config: &Config, dir: &Path) -> (HostConfig, LogConfig) {
+    (host(config, dir), log(config, dir))
+}
+
+fn host(config: &Config, dir: &Path) -> HostConfig {
     let defaults = HostConfig::default();
     HostConfig {
         wal: WalConfig {
@@ -21,11 +26,13 @@ pub fn host(config: &Config) -> HostConfig {
                 // Space is freed in whole pages.
                 bytes => bytes.max(cluster::fs::PAGE),
             },
+            other_dirs: vec![dir.to_path_buf(), dir.join("topics")],
             ..WalConfig::default()
         },
         checkpoint_bytes: config.storage.checkpoint_bytes,
         checkpoint_interval: Duration::from_secs(config.storage.checkpoint_seconds),
         log_span: config.storage.checkpoint_bytes.saturating_mul(4),
+        fetch_rate: Some(config.storage.catch_up_bytes_per_second).filter(|rate| *rate > 0),
         // A stalled range must leave enough memory for the others.
         in_flight_bytes: defaults
             .in_flight_bytes
@@ -34,13 +41,28 @@ pub fn host(config: &Config) -> HostConfig {
     }
 }
 
-pub fn log(config: &Config, dir: &Path, host: &RangeHost) -> LogConfig {
+fn log(config: &Config, dir: &Path) -> LogConfig {
     LogConfig {
         dir: dir.join("topics"),
         segment_bytes: config.storage.segment_bytes,
         index_interval: 4096,
         tail_bytes: 64 << 20,
-        extents: Some(host.extents()),
+        extents: None,
+    }
+}
+
+pub fn broker(config: &Config) -> BrokerConfig {
+    BrokerConfig {
+        retention_interval: Duration::from_secs(config.storage.retention_check_seconds),
+        scrub: scrub(config),
+        ..BrokerConfig::default()
+    }
+}
+
+pub fn scrub(config: &Config) -> ScrubConfig {
+    ScrubConfig {
+        bytes_per_second: config.storage.scrub_bytes_per_second,
+        pause: Duration::from_secs(config.storage.scrub_pause_seconds),
     }
 }
 

@@ -1,63 +1,90 @@
 //! Opens the files of a node, and tells damage from other errors.
 
 use super::folder::metadata_store;
-use super::{ranges, settings};
+use super::ranges;
 use crate::broker::log_checkpoints;
-use crate::config::Config;
-use crate::log::Logs;
+use crate::log::{LogConfig, Logs};
 use cluster::fs::FileSystem;
 use cluster::ids::NodeId;
 use cluster::meta::{MetaError, MetaStore};
 use cluster::peer::Peers;
-use cluster::raft::{HostError, RangeHost};
+use cluster::raft::{HostConfig, HostError, RangeHost};
 use cluster::wal::OpenError;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The write-ahead log, the checkpoint and the partition logs. No range runs yet.
-pub(super) struct Storage {
+pub struct Storage {
+    /// The write-ahead log.
     pub host: RangeHost,
+    /// The checkpoint.
     pub meta: Arc<MetaStore>,
+    /// The partition logs.
     pub logs: Arc<Logs>,
 }
 
 impl Storage {
     /// Verifies the write-ahead log and the checkpoint. Only then it cuts the partition logs back to the checkpoint.
-    /// After an error, nothing is left open.
+    ///
+    /// # Errors
+    /// [`Damaged`], or those of the disk. Nothing is left open.
     pub async fn open(
         files: Arc<dyn FileSystem>,
         dir: &Path,
         node: NodeId,
-        config: &Config,
+        (host_config, log_config): (HostConfig, LogConfig),
         peers: Option<Peers>,
     ) -> anyhow::Result<Self> {
         let wal = dir.join("wal");
-        let host = RangeHost::open_with_peers(files.clone(), &wal, node, settings::host(config), peers).await?;
+        let host = RangeHost::open_with_peers(files.clone(), &wal, node, host_config, peers).await;
+        let host = host.map_err(|error| mark_damage(error.into()))?;
         let rest = async {
             let meta = metadata_store(files.clone(), dir, &host, node)?;
             ranges::remove_rest(&host, &meta).await?;
-            let logs = Logs::open(files, settings::log(config, dir, &host), log_checkpoints(&meta)?)?;
+            let log_config = LogConfig {
+                extents: Some(host.extents()),
+                ..log_config
+            };
+            let logs = Logs::open(files, log_config, log_checkpoints(&meta)?)?;
+            host.watch_writes(logs.write_timer());
             anyhow::Ok((meta, logs))
         };
         match rest.await {
             Ok((meta, logs)) => Ok(Self { host, meta, logs }),
             Err(error) => {
                 host.shutdown().await;
-                Err(error)
+                Err(mark_damage(error))
             }
         }
+    }
+
+    /// Closes the files of a node whose ranges never ran.
+    pub async fn close(self) {
+        self.host.shutdown().await;
+        self.logs.close();
     }
 }
 
 /// Marks an error of opening a folder whose files are damaged, missing or outdated.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("this node's folder is damaged")]
-pub(super) struct Damaged;
+pub struct Damaged;
 
 /// An error that [`mark_damage`] takes for damage.
 pub(super) fn damage(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+/// Whether the disk or its file system has reported that it can't read or write something.
+pub(super) fn is_disk_error(error: &anyhow::Error) -> bool {
+    let code = |cause: &(dyn std::error::Error + 'static)| match cause.downcast_ref() {
+        Some(HostError::Log(OpenError::Io(error)) | HostError::Io(error)) => error.raw_os_error(),
+        _ => cause.downcast_ref::<io::Error>()?.raw_os_error(),
+    };
+    error
+        .chain()
+        .any(|cause| matches!(code(cause), Some(libc::EIO | libc::EBADMSG)))
 }
 
 /// Marks an error of opening a folder as [`Damaged`], unless its cause lies outside of the files.

@@ -102,6 +102,9 @@ pub(crate) async fn begin(
     known: &KnownCommand,
     command: &Command,
 ) -> BoxFuture<'static, Reply> {
+    if let Err(lags) = shared.auth.wait_for_rights().await {
+        return ready(RespError::from(lags).into()).boxed();
+    }
     match prepare(shared, peer, known, command).await {
         Ok(Some(entry)) => {
             let stored = append(shared, vec![entry]).await;
@@ -139,6 +142,15 @@ pub(crate) async fn execute(
     command: &Command,
     permit: &mut ResponsePermit,
 ) -> Reply {
+    if let Err(lags) = shared.auth.wait_for_rights().await {
+        // EXEC ends its transaction, and without any other command the transaction is incomplete.
+        session.transaction.take_if(|_| known.is_exec());
+        session
+            .transaction
+            .iter_mut()
+            .for_each(transaction::Transaction::refuse);
+        return RespError::from(lags).into();
+    }
     if !known.is_exec() {
         return run(shared, peer, session, known, command, permit, None).await;
     }

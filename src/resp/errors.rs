@@ -56,6 +56,12 @@ impl fmt::Display for RespError {
     }
 }
 
+impl From<cluster::catalog::CatalogLags> for RespError {
+    fn from(lags: cluster::catalog::CatalogLags) -> Self {
+        Self::new(ErrorWord::TryAgain, lags.to_string())
+    }
+}
+
 impl RespError {
     pub(crate) fn new(word: ErrorWord, why: impl Into<String>) -> Self {
         Self { word, why: why.into() }

@@ -44,6 +44,11 @@ impl Transaction {
         self.bytes
     }
 
+    /// Makes EXEC run nothing.
+    pub(crate) fn refuse(&mut self) {
+        self.is_refused = true;
+    }
+
     /// True if it holds shared memory.
     pub(crate) fn holds_memory(&self) -> bool {
         self.bytes > READ_AHEAD

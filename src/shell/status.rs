@@ -112,12 +112,18 @@ fn member(member: &Value) -> Row {
         Value::Int(seconds) => Value::from(age(seconds.unsigned_abs())),
         _ => Value::None,
     };
+    let scrub = match ["scrub_percent", "repaired_segments"].map(|name| field(load, name)) {
+        [Value::Int(percent), Value::Int(0)] => Value::from(format!("{percent} %")),
+        [Value::Int(percent), Value::Int(repaired)] => Value::from(format!("{percent} %, {repaired} repaired")),
+        _ => Value::None,
+    };
     [
         ("member", Value::from(name)),
         ("state", field(member, "state").clone()),
         ("leads", field(member, "leading").clone()),
         ("lag", field(member, "lag").clone()),
         ("free disk", disk),
+        ("scrub", scrub),
         ("memory", bytes(load, "memory").map_or(Value::None, Value::from)),
         ("up", uptime),
         ("version", field(load, "version").clone()),
@@ -168,14 +174,24 @@ mod tests {
     #[test]
     fn a_member_shows_what_it_reports() {
         let source = "{ lag: 0, leading: 4, name: 'one', node: 'a7', state: 'voting',
-            load: { disk_free: 1024, disk_size: 2048, memory: 1, uptime: 1m, version: '1' } }";
+            load: { disk_free: 1024, disk_size: 2048, memory: 1, repaired_segments: 2, scrub_percent: 40, uptime: 1m, version: '1' } }";
         let row: Vec<String> = member(&parse_literal(source).unwrap())
             .iter()
             .map(|(_, value)| shown(value))
             .collect();
         assert_eq!(
             row,
-            ["one", "voting", "4", "0", "1.0 KiB of 2.0 KiB", "1 B", "1m 0s", "1"]
+            [
+                "one",
+                "voting",
+                "4",
+                "0",
+                "1.0 KiB of 2.0 KiB",
+                "40 %, 2 repaired",
+                "1 B",
+                "1m 0s",
+                "1"
+            ]
         );
         let silent = member(&parse_literal("{ node: 'a7b8c9d0e1', state: 'unreachable' }").unwrap());
         assert_eq!(silent[0].1, Value::from("a7b8c9d0"));

@@ -68,7 +68,14 @@ fn stores(runtime: &Runtime, fake: &Arc<Fake>, stop: &CancellationToken) -> [Scr
         PortLimits::default(),
         NotReadyReason::default(),
     );
-    server.set_ready(fake.clone(), auth, Arc::new(|| Ok(None)), Vec::new(), Vec::new());
+    server.set_ready(
+        fake.clone(),
+        auth,
+        Vec::new(),
+        Arc::new(|| Ok(None)),
+        Vec::new(),
+        Vec::new(),
+    );
     let stop = stop.clone();
     runtime.spawn(async move {
         stop.cancelled().await;

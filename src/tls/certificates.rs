@@ -1,6 +1,8 @@
 //! The certificate and key files of a node, reloaded on change.
 
+use super::expiry::Expiry;
 use arc_swap::ArcSwap;
+use cluster::peer::{CredentialsError, PeerCredentials};
 use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -37,6 +39,9 @@ pub enum CertificateError {
     /// The TLS library rejects the certificate.
     #[error("the certificate can't be used: {0}")]
     Unusable(#[from] rustls::Error),
+    /// The files for connections between members don't fit.
+    #[error(transparent)]
+    Member(#[from] CredentialsError),
 }
 
 /// The PEM files of a certificate and its key.
@@ -48,14 +53,42 @@ pub struct CertificatePaths {
     pub key: PathBuf,
 }
 
-/// Contents of the certificate and the key file.
-type FileContents = Result<(Vec<u8>, Vec<u8>), CertificateError>;
+/// What is made of a set of PEM files.
+pub(super) trait FromFiles: Sized + Send + Sync + 'static {
+    /// `contents` has an item for each path. The first is a certificate chain, the second its key, and any other an
+    /// authority.
+    fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError>;
 
-/// The pair in use, and what the last reads of the files found.
+    /// Checks that it may replace one that works.
+    fn check_replacement(&self) -> Result<(), CertificateError> {
+        Ok(())
+    }
+}
+
+impl FromFiles for CertifiedKey {
+    fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError> {
+        let (certificate, key) = (paths[0].clone(), paths[1].clone());
+        pair(&CertificatePaths { certificate, key }, &contents[0], &contents[1])
+    }
+}
+
+impl FromFiles for PeerCredentials {
+    fn parse(_: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError> {
+        Ok(Self::new(&contents[0], &contents[1], &contents[2])?)
+    }
+
+    /// If the authority is replaced before the certificate, the node keeps both old ones until they fit again.
+    fn check_replacement(&self) -> Result<(), CertificateError> {
+        Ok(self.verify()?)
+    }
+}
+
+/// The certificates in use, and what the last reads of their files found.
 #[derive(Debug)]
-pub(super) struct Certificates {
-    files: CertificatePaths,
-    current: ArcSwap<CertifiedKey>,
+pub(super) struct Certificates<T> {
+    paths: Vec<PathBuf>,
+    pub current: Arc<ArcSwap<T>>,
+    pub expiry: Expiry,
     hashes: Mutex<FileHashes>,
     /// Files are compared by hash, so that no copy of the key stays in memory.
     hasher: RandomState,
@@ -66,23 +99,23 @@ pub(super) struct Certificates {
 /// Hashes of the files' contents.
 #[derive(Debug, Default)]
 struct FileHashes {
-    /// The pair in use.
+    /// The files in use.
     active: u64,
-    /// Unusable at the last read only. Replacing two files takes a moment, so the pair is judged at the next read.
+    /// Unusable at the last read only. Replacing several files takes a moment, so they are judged at the next read.
     suspect: Option<u64>,
     /// Unusable and logged.
     reported: Option<u64>,
 }
 
-impl Certificates {
-    pub(super) fn open(files: CertificatePaths) -> Result<Self, CertificateError> {
-        let hasher = RandomState::new();
-        let (active, found) = read(&files, &hasher);
-        let (certificate, key) = found?;
-        let current = ArcSwap::from_pointee(pair(&files, &certificate, &key)?);
+impl<T: FromFiles> Certificates<T> {
+    pub(super) fn open(paths: &[&Path]) -> Result<Self, CertificateError> {
+        let (paths, hasher) = (Vec::from_iter(paths.iter().map(PathBuf::from)), RandomState::new());
+        let (active, contents) = read(&paths, &hasher);
+        let contents = contents?;
         Ok(Self {
-            files,
-            current,
+            current: Arc::new(ArcSwap::from_pointee(T::parse(&paths, &contents)?)),
+            expiry: Expiry::of(&contents),
+            paths,
             hashes: Mutex::new(FileHashes {
                 active,
                 ..FileHashes::default()
@@ -93,29 +126,25 @@ impl Certificates {
         })
     }
 
-    /// Reads the files and installs a changed pair. True if the pair is unusable and should be read again soon. Blocks.
+    /// Reads the files and installs changed ones. True if they are unusable and should be read again soon. Blocks.
     pub(super) fn reload(&self) -> bool {
-        let (at_hand, found) = read(&self.files, &self.hasher);
+        let (at_hand, contents) = read(&self.paths, &self.hasher);
         let mut seen = self.hashes.lock();
         if at_hand == seen.active {
             (seen.suspect, seen.reported) = (None, None);
             return false;
         }
-        if seen.reported == Some(at_hand) {
-            // The contents seen in between may have been a partly written file.
-            seen.suspect = None;
-            return false;
-        }
-        match found.and_then(|(certificate, key)| pair(&self.files, &certificate, &key)) {
-            Ok(pair) => {
-                self.current.store(Arc::new(pair));
+        match contents.and_then(|contents| self.install(&contents)) {
+            Ok(()) => {
                 *seen = FileHashes {
                     active: at_hand,
                     ..FileHashes::default()
                 };
                 self.replaced.fetch_add(1, Relaxed);
-                tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use");
+                tracing::info!(certificate = %self.paths[0].display(), "a new certificate is in use");
             }
+            // The contents seen in between may have been a partly written file.
+            Err(_) if seen.reported == Some(at_hand) => seen.suspect = None,
             Err(error) if seen.suspect == Some(at_hand) => {
                 (seen.suspect, seen.reported) = (None, Some(at_hand));
                 self.refused.fetch_add(1, Relaxed);
@@ -126,20 +155,28 @@ impl Certificates {
         seen.suspect.is_some()
     }
 
+    fn install(&self, contents: &[Vec<u8>]) -> Result<(), CertificateError> {
+        let new = T::parse(&self.paths, contents)?;
+        new.check_replacement()?;
+        self.current.store(Arc::new(new));
+        self.expiry.update(contents);
+        Ok(())
+    }
+
     pub(super) fn reloads(&self) -> (u64, u64) {
         (self.replaced.load(Relaxed), self.refused.load(Relaxed))
     }
 }
 
-impl ResolvesServerCert for Certificates {
+impl ResolvesServerCert for Certificates<CertifiedKey> {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.load_full())
     }
 }
 
-/// Reads both files. Returns the hash of their contents, or of the error, too.
-fn read(files: &CertificatePaths, hasher: &RandomState) -> (u64, FileContents) {
-    let contents = read_file(&files.certificate).and_then(|pem| Ok((pem, read_file(&files.key)?)));
+/// Reads all files. Returns the hash of their contents, or of the error, too.
+fn read(paths: &[PathBuf], hasher: &RandomState) -> (u64, Result<Vec<Vec<u8>>, CertificateError>) {
+    let contents: Result<Vec<_>, _> = paths.iter().map(|path| read_file(path)).collect();
     let hash = match &contents {
         Ok(bytes) => hasher.hash_one(bytes),
         Err(error) => hasher.hash_one(error.to_string()),

@@ -94,6 +94,7 @@ export class Mock {
           appended_bytes: total(3_900_000), appends: total(800),
           append_seconds: total(800) * 0.0009 + 2 * Math.sin(up / 23), disk_free: [412e9, 388e9, 61e9][at],
           disk_size: 500e9, disk_headroom: 268_435_456, memory: 61e6 + at * 3e6,
+          damaged_segments: 0, repaired_segments: 0, scrub_percent: 40, scrub_rounds: 3,
           uptime: `${Math.floor(up)}s${Math.floor((up * 1000) % 1000)}ms`, version: "0.1.0",
         } }),
       };

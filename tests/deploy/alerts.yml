@@ -13,6 +13,9 @@ tests:
       - {series: 'tessaridb_replication_lag_bytes{job="tessaridb", instance="a"}', values: 0+10000000x500}
       - {series: 'tessaridb_damaged_segments{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_disk_full{job="tessaridb", instance="b"}', values: 1x500}
+      - {series: 'tessaridb_damaged_folder{job="tessaridb", instance="b"}', values: 1x500}
+      - {series: 'tessaridb_disk_slow{job="tessaridb", instance="b"}', values: 1x500}
+      - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 1000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="a"}', values: 500000000000-500000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 1000000000x500}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="a"}', values: 268435456x500}
@@ -30,12 +33,15 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h
         exp_samples:
+          - {labels: '{alertname="TessaridbCertificateExpires"}', value: 1}
           - {labels: '{alertname="TessaridbConnectionsRefused"}', value: 1}
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}
+          - {labels: '{alertname="TessaridbDamagedFolder"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
           - {labels: '{alertname="TessaridbDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFillsWithinADay"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFull"}', value: 1}
+          - {labels: '{alertname="TessaridbDiskHangs"}', value: 1}
           - {labels: '{alertname="TessaridbDiskSyncSlow"}', value: 1}
           - {labels: '{alertname="TessaridbLeaderlessPartitions"}', value: 1}
           - {labels: '{alertname="TessaridbMemberDown"}', value: 1}
@@ -62,6 +68,7 @@ tests:
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="a"}', values: 268435456x500}
       - {series: 'tessaridb_write_ahead_log_sync_seconds_sum{job="tessaridb", instance="a"}', values: 0+5x460 2300x40}
       - {series: 'tessaridb_write_ahead_log_sync_seconds_count{job="tessaridb", instance="a"}', values: 0+1000x460 460000x40}
+      - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 2000000x500}
       # A consumer that restarts, and one that reads all it can.
       - {series: 'tessaridb_group_lag_records{job="tessaridb", instance="a", group="billing", topic="shop.orders.paid"}', values: 0x462 0+5000x9 0x30}
       - {series: 'tessaridb_group_lag_records{job="tessaridb", instance="a", group="reports", topic="shop.orders.paid"}', values: 9000000-9000x500}

@@ -8,3 +8,4 @@ mod forwarding;
 mod growth;
 mod lost_disk;
 mod opening;
+mod upkeep;

@@ -5,3 +5,5 @@ mod damage;
 mod files;
 mod full_disk;
 mod kill;
+#[cfg(target_os = "linux")]
+mod slow_disk;

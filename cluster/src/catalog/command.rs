@@ -12,6 +12,7 @@ use super::version::check_supported;
 use crate::ids::{BrokerId, NamespaceId, NodeId, TopicId, UserId};
 use crate::machine::NewerVersion;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -191,6 +192,11 @@ pub enum CatalogCommand {
         by: Requester,
         command: Box<CatalogCommand>,
     },
+    /// A command whose new partitions and ranges avoid these members where they can, because they are down.
+    Avoiding {
+        members: Vec<NodeId>,
+        command: Box<CatalogCommand>,
+    },
     /// Allocates a block of producer ids. No id is allocated twice.
     AllocateProducerIds { count: u32 },
     /// Declares a user. The first user closes the store to anonymous clients.
@@ -232,6 +238,10 @@ pub enum CatalogCommand {
     },
     /// Resets the count of wrong passwords after a correct one.
     ForgetWrongPasswords { name: String },
+    /// Records that a user signed in from an address, and resets the count of wrong passwords from there.
+    RecordSignIn { name: String, address: IpAddr, now_ms: i64 },
+    /// Counts a wrong password from an address that the user has signed in from. It delays no other address.
+    CountWrongPasswordFrom { name: String, address: IpAddr, now_ms: i64 },
     /// Changes members or the placement of ranges.
     Member(MemberCommand),
     /// Applies all of these commands or none.

@@ -27,7 +27,7 @@ pub struct CatalogStopped;
 /// A handle to the catalog. Cheap to clone.
 #[derive(Clone)]
 pub struct Catalog {
-    shared: Arc<PublishedCatalog>,
+    pub(super) shared: Arc<PublishedCatalog>,
     range: Range,
     forward: Arc<ArcSwap<WeakForward>>,
 }

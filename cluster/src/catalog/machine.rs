@@ -1,6 +1,7 @@
 //! The state machine of the system range: applies commands and publishes views.
 
 use super::command::{CatalogCommand, CatalogResult};
+use super::lag::CatalogLag;
 use super::state::{CatalogState, Rows};
 use super::version::check_supported;
 use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
@@ -25,6 +26,7 @@ pub(super) struct PublishedCatalog {
     pub(super) version: watch::Sender<u64>,
     /// Index of the last log entry that the view contains; 0 until one is applied in this run.
     pub(super) applied: watch::Sender<u64>,
+    pub(super) lag: CatalogLag,
     /// Cancelled when the node stops: a checkpoint then no longer waits for disk space.
     pub(super) stop: CancellationToken,
 }
@@ -68,6 +70,7 @@ impl CatalogMachine {
             view: ArcSwap::from_pointee(state.clone()),
             version: watch::Sender::new(state.version()),
             applied: watch::Sender::new(0),
+            lag: CatalogLag::default(),
             stop: CancellationToken::new(),
         });
         Ok(Self {
@@ -111,6 +114,11 @@ impl Machine for CatalogMachine {
             .version
             .send_if_modified(|v| std::mem::replace(v, self.state.version()) != self.state.version());
         self.shared.applied.send_replace(self.last);
+    }
+
+    fn digest(&self) -> Option<u64> {
+        let json = serde_json::to_vec(&Rows::from(&self.state)).ok()?;
+        Some(crc_fast::crc32_iscsi(&json).into())
     }
 
     fn recovered(&self) -> Option<Vec<u8>> {

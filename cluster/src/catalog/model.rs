@@ -128,6 +128,18 @@ pub struct RangeRow {
     pub coordinated_namespaces: u32,
 }
 
+impl RangeRow {
+    /// Whether it has no partitions, and coordinates no namespace.
+    pub fn is_empty(&self) -> bool {
+        self.partitions == 0 && self.coordinated_namespaces == 0
+    }
+
+    /// Whether more than half of its voters meet a condition.
+    pub fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.voters.iter().filter(|node| counts(**node)).count() * 2 > self.voters.len()
+    }
+}
+
 /// A user of the store and its rights.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct User {

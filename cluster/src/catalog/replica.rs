@@ -206,6 +206,8 @@ pub enum MemberCommand {
     },
     /// Marks a range as lost: all its voters were dropped.
     MarkLost { range: RangeId },
+    /// Removes a range that holds nothing, and that has lost its majority for good.
+    RemoveRange { range: RangeId },
     /// Raises the store version, unless it is higher already.
     RaiseVersion {
         to: u32,

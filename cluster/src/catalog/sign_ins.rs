@@ -1,43 +1,100 @@
-//! Wrong passwords, counted by name for the whole store. Unknown names are counted, too, which hides who exists.
+//! Wrong passwords, counted for the whole store.
+//!
+//! An address that a user has signed in from has a count of its own. All other addresses share one count for each name.
+//! Unknown names are counted, too, which hides who exists.
 
 use super::model::WrongPasswords;
 use super::names::MAX_NAME;
 use super::state::CatalogState;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 
 /// Most names. The one with the lowest count is evicted; to force that, an attacker must give all others more wrong
 /// passwords.
 pub const MAX_NAMES: usize = 10_000;
+/// Most known clients. The one that signed in longest ago is evicted.
+const MAX_CLIENTS: usize = 10_000;
 /// A count expires after this time without a wrong password. Milliseconds.
 const FORGOTTEN_MS: i64 = 24 * 60 * 60 * 1000;
 
+/// A user at an address that it has signed in from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownClient {
+    /// Its last recorded sign-in, in milliseconds since the epoch.
+    pub signed_in_ms: i64,
+    /// Its wrong passwords since.
+    pub wrong: Option<WrongPasswords>,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(super) struct SignIns(OrdMap<String, WrongPasswords>);
+pub(super) struct SignIns {
+    names: OrdMap<String, WrongPasswords>,
+    /// By [`client_key`].
+    clients: OrdMap<String, KnownClient>,
+}
 
 impl SignIns {
     pub(super) fn count(&mut self, name: &str, now_ms: i64) {
         let name = key(name);
-        let before = self.0.get(name).copied();
-        if before.is_none() && self.0.len() >= MAX_NAMES {
-            let least = self.0.iter().min_by_key(|(_, w)| (w.count, w.last_ms));
-            if let Some(least) = least.map(|(name, _)| name.clone()) {
-                self.0.remove(&least);
-            }
-        }
-        let count = match before {
-            Some(before) if now_ms.saturating_sub(before.last_ms) < FORGOTTEN_MS => before.count.saturating_add(1),
-            _ => 1,
-        };
-        // Members' clocks differ, so the last time never goes back.
-        let last_ms = before.map_or(now_ms, |before| before.last_ms.max(now_ms));
-        self.0.insert(name.to_owned(), WrongPasswords { count, last_ms });
+        let wrong = counted(self.names.get(name).copied(), now_ms);
+        insert(&mut self.names, name.to_owned(), wrong, MAX_NAMES, |wrong| {
+            (wrong.count, wrong.last_ms)
+        });
     }
 
     pub(super) fn forget(&mut self, name: &str) {
-        self.0.remove(key(name));
+        self.names.remove(key(name));
     }
+
+    pub(super) fn record(&mut self, name: &str, address: IpAddr, signed_in_ms: i64) {
+        self.put(
+            client_key(name, address),
+            KnownClient {
+                signed_in_ms,
+                wrong: None,
+            },
+        );
+    }
+
+    pub(super) fn count_from(&mut self, name: &str, address: IpAddr, now_ms: i64) {
+        let key = client_key(name, address);
+        // The proposer knows of a sign-in, but its record may have been lost.
+        let before = self.clients.get(&key);
+        let client = KnownClient {
+            signed_in_ms: before.map_or(now_ms, |before| before.signed_in_ms),
+            wrong: Some(counted(before.and_then(|before| before.wrong), now_ms)),
+        };
+        self.put(key, client);
+    }
+
+    fn put(&mut self, key: String, client: KnownClient) {
+        insert(&mut self.clients, key, client, MAX_CLIENTS, |client| {
+            client.signed_in_ms
+        });
+    }
+}
+
+/// The count after another wrong password.
+fn counted(before: Option<WrongPasswords>, now_ms: i64) -> WrongPasswords {
+    let count = match before {
+        Some(before) if now_ms.saturating_sub(before.last_ms) < FORGOTTEN_MS => before.count.saturating_add(1),
+        _ => 1,
+    };
+    // Members' clocks differ, so the last time never goes back.
+    let last_ms = before.map_or(now_ms, |before| before.last_ms.max(now_ms));
+    WrongPasswords { count, last_ms }
+}
+
+/// Inserts into a map of at most `most` entries. The entry of the lowest rank makes room.
+fn insert<V: Clone, R: Ord>(map: &mut OrdMap<String, V>, key: String, value: V, most: usize, rank: impl Fn(&V) -> R) {
+    if !map.contains_key(&key) && map.len() >= most {
+        let least = map.iter().min_by_key(|(_, value)| rank(value));
+        if let Some(least) = least.map(|(key, _)| key.clone()) {
+            map.remove(&least);
+        }
+    }
+    map.insert(key, value);
 }
 
 /// The part of a name that is used as the key. No user has a longer name.
@@ -48,52 +105,18 @@ fn key(name: &str) -> &str {
     &name[..end.unwrap_or(0)]
 }
 
-impl CatalogState {
-    /// Consecutive wrong passwords for a name.
-    pub fn wrong_passwords(&self, name: &str) -> Option<WrongPasswords> {
-        self.sign_ins.0.get(key(name)).copied()
-    }
+fn client_key(name: &str, address: IpAddr) -> String {
+    format!("{address} {}", key(name))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wrong_passwords_are_counted_until_they_expire() {
-        let mut s = SignIns::default();
-        for (at, count) in [(10, 1), (30, 2), (20, 3)] {
-            s.count("ada", at);
-            assert_eq!(s.0["ada"].count, count);
-        }
-        assert_eq!(s.0["ada"].last_ms, 30, "the latest time counts");
-        s.count("ada", 30 + FORGOTTEN_MS);
-        assert_eq!(s.0["ada"].count, 1);
-        s.forget("ada");
-        assert_eq!(s, SignIns::default());
+impl CatalogState {
+    /// Consecutive wrong passwords for a name, from addresses that it has not signed in from.
+    pub fn wrong_passwords(&self, name: &str) -> Option<WrongPasswords> {
+        self.sign_ins.names.get(key(name)).copied()
     }
 
-    #[test]
-    fn the_name_with_the_lowest_count_is_evicted() {
-        let mut s = SignIns::default();
-        for at in 0..3 {
-            s.count("target", at);
-        }
-        for n in 0..MAX_NAMES + 5 {
-            s.count(&format!("name{n}"), 100 + n as i64);
-        }
-        assert_eq!(s.0.len(), MAX_NAMES);
-        assert_eq!(s.0["target"].count, 3);
-        assert!(!s.0.contains_key("name0"), "the oldest of those with one");
-    }
-
-    #[test]
-    fn a_long_name_is_kept_up_to_its_bound() {
-        let mut s = SignIns::default();
-        let long = "\u{e4}".repeat(5000);
-        s.count(&long, 1);
-        assert_eq!(s.0.keys().next().unwrap().len(), MAX_NAME);
-        s.forget(&long);
-        assert!(s.0.is_empty());
+    /// What is recorded of a user at an address.
+    pub fn known_client(&self, name: &str, address: IpAddr) -> Option<KnownClient> {
+        self.sign_ins.clients.get(&client_key(name, address)).copied()
     }
 }

@@ -46,6 +46,10 @@ pub struct CatalogState {
     pub(super) next: NextIds,
     first_producer_id: i64,
     version: u64,
+    /// The version of the last change of users or their rights.
+    pub(super) rights_version: u64,
+    /// The members that new partitions avoid. Set only while [`CatalogCommand::Avoiding`] is applied.
+    avoided: Vec<NodeId>,
 }
 
 /// The next number of each kind of identity. Numbers are never reused.
@@ -91,6 +95,7 @@ pub(super) struct Rows {
     next: NextIds,
     first_producer_id: i64,
     version: u64,
+    rights_version: u64,
 }
 
 impl From<&CatalogState> for Rows {
@@ -111,6 +116,7 @@ impl From<&CatalogState> for Rows {
             next: s.next,
             first_producer_id: s.first_producer_id,
             version: s.version,
+            rights_version: s.rights_version,
         }
     }
 }
@@ -143,6 +149,8 @@ impl From<Rows> for CatalogState {
             next: r.next,
             first_producer_id: r.first_producer_id,
             version: r.version,
+            rights_version: r.rights_version,
+            avoided: Vec::new(),
         }
     }
 }
@@ -275,6 +283,9 @@ impl CatalogState {
         let reply = next.apply_command(command)?;
         next.check_owner_left(self)?;
         next.version += 1;
+        if !next.has_users_of(self) && next.users != self.users {
+            next.rights_version = next.version;
+        }
         *self = next;
         Ok(reply)
     }
@@ -379,6 +390,12 @@ impl CatalogState {
                 true => return self.apply_command(*command),
                 false => return Err(CatalogError::RequesterChanged),
             },
+            CatalogCommand::Avoiding { members, command } => {
+                self.avoided = members;
+                let reply = self.apply_command(*command);
+                self.avoided.clear();
+                return reply;
+            }
             CatalogCommand::AllocateProducerIds { count } => {
                 let first = self.next.producer_id;
                 self.next.producer_id = first
@@ -409,6 +426,10 @@ impl CatalogState {
             } => self.revoke(&user, topic, privileges)?,
             CatalogCommand::CountWrongPassword { name, now_ms } => self.sign_ins.count(&name, now_ms),
             CatalogCommand::ForgetWrongPasswords { name } => self.sign_ins.forget(&name),
+            CatalogCommand::RecordSignIn { name, address, now_ms } => self.sign_ins.record(&name, address, now_ms),
+            CatalogCommand::CountWrongPasswordFrom { name, address, now_ms } => {
+                self.sign_ins.count_from(&name, address, now_ms)
+            }
             CatalogCommand::Member(command) => return self.change_members(command),
             CatalogCommand::Batch(commands) => {
                 let replies = commands.into_iter().map(|command| self.apply_command(command));

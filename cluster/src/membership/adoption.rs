@@ -96,15 +96,18 @@ fn judge(
 
 /// Whether the other members have all data of a node: a majority of every range that it should hold. A range that
 /// was moved may still have its only copy there.
-fn is_replaceable(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Result<(), String> {
+pub(super) fn is_replaceable(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Result<(), String> {
+    let others = seen.live.iter().filter(|other| **other != node);
+    let damaged = others.filter(|other| seen.load(**other).is_some_and(|load| load.damaged_segments > 0));
+    if damaged.count() > 1 {
+        return Err(format!(
+            "other members have damaged records, and node {node} may have the last sound copy. It waits for their repair"
+        ));
+    }
     let mut given = state
         .ranges()
-        .filter(|row| !row.lost && (row.moved || row.voters.contains(&node)));
-    let has_majority = |range| {
-        let report = seen.range(range);
-        report.is_some_and(|report| report.in_sync().len() * 2 > report.voters().count())
-    };
-    match given.find(|row| !has_majority(row.id)) {
+        .filter(|row| !row.lost && !row.is_empty() && (row.moved || row.voters.contains(&node)));
+    match given.find(|row| !seen.has_majority_without(row.id, node)) {
         None => Ok(()),
         Some(row) => {
             let otherwise = match row.voters.len() {

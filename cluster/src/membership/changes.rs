@@ -57,6 +57,17 @@ impl Changes {
         }
     }
 
+    /// Lets the next leader transfer of a range start after the shortest pause.
+    pub fn hurry(&mut self, range: RangeId) {
+        if self
+            .transfers
+            .get(&range)
+            .is_some_and(|last| last.at.elapsed() >= FIRST)
+        {
+            self.transfers.remove(&range);
+        }
+    }
+
     /// Whether a step may start now. Only leader transfers have to wait.
     fn is_due(&mut self, range: RangeId, step: &Step, now: Instant) -> bool {
         if !matches!(step, Step::Transfer(_)) {

@@ -45,7 +45,7 @@ pub fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> 
     let mut commands = Vec::new();
     for member in state.members() {
         let Some(node) = member.node else { continue };
-        if let Some(report) = seen.reports.get(&node).filter(|_| seen.live.contains(&node)) {
+        if let Some(report) = seen.recent(node) {
             let addresses = report.client_addresses.clone();
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
@@ -72,11 +72,9 @@ pub fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> 
         |to: &MemberCommand| matches!(to, MemberCommand::Place { range, .. } if seen.range(*range).is_some());
     commands.extend(placement(state, &seen.live).into_iter().filter(has_leader));
     commands.extend(lost(state, seen).map(|range| MemberCommand::MarkLost { range }));
+    commands.extend(useless(state, seen).map(|range| MemberCommand::RemoveRange { range }));
     // Only recent reports count: a silent member may return with another build.
-    commands.extend(state.version_to_raise(|node| {
-        let report = seen.reports.get(&node).filter(|_| seen.live.contains(&node))?;
-        Some(report.supported_store_version)
-    }));
+    commands.extend(state.version_to_raise(|node| Some(seen.recent(node)?.supported_store_version)));
     commands
 }
 
@@ -94,6 +92,14 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
         all_reported && !row.lost && seen.range(row.id).is_none() && row.voters.iter().all(&is_gone)
     };
     state.ranges().filter(lost).map(|row| row.id)
+}
+
+/// Empty ranges that can never have a leader again, because too many of their voters were dropped or lost their disks.
+fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
+    let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
+    let is_useless =
+        move |row: &&Arc<RangeRow>| row.is_empty() && seen.range(row.id).is_none() && !row.has_majority(may_return);
+    state.ranges().filter(is_useless).map(|row| row.id)
 }
 
 /// Whether no range has `node` as a member, nor is to have it. The catalog's own range does not count.

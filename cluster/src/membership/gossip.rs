@@ -1,9 +1,9 @@
 //! Status reports that members exchange, and the view of the cluster derived from them.
 
-use crate::catalog::ReportedAddresses;
+use crate::catalog::{CatalogProgress, ReportedAddresses};
 use crate::ids::{BrokerId, NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::MemberLoad;
-use crate::raft::{MemberProgress, RangeProgress};
+use crate::raft::{DiskState, MemberProgress, RangeProgress, StateDigest};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,6 +109,12 @@ pub struct StatusReport {
     pub join_errors: BTreeMap<BrokerId, String>,
     /// What it does and uses; `None` while it starts.
     pub load: Option<MemberLoad>,
+    /// Unless it is sound, the member must not get leadership.
+    pub disk: DiskState,
+    /// How far its catalog is.
+    pub catalog: CatalogProgress,
+    /// Recent digests of its copies.
+    pub digests: Vec<(RangeId, StateDigest)>,
 }
 
 /// The last report of each member, and when it arrived.
@@ -118,6 +124,8 @@ type LastReports = BTreeMap<NodeId, (Arc<StatusReport>, Instant)>;
 #[derive(Clone, Default)]
 pub struct Gossip {
     reported: Arc<Mutex<LastReports>>,
+    /// Members whose process has ended since their last report.
+    ended: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 /// A snapshot of the reports.
@@ -132,9 +140,21 @@ pub struct ClusterView {
 impl Gossip {
     /// Stores a report of `node`.
     pub fn put(&self, node: NodeId, status_report: StatusReport) {
+        self.ended.lock().remove(&node);
         self.reported
             .lock()
             .insert(node, (Arc::new(status_report), Instant::now()));
+    }
+
+    /// Notes that the process of `node` has ended.
+    pub fn set_ended(&self, node: NodeId) {
+        self.ended.lock().insert(node);
+    }
+
+    /// Members with a recent report, whose process is not known to have ended.
+    pub fn running(&self) -> BTreeSet<NodeId> {
+        let live = self.seen().live;
+        &live - &*self.ended.lock()
     }
 
     /// Removes reports of former members.
@@ -203,6 +223,32 @@ impl ClusterView {
         self.reports
             .get(&node)
             .is_some_and(|status_report| status_report.stopping)
+    }
+
+    /// The last report of a member, if it is recent.
+    pub fn recent(&self, node: NodeId) -> Option<&StatusReport> {
+        self.reports
+            .get(&node)
+            .filter(|_| self.live.contains(&node))
+            .map(|report| &**report)
+    }
+
+    /// What a live member does and uses.
+    pub fn load(&self, node: NodeId) -> Option<&MemberLoad> {
+        self.recent(node)?.load.as_ref()
+    }
+
+    /// The state of a member's disk. That of a silent member counts as sound.
+    pub fn disk(&self, node: NodeId) -> DiskState {
+        self.recent(node).map(|report| report.disk).unwrap_or_default()
+    }
+
+    /// Whether a majority of a range's voters is in sync, not counting `node`.
+    pub fn has_majority_without(&self, range: RangeId, node: NodeId) -> bool {
+        self.range(range).is_some_and(|report| {
+            let others = report.in_sync().into_iter().filter(|other| *other != node);
+            others.count() * 2 > report.voters().count()
+        })
     }
 
     /// The replication status of a range's copy on a node.

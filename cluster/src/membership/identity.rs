@@ -1,5 +1,7 @@
 //! What the peer code knows of this node and the others, published from the catalog.
 
+use super::discovery;
+use super::gossip::Gossip;
 use crate::catalog::{Catalog, CatalogState};
 use crate::ids::NodeId;
 use crate::peer::{NodeStatus, Peers};
@@ -28,6 +30,13 @@ pub struct Identity {
     /// The catalog with the node's own log applied, which may contain uncommitted entries. Removed once the catalog has
     /// caught up.
     expected: Arc<Mutex<Option<CatalogState>>>,
+    pub(super) gossip: Gossip,
+    /// Addresses at which members may be, besides the declared ones.
+    pub(super) seeds: Arc<[String]>,
+    /// The addresses according to the catalog.
+    pub(super) declared: Arc<Mutex<BTreeMap<NodeId, String>>>,
+    /// The members that were found elsewhere.
+    pub(super) moved: watch::Sender<BTreeMap<NodeId, String>>,
 }
 
 impl Identity {
@@ -39,9 +48,19 @@ impl Identity {
             node_status: watch::Sender::default(),
             addresses: watch::Sender::default(),
             expected: Arc::default(),
+            gossip: Gossip::default(),
+            seeds: Arc::default(),
+            declared: Arc::default(),
+            moved: watch::Sender::default(),
         };
         identity.publish(&CatalogState::default(), &BTreeMap::new());
         identity
+    }
+
+    /// Looks for members that don't answer at these addresses, `host:port`, too.
+    pub fn with_seeds(self, seeds: &[String]) -> Self {
+        let seeds = seeds.into();
+        Self { seeds, ..self }
     }
 
     /// The status of this node in its store.
@@ -65,17 +84,25 @@ impl Identity {
 
     /// Keeps status and addresses up to date, in its own task. Ends when the catalog does.
     pub async fn follow(self, catalog: Catalog, peers: Peers) {
-        let mut changed = catalog.changed();
+        tokio::select! {
+            () = self.follow_catalog(&catalog, &peers) => {}
+            never = discovery::run(&self, &peers) => match never {},
+        }
+    }
+
+    async fn follow_catalog(&self, catalog: &Catalog, peers: &Peers) {
+        let (mut changed, mut moved) = (catalog.changed(), self.moved.subscribe());
         let mut found = BTreeMap::new();
         let mut pause = Duration::ZERO;
         loop {
             let sought = self.publish(&catalog.view(), &found);
             let look = async {
                 tokio::time::sleep(pause).await;
-                look(&peers, &sought).await
+                look(peers, &sought).await
             };
             tokio::select! {
                 changed = changed.changed() => if changed.is_err() { return },
+                _ = moved.changed() => {}
                 seen = look, if !sought.is_empty() => (found, pause) = (seen, AGAIN),
             }
         }
@@ -102,6 +129,17 @@ impl Identity {
                 }
             }
         }
+        let before = std::mem::replace(&mut *self.declared.lock(), addresses.clone());
+        self.moved.send_if_modified(|moved| {
+            // A new declaration replaces what was found.
+            moved.retain(|node, at| {
+                addresses
+                    .get(node)
+                    .is_some_and(|now| now != at && before.get(node) == Some(now))
+            });
+            addresses.extend(moved.clone());
+            false
+        });
         set(&self.node_status, now);
         set(&self.addresses, Arc::new(addresses));
         sought
@@ -211,9 +249,7 @@ mod tests {
         );
 
         let node_status = Identity::new(TWO, None).node_status();
-        let serving = PeerServer::new(TWO, node_status, LeadershipFeed::default())
-            .serve(listener, &Transport::Plain)
-            .unwrap();
+        let serving = PeerServer::new(TWO, node_status, LeadershipFeed::default()).serve(listener, &Transport::Plain);
         let found = look(&peers, &sought).await;
         assert_eq!(found, sought);
         identity.publish(&before, &found);

@@ -3,8 +3,8 @@
 use super::gossip::{Gossip, SILENT_AFTER};
 use super::identity::Addresses;
 use super::run::StoreHandles;
-use crate::ids::NodeId;
-use crate::peer::{LeaderReport, PeerError, Peers};
+use crate::ids::{NodeId, SYSTEM_RANGE};
+use crate::peer::{LeaderReport, PeerError};
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -32,13 +32,8 @@ pub(super) async fn listen(
         for node in members.keys().copied() {
             subscriptions.entry(node).or_insert_with(|| {
                 let mut tasks = JoinSet::new();
-                tasks.spawn(follow_leaders(store.clone(), node));
-                tasks.spawn(follow_status(
-                    store.peers.clone(),
-                    gossip.clone(),
-                    dropped.clone(),
-                    node,
-                ));
+                tasks.spawn(follow_leaders(store.clone(), gossip.clone(), node));
+                tasks.spawn(follow_status(store.clone(), gossip.clone(), dropped.clone(), node));
                 tasks
             });
         }
@@ -50,7 +45,7 @@ pub(super) async fn listen(
 
 /// Feeds a member's reports of leaders to the routing table, for ever. A broken stream may mean that the process has
 /// ended.
-async fn follow_leaders(store: StoreHandles, node: NodeId) {
+async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     let StoreHandles {
         host, peers, routes, ..
     } = store;
@@ -67,8 +62,12 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
             routes.member_answers(node);
             host.member_answers(node).await;
             while let Some(leaders) = reports.next().await {
-                let hear = |news: LeaderReport| routes.hear(news.range, news.term, news.leader);
-                leaders?.into_iter().for_each(hear);
+                for LeaderReport { range, term, leader } in leaders? {
+                    routes.hear(range, term, leader);
+                    if let (Some(range), Some(leader)) = (host.range(range), leader) {
+                        range.hear_of_leader(term, leader);
+                    }
+                }
             }
             Ok::<_, PeerError>(())
         };
@@ -78,6 +77,7 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
             tracing::warn!(peer = %node, error, "a peer does not answer");
         }
         if listened && peers.has_ended(node).await {
+            gossip.set_ended(node);
             routes.member_ended(node);
             host.member_ended(node).await;
         }
@@ -87,13 +87,17 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
 
 /// Stores a member's status reports, for ever. A dropped node no longer receives the catalog, so it learns of its
 /// removal here.
-async fn follow_status(peers: Peers, gossip: Gossip, dropped: watch::Sender<bool>, node: NodeId) {
+async fn follow_status(store: StoreHandles, gossip: Gossip, dropped: watch::Sender<bool>, node: NodeId) {
     loop {
         let reports = async {
-            let mut reports = pin!(peers.watch_status(node).await?);
+            let mut reports = pin!(store.peers.watch_status(node).await?);
             // A silent member is contacted anew.
             while let Ok(Some(report)) = timeout(SILENT_AFTER, reports.next()).await {
-                gossip.put(node, report?);
+                let report = report?;
+                if report.led.contains_key(&SYSTEM_RANGE) {
+                    store.catalog.hear(report.catalog);
+                }
+                gossip.put(node, report);
             }
             Ok::<_, PeerError>(())
         };

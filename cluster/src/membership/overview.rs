@@ -40,19 +40,12 @@ pub struct Overview {
 
 pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Vec<Overview> {
     let lags = |node| seen.replicas(node).map(|replica| replica.lag_entries).max();
-    let load = |node: NodeId| {
-        seen.reports
-            .get(&node)
-            .filter(|_| seen.live.contains(&node))?
-            .load
-            .clone()
-    };
     let overview = |member: &Arc<Member>| Overview {
         member: member.clone(),
         state: member_state(state, member, me, seen),
         lag: member.node.and_then(lags).unwrap_or(0),
         leading: member.node.map_or(0, |node| seen.led(node)),
-        load: member.node.and_then(load),
+        load: member.node.and_then(|node| seen.load(node).cloned()),
     };
     state.members().map(overview).collect()
 }

@@ -1,8 +1,9 @@
 //! The control loop of membership on this node.
 
-use super::adoption::Adoptions;
+use super::adoption::{Adoptions, is_replaceable};
 use super::changes::{CHANGE, Changes};
 use super::controller::{commands, range_goal, system_goal};
+use super::disks;
 use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, ReplicaReport, StatusReport};
 use super::identity::Identity;
 use super::listen::listen;
@@ -14,7 +15,7 @@ use crate::clock::{self, Clock};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::MemberLoad;
 use crate::peer::{Peers, SUPPORTED_STORE_VERSION};
-use crate::raft::{RangeHost, RangeProgress};
+use crate::raft::{DiskState, RangeHost, RangeProgress};
 use crate::routes::{MemberStatus, Routes};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,9 +74,9 @@ impl Membership {
     pub fn new(identity: Identity, reported: ReportedAddresses) -> Self {
         let membership = Self {
             inner: Arc::new(Inner {
+                gossip: identity.gossip.clone(),
                 identity,
                 reported,
-                gossip: Gossip::default(),
                 status_report: watch::Sender::default(),
                 wanted: watch::Sender::default(),
                 dropped: watch::Sender::default(),
@@ -85,7 +86,7 @@ impl Membership {
                 load: OnceLock::new(),
             }),
         };
-        membership.publish_status(&BTreeMap::new());
+        membership.publish_status(StatusReport::default());
         membership
     }
 
@@ -137,11 +138,26 @@ impl Membership {
         overview(state, self.me(), &self.inner.gossip.seen())
     }
 
-    /// Members with a recent report, and this node.
+    /// Members that run, as far as this node knows, and this node.
     pub fn live(&self) -> BTreeSet<NodeId> {
-        let mut live = self.inner.gossip.seen().live;
+        let mut live = self.inner.gossip.running();
         live.insert(self.me());
         live
+    }
+
+    /// Whether this node may give up its damaged folder now. The others must have a majority of all its ranges. Of
+    /// several members with damaged folders, the one with the lowest id goes first.
+    pub fn may_rejoin(&self, state: &CatalogState) -> bool {
+        let (me, seen, live) = (self.me(), self.inner.gossip.seen(), self.live());
+        let is_damaged = |node: &NodeId| seen.load(*node).is_some_and(|load| !load.damaged_folder.is_empty());
+        // Leaders notice only after a while that a member has left.
+        let all_run = state
+            .members()
+            .all(|member| member.node.is_some_and(|node| live.contains(&node)));
+        all_run
+            && !live.range(..me).any(is_damaged)
+            && seen.has_majority_without(SYSTEM_RANGE, me)
+            && is_replaceable(state, &seen, me).is_ok()
     }
 
     /// Whether a range has settled without this node, so that its local data is no longer needed. The catalog must
@@ -160,7 +176,7 @@ impl Membership {
         self.inner.stopping.store(true, Ordering::Relaxed);
         let led = led(store, self.me());
         // Reported first, so that no other member gives leadership back.
-        self.publish_status(&led);
+        self.publish_status(report_of(store, &led));
         join_all(led.into_keys().map(|range| self.transfer_leadership_of(store, range))).await;
     }
 
@@ -171,7 +187,7 @@ impl Membership {
             let seen = self.inner.gossip.seen();
             let mut voters = replicas(&progress, &store.catalog.view(), &seen);
             voters.retain(|node, replica| {
-                let is_there = replica.heard && !replica.stopping && seen.live.contains(node);
+                let is_there = replica.heard && !replica.declines && seen.live.contains(node);
                 *node != self.me() && replica.voter && is_there
             });
             if voters.is_empty() {
@@ -195,23 +211,20 @@ impl Membership {
         }
     }
 
-    /// Publishes this node's status report.
-    fn publish_status(&self, led: &BTreeMap<RangeId, RangeProgress>) {
+    /// Completes this node's status report, and publishes it.
+    fn publish_status(&self, of_store: StatusReport) {
         let inner = &*self.inner;
         let status_report = StatusReport {
             client_addresses: inner.reported.clone(),
-            led: led
-                .iter()
-                .map(|(range, progress)| (*range, RangeReport::of(progress)))
-                .collect(),
             stopping: inner.stopping.load(Ordering::Relaxed),
             supported_store_version: SUPPORTED_STORE_VERSION,
             clock_ms: clock::own_ms(),
-            join_errors: match led.contains_key(&SYSTEM_RANGE) {
+            join_errors: match of_store.led.contains_key(&SYSTEM_RANGE) {
                 true => inner.adoptions.join_errors(),
                 false => BTreeMap::new(),
             },
             load: inner.load.get().map(|load| load()),
+            ..of_store
         };
         inner.clock.compare(&inner.gossip.clocks(self.me()));
         inner.gossip.put(self.me(), status_report.clone());
@@ -225,7 +238,10 @@ impl Membership {
             true => MemberStatus::default(),
             false => {
                 let seen = self.inner.gossip.seen_within(HIDDEN_AFTER);
-                status(&state, self.me(), &seen, started.elapsed() < HIDDEN_AFTER)
+                MemberStatus {
+                    moved: self.inner.identity.moved.borrow().clone(),
+                    ..status(&state, self.me(), &seen, started.elapsed() < HIDDEN_AFTER)
+                }
             }
         });
     }
@@ -248,6 +264,11 @@ impl Membership {
             let is_alone = self.is_alone(&state);
             if is_alone {
                 self.inner.clock.believe();
+                store
+                    .host
+                    .running_ranges()
+                    .iter()
+                    .for_each(|range| range.set_lacks_space(false));
                 let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
                 if let Some(raise) = raise.filter(|_| proposals.is_empty()) {
                     proposals.spawn(propose(store.catalog.clone(), vec![raise]));
@@ -270,9 +291,21 @@ impl Membership {
         let me = self.me();
         let state = store.catalog.view();
         let led = led(store, me);
-        self.publish_status(&led);
+        self.publish_status(report_of(store, &led));
         let seen = inner.gossip.seen();
+        for range in store.host.running_ranges() {
+            range.set_lacks_space(disks::lacks_space(&seen, range.id()));
+            if seen.disk(me) == DiskState::Slow && range.leadership().borrow().leader != Some(me) {
+                range.abandon_commands();
+            }
+        }
         for (range, progress) in &led {
+            let replicas = replicas(progress, &state, &seen);
+            if let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
+                changes.hurry(*range);
+                changes.consider(&store.host, *range, Step::Transfer(successor));
+                continue;
+            }
             let goal = match *range {
                 SYSTEM_RANGE => {
                     let mut known = inner.adoptions.met();
@@ -285,7 +318,7 @@ impl Membership {
                 // A leader was lost in the joint phase of a change. Until it completes, the range needs the previous
                 // majority, too.
                 Some(voters) => Some(Step::Voters(voters.clone())),
-                None => goal.and_then(|goal| next_step(me, &goal, &replicas(progress, &state, &seen))),
+                None => goal.and_then(|goal| next_step(me, &goal, &replicas)),
             };
             if let Some(step) = step {
                 changes.consider(&store.host, *range, step);
@@ -316,6 +349,24 @@ async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
     }
 }
 
+/// The part of a status report that describes the ranges, the catalog and the disk.
+fn report_of(store: &StoreHandles, led: &BTreeMap<RangeId, RangeProgress>) -> StatusReport {
+    let mut digests = Vec::new();
+    for range in store.host.running_ranges() {
+        digests.extend(range.digests().into_iter().map(|digest| (range.id(), digest)));
+    }
+    StatusReport {
+        led: led
+            .iter()
+            .map(|(range, progress)| (*range, RangeReport::of(progress)))
+            .collect(),
+        disk: store.host.disk_state(),
+        catalog: store.catalog.view().progress(),
+        digests,
+        ..StatusReport::default()
+    }
+}
+
 fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
     let state = store.catalog.view();
     let ranges = state.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
@@ -333,7 +384,7 @@ fn replicas(progress: &RangeProgress, state: &CatalogState, seen: &ClusterView) 
             voter: report.voter,
             near: report.is_caught_up(),
             heard: report.heard,
-            stopping: seen.stopping(node),
+            declines: seen.stopping(node) || seen.disk(node) != DiskState::Sound,
             gone: !report.heard && state.is_banned(node),
         };
         (node, replica)

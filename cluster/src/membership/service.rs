@@ -2,7 +2,7 @@
 
 use super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::run::Membership;
-use crate::catalog::ReportedAddresses;
+use crate::catalog::{CatalogProgress, ReportedAddresses};
 use crate::clock;
 use crate::ids::{BrokerId, NodeId, RangeId};
 use crate::peer::proto::adoption_client::AdoptionClient;
@@ -11,6 +11,7 @@ use crate::peer::proto::gossip_client::GossipClient;
 use crate::peer::proto::gossip_server::{Gossip, GossipServer};
 use crate::peer::proto::{self, AdoptReply, AdoptRequest, HostPort, WatchStatusRequest, node_bytes, node_id};
 use crate::peer::{CallingNode, Class, PeerError, PeerServer, Peers};
+use crate::raft::{DiskState, StateDigest};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use std::time::Duration;
@@ -124,6 +125,7 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
         term: report.term,
         members: report.members.iter().map(replica).collect(),
     };
+    let digest = |&(RangeId(range), StateDigest { index, hash })| proto::RangeDigest { range, index, hash };
     proto::StatusReport {
         kafka: status_report
             .client_addresses
@@ -144,13 +146,28 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
             .map(|(member, why)| (member.0, why.clone()))
             .collect(),
         load: status_report.load.clone(),
+        disk: match status_report.disk {
+            DiskState::Sound => proto::DiskState::Sound,
+            DiskState::Full => proto::DiskState::Full,
+            DiskState::Slow => proto::DiskState::Slow,
+        }
+        .into(),
+        catalog_version: status_report.catalog.version,
+        rights_version: status_report.catalog.rights_version,
+        digests: status_report.digests.iter().map(digest).collect(),
     }
 }
 
 fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
-    if status_report.led.len() > MAX_RANGES {
+    if status_report.led.len().max(status_report.digests.len()) > MAX_RANGES {
         return Err(Status::invalid_argument("too many ranges in a status report"));
     }
+    let disk = match status_report.disk() {
+        proto::DiskState::Sound => DiskState::Sound,
+        proto::DiskState::Full => DiskState::Full,
+        proto::DiskState::Slow => DiskState::Slow,
+    };
+    let digest = |proto::RangeDigest { range, index, hash }| (RangeId(range), StateDigest { index, hash });
     let kafka = status_report.kafka.map(|at| match u16::try_from(at.port) {
         Ok(port) => Ok((at.host, port)),
         Err(_) => Err(Status::invalid_argument("a port must be below 65536")),
@@ -189,6 +206,12 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
             .map(|(member, why)| (BrokerId(member), why))
             .collect(),
         load: status_report.load,
+        disk,
+        catalog: CatalogProgress {
+            version: status_report.catalog_version,
+            rights_version: status_report.rights_version,
+        },
+        digests: status_report.digests.into_iter().map(digest).collect(),
     })
 }
 
@@ -210,6 +233,18 @@ mod tests {
             members: [(NodeId(1), report), (NodeId(u128::MAX), ReplicaReport::default())].into(),
         };
         let full = StatusReport {
+            disk: DiskState::Slow,
+            catalog: CatalogProgress {
+                version: 9,
+                rights_version: 7,
+            },
+            digests: vec![(
+                RangeId(3),
+                StateDigest {
+                    index: 5,
+                    hash: u64::MAX,
+                },
+            )],
             client_addresses: ReportedAddresses {
                 kafka: Some(("fd00::1".into(), 9092)),
                 serve: Some("db:9080".into()),

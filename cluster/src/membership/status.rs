@@ -1,8 +1,10 @@
 //! Derives which members are alive and in sync from their status reports.
 
+use super::disks;
 use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, MemberPhase};
 use crate::ids::{NodeId, SYSTEM_RANGE};
+use crate::raft::DiskState;
 use crate::routes::{MemberStatus, NoMajority};
 
 /// The status of all members as `me` knows it. During the start (`starting`), members without a report count as alive.
@@ -13,11 +15,19 @@ pub(super) fn status(state: &CatalogState, me: NodeId, seen: &ClusterView, start
         *node == me || heard.contains(node) || unknown
     };
     let ranges = state.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
-    let in_sync = ranges.filter_map(|range| Some((range, seen.range(range)?.in_sync())));
+    let in_sync = ranges.filter_map(|range| {
+        let mut in_sync = seen.range(range)?.in_sync();
+        let leads = |node: NodeId| seen.recent(node).is_some_and(|report| report.led.contains_key(&range));
+        in_sync.retain(|node| seen.disk(*node) == DiskState::Sound || leads(*node));
+        Some((range, in_sync))
+    });
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(|n| !alive(n)).collect(),
         in_sync: Some(in_sync.collect()),
         no_majority: no_majority(state, seen, alive),
+        steps_back: disks::steps_back(state, seen, me),
+        diverged: disks::diverged(seen),
+        moved: Default::default(),
     }
 }
 

@@ -37,8 +37,8 @@ pub struct Replica {
     pub near: bool,
     /// Whether it answered recently.
     pub heard: bool,
-    /// Whether it reports that it is stopping. It then must not get leadership or a vote.
-    pub stopping: bool,
+    /// Whether it is stopping, or its disk is full or slow. It then must not get leadership or a vote.
+    pub declines: bool,
     /// Whether it is banned and silent. It will never vote again.
     pub gone: bool,
 }
@@ -46,7 +46,7 @@ pub struct Replica {
 impl Replica {
     /// Whether it may become a voter, or lead.
     pub fn ready(&self) -> bool {
-        self.heard && self.near && !self.stopping
+        self.heard && self.near && !self.declines
     }
 }
 
@@ -130,7 +130,7 @@ mod tests {
             voter,
             near,
             heard,
-            stopping: false,
+            declines: false,
             gone: false,
         }
     }
@@ -272,14 +272,14 @@ mod tests {
         assert_eq!(next_step(sim.me, &goal([2], 2), &sim.members), None);
     }
 
-    /// Regression test: a stopping member got leadership back while it closed its connections.
+    /// Regression test: a declines member got leadership back while it closed its connections.
     #[test]
-    fn leadership_is_not_transferred_to_a_stopping_member() {
+    fn leadership_is_not_transferred_to_a_declines_member() {
         let mut sim = Sim::of([1, 2]);
         let two = sim.members.get_mut(&NodeId(2)).unwrap();
-        two.stopping = true;
+        two.declines = true;
         assert_eq!(next_step(sim.me, &goal([1, 2], 2), &sim.members), None);
-        sim.members.get_mut(&NodeId(2)).unwrap().stopping = false;
+        sim.members.get_mut(&NodeId(2)).unwrap().declines = false;
         assert_eq!(
             next_step(sim.me, &goal([1, 2], 2), &sim.members),
             Some(Step::Transfer(NodeId(2)))

@@ -57,7 +57,7 @@ pub fn reset_anchor(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(), Meta
 }
 
 /// Verifies all pages and rows, and changes nothing.
-fn verify(files: &Arc<dyn FileSystem>, path: &Path) -> Result<Option<Summary>, MetaError> {
+pub(super) fn verify(files: &Arc<dyn FileSystem>, path: &Path) -> Result<Option<Summary>, MetaError> {
     let file = Overlay::new(files.clone()).open(path)?;
     let verify = || {
         let db = builder()

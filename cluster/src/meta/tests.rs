@@ -210,3 +210,14 @@ fn a_write_does_not_make_a_damaged_row_valid() {
         assert!(matches!(damaged, Err(MetaError::Corrupt(_))), "{damage:?}");
     }
 }
+
+#[test]
+fn an_open_store_notices_that_its_file_is_outdated() {
+    let (files, path) = (MemoryFs::new(1), Path::new("/meta"));
+    let store = open(&files).unwrap();
+    let earlier = fs::read(&files, path, u64::MAX).unwrap();
+    store.write(vec![Change::put("a", [1], [2])]).unwrap();
+    store.verify().unwrap();
+    fs::replace(&files, path, &earlier).unwrap();
+    assert!(matches!(store.verify(), Err(MetaError::Corrupt(_))));
+}

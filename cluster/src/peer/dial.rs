@@ -1,7 +1,9 @@
 //! The client side: addresses, connections, and errors.
 
 use super::caller_check::{AddIdentity, NodeStatus};
+use super::credentials::PeerCredentials;
 use crate::ids::NodeId;
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
@@ -10,11 +12,11 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity, ServerTlsConfig};
+use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 /// Time limit for a TCP connection and for a TLS handshake.
-const CONNECT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT: Duration = Duration::from_secs(2);
 /// Interval of keep-alive pings, and the time after which an unanswered one closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
 /// Pauses between checks whether a process has ended.
@@ -43,28 +45,12 @@ pub enum Class {
     Forward,
 }
 
-/// A node's certificate and key, and the certificate authority of the store. All PEM.
-#[derive(Clone)]
-pub struct PeerCredentials {
-    /// The node's certificate (chain), for server and client use.
-    pub certificate: Vec<u8>,
-    /// Its private key.
-    pub key: Vec<u8>,
-    /// Certificates of the store's authority.
-    pub authority: Vec<u8>,
-}
-
-impl std::fmt::Debug for PeerCredentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("PeerCredentials(..)")
-    }
-}
-
 /// The transport between peers.
 #[derive(Clone, Debug)]
 pub enum Transport {
-    /// Mutual TLS. The server's certificate must match the host of the dialled address.
-    Tls(PeerCredentials),
+    /// Mutual TLS. The server's certificate must match the host of the dialled address. The credentials may be replaced
+    /// at any time: new connections use the new ones.
+    Tls(Arc<ArcSwap<PeerCredentials>>),
     /// Plain text, for tests.
     #[cfg(any(test, feature = "testing"))]
     Plain,
@@ -74,29 +60,13 @@ pub enum Transport {
 }
 
 impl Transport {
-    /// The node's identity and the store's authority; `None` without TLS.
-    fn certificates(&self) -> Option<(Identity, Certificate)> {
+    /// The current credentials; `None` without TLS.
+    pub(super) fn credentials(&self) -> Option<Arc<PeerCredentials>> {
         match self {
-            Self::Tls(PeerCredentials {
-                certificate,
-                key,
-                authority,
-            }) => Some((Identity::from_pem(certificate, key), Certificate::from_pem(authority))),
+            Self::Tls(credentials) => Some(credentials.load_full()),
             #[cfg(any(test, feature = "testing"))]
             _ => None,
         }
-    }
-
-    fn client(&self, host: &str) -> Option<ClientTlsConfig> {
-        let (identity, authority) = self.certificates()?;
-        let config = ClientTlsConfig::new().domain_name(host).timeout(CONNECT);
-        Some(config.ca_certificate(authority).identity(identity))
-    }
-
-    pub(super) fn server(&self) -> Option<ServerTlsConfig> {
-        let (identity, authority) = self.certificates()?;
-        let config = ServerTlsConfig::new().client_auth_optional(false).timeout(CONNECT);
-        Some(config.client_ca_root(authority).identity(identity))
     }
 }
 
@@ -179,6 +149,8 @@ struct Inner {
 
 struct Link {
     address: String,
+    /// The channel reconnects with these.
+    credentials: Option<Arc<PeerCredentials>>,
     channel: PeerChannel,
 }
 
@@ -216,13 +188,17 @@ impl Peers {
         let inner = &*self.inner;
         let address = inner.addresses.borrow().get(&node).cloned();
         let address = address.ok_or(PeerError::NoAddress(node))?;
+        let credentials = inner.transport.credentials();
+        let is_current =
+            |link: &Link| link.credentials.as_ref().map(Arc::as_ptr) == credentials.as_ref().map(Arc::as_ptr);
         let mut links = inner.links.lock();
         match links.get(&(node, class)) {
-            Some(link) if link.address == address => Ok(link.channel.clone()),
+            Some(link) if link.address == address && is_current(link) => Ok(link.channel.clone()),
             _ => {
                 let channel = self.line(&address, Some(node), class)?;
                 let link = Link {
                     address,
+                    credentials,
                     channel: channel.clone(),
                 };
                 links.insert((node, class), link);
@@ -259,7 +235,8 @@ impl Peers {
         let host = host
             .strip_prefix('[')
             .map_or(host, |h| h.strip_suffix(']').unwrap_or(h));
-        let tls = self.inner.transport.client(host);
+        let credentials = self.inner.transport.credentials();
+        let tls = credentials.map(|credentials| credentials.client.clone().domain_name(host).timeout(CONNECT));
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| bad(error.to_string()))?

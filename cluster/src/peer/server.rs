@@ -1,16 +1,23 @@
 //! The server side: one listener, TLS, and the services of all modules that peers may call.
 
 use super::caller_check::{CallerCheck, NodeStatus};
-use super::dial::{FRAME, Transport, WINDOWS};
+use super::credentials::PeerCredentials;
+use super::dial::{CONNECT, FRAME, Transport, WINDOWS};
 use super::leadership::LeadershipFeed;
 use super::membership;
 use super::proto::membership_server::MembershipServer;
 use crate::ids::NodeId;
+use arc_swap::ArcSwap;
+use futures::{FutureExt, Stream, StreamExt};
 use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -32,13 +39,10 @@ const GIVEN_UP: usize = 10_000;
 /// Interval of keep-alive pings, and the time after which an unanswered one closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
 
-/// Why the server can't start.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The certificate, the key or the authority is invalid.
-    #[error("invalid certificate, key or authority for peer connections: {0}")]
-    Credentials(String),
-}
+/// Most TLS handshakes in progress. Further connections wait.
+const HANDSHAKES: usize = 1024;
+/// Pause after an error of the listener, such as too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The services for peers. Each module adds its own; then call [`PeerServer::serve`].
 pub struct PeerServer {
@@ -102,11 +106,7 @@ impl PeerServer {
     }
 
     /// Serves on `listener` until the returned handle is stopped or dropped.
-    pub fn serve(self, listener: TcpListener, transport: &Transport) -> Result<Serving, ServeError> {
-        let bad = |error: tonic::transport::Error| {
-            let source = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            ServeError::Credentials(source)
-        };
+    pub fn serve(self, listener: TcpListener, transport: &Transport) -> Serving {
         let mut server = Server::builder()
             .initial_stream_window_size(WINDOWS.0)
             .initial_connection_window_size(WINDOWS.1)
@@ -115,16 +115,19 @@ impl PeerServer {
             .http2_max_pending_accept_reset_streams(Some(GIVEN_UP))
             .http2_keepalive_interval(Some(KEEP_ALIVE.0))
             .http2_keepalive_timeout(Some(KEEP_ALIVE.1));
-        if let Some(tls) = transport.server() {
-            server = server.tls_config(tls).map_err(bad)?;
-        }
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let stop = CancellationToken::new();
         let stopped = stop.clone();
+        let (router, shutdown) = (server.add_routes(self.routes), stop.clone().cancelled_owned());
+        let served = match transport {
+            Transport::Tls(credentials) => {
+                let incoming = encrypted(incoming, credentials.clone());
+                router.serve_with_incoming_shutdown(incoming, shutdown).boxed()
+            }
+            #[cfg(any(test, feature = "testing"))]
+            _ => router.serve_with_incoming_shutdown(incoming, shutdown).boxed(),
+        };
         let task = tokio::spawn(async move {
-            let served = server
-                .add_routes(self.routes)
-                .serve_with_incoming_shutdown(incoming, stopped.clone().cancelled_owned());
             tokio::select! {
                 served = served => if let Err(error) = served {
                     tracing::error!(%error, "the peer server failed: peers can no longer reach this node");
@@ -135,8 +138,30 @@ impl PeerServer {
                 } => {}
             }
         });
-        Ok(Serving { stop, task })
+        Serving { stop, task }
     }
+}
+
+/// The connections whose TLS handshake succeeds. Each handshake uses the current credentials.
+fn encrypted(
+    incoming: TcpIncoming,
+    credentials: Arc<ArcSwap<PeerCredentials>>,
+) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
+    let handshakes = incoming.map(move |accepted| {
+        let acceptor = TlsAcceptor::from(credentials.load().server.clone());
+        async move {
+            let Ok(stream) = accepted else {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                return None;
+            };
+            let opened = tokio::time::timeout(CONNECT, acceptor.accept(stream)).await.ok()?;
+            opened
+                .inspect_err(|error| tracing::debug!(%error, "no TLS handshake with a peer"))
+                .ok()
+                .map(Ok)
+        }
+    });
+    handshakes.buffer_unordered(HANDSHAKES).filter_map(std::future::ready)
 }
 
 impl Serving {

@@ -31,11 +31,13 @@ impl Authority {
     pub fn credentials(&self) -> Transport {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".into(), "127.0.0.1".into()]).unwrap();
-        Transport::Tls(PeerCredentials {
-            certificate: params.signed_by(&key, &self.issuer).unwrap().pem().into_bytes(),
-            key: key.serialize_pem().into_bytes(),
-            authority: self.pem.clone().into_bytes(),
-        })
+        let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
+        let credentials = PeerCredentials::new(
+            certificate.as_bytes(),
+            key.serialize_pem().as_bytes(),
+            self.pem.as_bytes(),
+        );
+        Transport::Tls(Arc::new(arc_swap::ArcSwap::from_pointee(credentials.unwrap())))
     }
 }
 
@@ -63,7 +65,7 @@ async fn node(id: u128, transport: Transport, store: Option<Uuid>) -> Node {
     Node {
         id,
         address,
-        _serving: server.serve(listener, &transport).unwrap(),
+        _serving: server.serve(listener, &transport),
         peers: Peers::new(id, transport, node_status.subscribe(), addresses.subscribe()),
         node_status,
         addresses,

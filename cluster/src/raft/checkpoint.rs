@@ -1,7 +1,7 @@
 //! Schedules the checkpoints of a range: after a number of bytes, or some time after the first change. Purges the log
 //! behind them.
 
-use super::{HostConfig, Raft, SnapshotMeta};
+use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
 use crate::ids::NodeId;
 use crate::wal::{GroupLog, Wal};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -30,6 +30,8 @@ pub(super) struct ReplicaState {
     pub started: AtomicBool,
     /// Whether the range has a single voter, according to the entries applied so far.
     pub sole_voter: Arc<AtomicBool>,
+    /// The last periodic digest, and that of the last checkpoint.
+    pub digests: parking_lot::Mutex<[Option<StateDigest>; 2]>,
     /// Cancelled when the range stops. The machine's data is not written any more.
     pub stop: CancellationToken,
     /// Why this node no longer writes.
@@ -51,6 +53,7 @@ impl ReplicaState {
             floor: watch::Sender::default(),
             started: AtomicBool::default(),
             sole_voter: Arc::default(),
+            digests: parking_lot::Mutex::default(),
             stop,
             fatal,
         }

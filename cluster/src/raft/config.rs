@@ -28,8 +28,9 @@ pub struct HostConfig {
     /// its limit. Ranges without other members keep nothing, and neither does any range on a full disk. Default 256
     /// MiB.
     pub keep_bytes: u64,
-    /// Most bytes per second fetched to catch up, all ranges together. Protects client requests. Default 64 MiB.
-    pub fetch_rate: u64,
+    /// Most bytes per second fetched to catch up, all ranges together. A limit protects client requests, but a
+    /// member never catches up with a store that is written faster. Default: no limit.
+    pub fetch_rate: Option<u64>,
     /// Bytes of commands that one range holds between submission and answer. Default 64 MiB.
     pub in_flight_bytes: usize,
 }
@@ -44,7 +45,7 @@ impl Default for HostConfig {
             checkpoint_interval: Duration::from_secs(30),
             log_span: 512 << 20,
             keep_bytes: 256 << 20,
-            fetch_rate: 64 << 20,
+            fetch_rate: None,
             in_flight_bytes: 64 << 20,
         }
     }
@@ -71,7 +72,8 @@ impl HostConfig {
             enable_pre_vote: Some(true),
             // A restarted leader must win a new term. The first entry of that term then confirms what is committed.
             enable_leader_restore: Some(false),
-            allow_log_reversion: Some(false),
+            // A follower whose log has become shorter gets the entries again.
+            allow_log_reversion: Some(true),
             quorum_loss_probe_interval: Some(election_timeout_max.saturating_mul(3)),
             ..Config::default()
         };

@@ -5,7 +5,7 @@ use super::net::{FetchRateLimit, Fetcher, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, leadership, range::Range};
-use crate::fs::FileSystem;
+use crate::fs::{FileSystem, WriteTimer};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::{BulkSource, Machine};
 use crate::peer::{LeadershipFeed, Peers};
@@ -88,6 +88,7 @@ pub(super) struct Inner {
     running: Mutex<BTreeMap<RangeId, Running>>,
     /// Publishes members whose process has ended.
     pub ended: broadcast::Sender<NodeId>,
+    pub write_timers: Mutex<Vec<Arc<WriteTimer>>>,
     _watcher: JoinSet<()>,
 }
 
@@ -160,6 +161,7 @@ impl RangeHost {
                 fatal,
                 running: Mutex::default(),
                 ended: broadcast::Sender::new(16),
+                write_timers: Mutex::default(),
                 _watcher: watcher,
             }),
         })
@@ -187,7 +189,7 @@ impl RangeHost {
         self.inner.running.lock().get(&id).map(|running| running.range.clone())
     }
 
-    pub(super) fn running_ranges(&self) -> Vec<Range> {
+    pub(crate) fn running_ranges(&self) -> Vec<Range> {
         let running = self.inner.running.lock();
         running.values().map(|running| running.range.clone()).collect()
     }
@@ -238,7 +240,8 @@ impl RangeHost {
             inner.fatal.clone(),
         ));
         let bulk = machine.bulk();
-        let fetcher = Fetcher::new(id, inner.peers.clone(), inner.fetch_rate.clone(), state.stop.clone());
+        let (pace, wal) = (inner.fetch_rate.clone(), inner.log.wal.clone());
+        let fetcher = Fetcher::new(id, inner.peers.clone(), pace, wal, state.stop.clone());
         let position = checkpoint.unwrap_or_default();
         let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher);
         let network = Network {
@@ -333,6 +336,11 @@ impl RangeHost {
     /// The large batches that stay in the files of the write-ahead log.
     pub fn extents(&self) -> Arc<wal::Extents> {
         self.inner.log.wal.extents()
+    }
+
+    /// The write-ahead log.
+    pub fn wal(&self) -> Arc<Wal> {
+        self.inner.log.wal.clone()
     }
 
     /// Bytes of the write-ahead log on disk, from the oldest entry that is still needed.

@@ -1,10 +1,11 @@
 //! The handle of one Raft group: submits commands in order and publishes leadership.
 
 use super::checkpoint::ReplicaState;
+use super::state_machine::StateDigest;
 use super::{Raft, Types};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
-use crate::wal::Wal;
+use crate::wal::{Space, Wal};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
@@ -15,9 +16,9 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
 /// The longest command, in bytes. Several times what the client ports accept.
@@ -103,6 +104,12 @@ struct Inner {
     capacity: usize,
     /// `applied()` at the moment when the range was last found stalled.
     stalled_at: AtomicU64,
+    /// Whether too few voters have space for a majority.
+    lacks_space: AtomicBool,
+    /// The last term in which another member is known to have replaced this node as the leader.
+    replaced_in: AtomicU64,
+    /// Ends the waits for the answers to commands.
+    abandoned: Notify,
 }
 
 impl Range {
@@ -119,6 +126,9 @@ impl Range {
                 free_capacity: Arc::new(Semaphore::new(capacity)),
                 capacity,
                 stalled_at: AtomicU64::new(u64::MAX),
+                lacks_space: AtomicBool::default(),
+                replaced_in: AtomicU64::default(),
+                abandoned: Notify::new(),
             }),
         }
     }
@@ -129,7 +139,43 @@ impl Range {
 
     pub(super) fn publish(&self, now: Leadership) {
         let leadership = &self.inner.leadership;
-        leadership.send_if_modified(|was| std::mem::replace(was, now) != now);
+        leadership.send_if_modified(|was| {
+            let is_outdated = now.here && now.term < self.inner.replaced_in.load(Relaxed);
+            !is_outdated && std::mem::replace(was, now) != now
+        });
+    }
+
+    /// Reports that another member leads in `term`. Raft tells of a new leader only once its vote is on disk, and the
+    /// disk may hang.
+    pub(crate) fn hear_of_leader(&self, term: u64, leader: NodeId) {
+        self.inner.leadership.send_if_modified(|now| {
+            let is_replaced = now.here && now.term < term && leader != *self.raft().node_id();
+            if is_replaced {
+                self.inner.replaced_in.store(term, Relaxed);
+                let (leader, here) = (Some(leader), false);
+                *now = Leadership { leader, term, here };
+            }
+            is_replaced
+        });
+    }
+
+    /// Answers all waiting commands with [`ProposeError::Unknown`], so that their clients turn to the new leader.
+    pub(crate) fn abandon_commands(&self) {
+        self.inner.abandoned.notify_waiters();
+    }
+
+    /// Sets whether too few voters have space for a majority. The leader then refuses records.
+    pub(crate) fn set_lacks_space(&self, lacks: bool) {
+        self.inner.lacks_space.store(lacks, Relaxed);
+    }
+
+    pub(super) fn lacks_space(&self) -> bool {
+        self.inner.lacks_space.load(Relaxed)
+    }
+
+    /// The digests of this copy's state at a few recent indexes.
+    pub(crate) fn digests(&self) -> Vec<StateDigest> {
+        self.inner.state.digests.lock().iter().flatten().copied().collect()
     }
 
     /// Refuses further commands and wakes all waiting callers.
@@ -160,7 +206,8 @@ impl Range {
             return Err(ProposeError::Unknown("the command is too long"));
         }
         inner.check_leads()?;
-        if !inner.wal.admits(!command.parts.is_empty()) {
+        let has_records = !command.parts.is_empty();
+        if !inner.wal.admits(has_records) || has_records && self.lacks_space() {
             return Err(ProposeError::NoSpace);
         }
         let bytes = inner.acquire_capacity(size).await?;
@@ -184,9 +231,9 @@ impl Range {
         let _ = self.raft().trigger().snapshot().await;
     }
 
-    /// Free disk space below which records are refused, in bytes.
-    pub fn headroom(&self) -> u64 {
-        self.inner.wal.space().headroom
+    /// The free space of this node's disk.
+    pub fn space(&self) -> Space {
+        self.inner.wal.space()
     }
 
     /// The range's voters and learners, as far as this node knows.
@@ -280,7 +327,12 @@ impl Inner {
 }
 
 async fn wait(inner: Arc<Inner>, answer: oneshot::Receiver<ClientWriteResult<Types>>) -> Result<Applied, ProposeError> {
-    match answer.await {
+    let answer = tokio::select! {
+        biased;
+        answer = answer => answer,
+        () = inner.abandoned.notified() => return Err(ProposeError::Unknown("this node's disk is too slow")),
+    };
+    match answer {
         Ok(Ok(response)) => Ok(Applied {
             index: response.log_id.index,
             answer: response.data,

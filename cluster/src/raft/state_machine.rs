@@ -26,7 +26,19 @@ const RUN: usize = 1024;
 /// machine gets them without their location, and copies them.
 const DISK_WAIT: Duration = Duration::from_secs(1);
 
+/// Busy copies take their checkpoints at different indexes. So all take a digest at the multiples of this one, too.
+const DIGEST_INTERVAL: u64 = 1 << 16;
+
 const MARKER_VERSION: u32 = 1;
+
+/// A hash of a copy's state. All copies of a range have the same at the same index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateDigest {
+    /// The last applied entry.
+    pub index: u64,
+    /// See [`Machine::digest`].
+    pub hash: u64,
+}
 
 /// What a checkpoint covers. The machine stores it, as JSON.
 #[derive(Serialize, Deserialize)]
@@ -86,7 +98,20 @@ impl StateMachine {
             broken: false,
         };
         this.set_position(position);
+        this.take_digest();
         this
+    }
+
+    fn take_digest(&mut self) {
+        let Some(index) = self.position.last_log_id.map(|applied| applied.index) else {
+            return;
+        };
+        if self.position.last_membership.nodes().nth(1).is_some()
+            && let Ok(Some(hash)) = self.catch_panic(|machine| machine.digest())
+        {
+            let slot = usize::from(!index.is_multiple_of(DIGEST_INTERVAL));
+            self.state.digests.lock()[slot] = Some(StateDigest { index, hash });
+        }
     }
 
     fn set_position(&mut self, position: SnapshotMeta) {
@@ -131,6 +156,9 @@ impl StateMachine {
             }),
         }
         self.position.last_log_id = Some(entry.log_id);
+        if at.index.is_multiple_of(DIGEST_INTERVAL) {
+            self.take_digest();
+        }
         Ok(answer)
     }
 
@@ -206,7 +234,10 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
         let marker = encode_marker(&self.position);
         let job = marker.and_then(|marker| self.catch_panic(|machine| machine.checkpoint(marker)));
-        self.state.unsaved.send_replace(0);
+        // A checkpoint that many bytes have caused is at an index of its own.
+        if self.state.unsaved.send_replace(0) < self.state.limit {
+            self.take_digest();
+        }
         Checkpointer {
             job: Mutex::new(Some(job)),
             position: self.position.clone(),
@@ -226,6 +257,7 @@ impl RaftStateMachine<Types> for StateMachine {
         write(&state, "the installation of a snapshot", job.flatten()).await?;
         *durable = Some(meta.clone());
         self.set_position(meta.clone());
+        self.take_digest();
         state.unsaved.send_replace(0);
         tracing::info!(applied = ?meta.last_log_id, bytes = size, "a snapshot from another member was installed");
         self.catch_panic(|machine| machine.applied())

@@ -13,6 +13,12 @@ pub struct MemberStatus {
     pub in_sync: Option<BTreeMap<RangeId, BTreeSet<NodeId>>>,
     /// Set while this node can't reach a majority of the catalog's voters.
     pub no_majority: Option<NoMajority>,
+    /// Whether this node's disk is full or slow, while those of most members are sound.
+    pub steps_back: bool,
+    /// The copies whose state differs from that of the other copies at the same index.
+    pub diverged: BTreeSet<(NodeId, RangeId)>,
+    /// The members that this node has found at another address than the declared one.
+    pub moved: BTreeMap<NodeId, String>,
 }
 
 /// Too few members are reachable to elect leaders or to store anything.

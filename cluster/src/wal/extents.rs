@@ -10,17 +10,22 @@
 //!
 //! A list is durable before a checkpoint refers to its extents, and Raft releases a segment only after that checkpoint.
 //! So a segment with needed extents is never reused, not even after a crash. A segment whose list is damaged is kept
-//! whole.
+//! whole, until the list is rebuilt from the partition logs.
 
 mod list;
+mod pinned;
+mod rebuild;
 mod sums;
 mod sweep;
+
+pub use list::Claim;
+pub use pinned::Pinned;
 
 use super::segment::WalSegment;
 use crate::fs::{File, FileSystem};
 use crate::ids::PartitionId;
 use crate::threads::WakeSignal;
-use list::{Claim, ListSum};
+use list::ListSum;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -66,6 +71,14 @@ struct ExtentState {
     released: BTreeMap<u64, String>,
     /// Partitions that need fewer extents than at the last sweep.
     trimmed: BTreeSet<PartitionId>,
+    /// Whether the file `sums` must be written, even without new claims.
+    sums_changed: bool,
+    /// New lists for released segments, which the sweeper has yet to write.
+    rebuilt: BTreeMap<u64, Vec<Claim>>,
+    /// Moved files that are mostly holes, with their lengths.
+    sparse: BTreeMap<u64, u64>,
+    /// Where [`Extents::pinned`] goes on among them.
+    next_sparse: u64,
     /// Oldest first.
     open: VecDeque<(u64, Arc<dyn File>)>,
     stopped: bool,
@@ -238,7 +251,7 @@ impl Extents {
     /// If the disk is full, the call may be repeated. Any other error is fatal.
     pub fn sync(&self) -> io::Result<()> {
         let unlisted = self.state.lock().unlisted.clone();
-        if unlisted.is_empty() {
+        if unlisted.is_empty() && !self.state.lock().sums_changed {
             return Ok(());
         }
         let (mut sums, mut lists) = (self.state.lock().sums(), Vec::new());
@@ -253,6 +266,7 @@ impl Extents {
             .map_err(io::Error::other)?;
         sums::write(&*self.fs, &self.dir, &sums)?;
         let state = &mut *self.state.lock();
+        state.sums_changed = false;
         for seq in unlisted.keys() {
             if let Some(file) = state.files.get_mut(seq) {
                 file.sum = sums[seq];
@@ -335,13 +349,6 @@ impl Extents {
         let mut claims = list::read(&*self.fs, &path, seq, sum)?;
         claims.truncate(sum.rows as usize);
         Ok(claims)
-    }
-
-    /// Reads all lists, and returns what is wrong with them. Blocks.
-    pub fn verify_lists(&self) -> Vec<io::Error> {
-        let segments: Vec<u64> = self.state.lock().files.keys().copied().collect();
-        let failed = |seq: u64| self.claims(seq).err().filter(|_| self.state.lock().is_claimed(seq));
-        segments.into_iter().filter_map(failed).collect()
     }
 }
 

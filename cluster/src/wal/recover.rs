@@ -13,6 +13,7 @@ use super::{GroupLogState, LogId, OpenError, WalConfig};
 use crate::anchor::{Anchor, AnchorPoint};
 use crate::fs::FileSystem;
 use crate::ids::RangeId;
+use crate::planted::{self, Bug};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -42,6 +43,9 @@ struct Replay {
 type UsedSegments = BTreeMap<u64, (SegmentHeader, Arc<WalSegment>)>;
 
 pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig) -> Result<Recovered, OpenError> {
+    if planted::has(Bug::ForgetsQuietly) {
+        let _ = reset_anchor(&*files, dir);
+    }
     let (used, spare) = find_segments(&*files, dir)?;
     let anchor = open_anchor(&*files, dir, &used)?;
     let anchored = anchor.point();
@@ -162,7 +166,7 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => None,
             Err(e) => return Err(e.into()),
         };
-        let segment = Arc::new(WalSegment { file, name });
+        let segment = WalSegment::new(file, name);
         let Some(header) = header else {
             if page[..RECORD_HEADER_LEN].iter().any(|byte| *byte != 0) {
                 headless.push(segment.clone());
@@ -232,6 +236,7 @@ fn read_segment(
         let batch = synced.next_multiple_of(PAGE as usize);
         segment.file.write_all_at(&bytes[batch..end], batch as u64)?;
     }
+    segment.set_durable(end as u32, chain);
     Ok(WalTail {
         seq,
         segment: segment.clone(),
@@ -242,7 +247,7 @@ fn read_segment(
 }
 
 /// The offset, header and body of the record after one that ends at `end`. `expected`: its segment, chain and salt.
-fn next_record(bytes: &[u8], end: usize, expected: SegmentHeader) -> Option<(usize, RecordHeader, &[u8])> {
+pub(super) fn next_record(bytes: &[u8], end: usize, expected: SegmentHeader) -> Option<(usize, RecordHeader, &[u8])> {
     // A batch may end anywhere; the next one begins at a page boundary.
     let places = [format::align(end as u64) as usize, end.next_multiple_of(PAGE as usize)];
     places.into_iter().find_map(|at| {

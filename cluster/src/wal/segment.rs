@@ -41,9 +41,24 @@ pub struct Space {
 pub(super) struct WalSegment {
     pub file: Arc<dyn File>,
     pub name: String,
+    /// The end of its last durable record, and that record's checksum.
+    durable: Mutex<(u32, u32)>,
 }
 
 impl WalSegment {
+    pub fn new(file: Arc<dyn File>, name: String) -> Arc<Self> {
+        let durable = Mutex::default();
+        Arc::new(Self { file, name, durable })
+    }
+
+    pub fn durable(&self) -> (u32, u32) {
+        *self.durable.lock()
+    }
+
+    pub fn set_durable(&self, end: u32, chain: u32) {
+        *self.durable.lock() = (end, chain);
+    }
+
     pub fn read_all(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.file.len()? as usize];
         self.file.read_exact_at(&mut bytes, 0)?;
@@ -52,8 +67,8 @@ impl WalSegment {
 }
 
 pub(super) struct Segments {
-    files: Arc<dyn FileSystem>,
-    dir: PathBuf,
+    pub files: Arc<dyn FileSystem>,
+    pub dir: PathBuf,
     config: WalConfig,
     /// In use, by seq.
     live: RwLock<BTreeMap<u64, Arc<WalSegment>>>,
@@ -122,6 +137,11 @@ impl Segments {
         self.live.read().last_key_value().map_or(0, |(seq, _)| *seq)
     }
 
+    /// The seqs of the segments in use.
+    pub fn live_seqs(&self) -> Vec<u64> {
+        self.live.read().keys().copied().collect()
+    }
+
     pub fn live_count(&self) -> usize {
         self.live.read().len()
     }
@@ -142,6 +162,7 @@ impl Segments {
             Some(segment) => segment,
             None => self.create(false).inspect_err(|e| self.note_error(e))?,
         };
+        segment.set_durable(0, 0);
         self.extents.add_segment(seq, &segment);
         self.live.write().insert(seq, segment.clone());
         Ok(segment)
@@ -208,7 +229,11 @@ impl Segments {
 
     fn refresh_free_space(&self) {
         *self.last_check.lock() = Instant::now();
-        match self.files.volume_space(&self.dir) {
+        // The other folders may not exist yet.
+        let others = self.config.other_dirs.iter();
+        let others = others.filter_map(|dir| self.files.volume_space(dir).ok());
+        let fullest = |own| others.fold(own, |a, b| std::cmp::min_by_key(a, b, |space| space.free));
+        match self.files.volume_space(&self.dir).map(fullest) {
             Ok(VolumeSpace { free, size }) => {
                 self.size.store(size, Ordering::Relaxed);
                 self.free.store(free, Ordering::Release);
@@ -294,7 +319,7 @@ impl Segments {
             self.files.sync_dir(&self.dir)
         });
         match made {
-            Ok(()) => Ok(Arc::new(WalSegment { file, name })),
+            Ok(()) => Ok(WalSegment::new(file, name)),
             Err(error) => {
                 let _ = self.files.remove(&path);
                 Err(error)

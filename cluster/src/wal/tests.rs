@@ -19,6 +19,7 @@ fn small() -> WalConfig {
         live_segments: 6,
         cache_bytes: 4 << 10,
         headroom: 0,
+        other_dirs: Vec::new(),
     }
 }
 

@@ -63,7 +63,7 @@ impl WalTail {
 pub(super) struct Writer {
     shared: Arc<WalShared>,
     tail: WalTail,
-    anchor: Anchor,
+    pub anchor: Anchor,
     groups: BTreeMap<RangeId, DiskGroup>,
     /// The end of the batch, which is not yet written. Earlier pages of a long batch were written, but not synced.
     pages: Pages,
@@ -107,6 +107,13 @@ impl Writer {
             anchor,
             groups,
         };
+        if writer.tail.synced > 0 {
+            // After a power cut the anchor may be behind the end, which recovery has made durable.
+            match writer.anchor.advance(writer.tail.seq, writer.tail.synced) {
+                Err(error) if fs::is_full(&error) => {}
+                advanced => advanced?,
+            }
+        }
         // The states at the beginning of the segment may have been in a torn write.
         writer.put_beginning()?;
         if writer.tail.synced == 0 {
@@ -124,6 +131,8 @@ impl Writer {
             std::mem::take(&mut queue.jobs).into_iter()
         };
         while let Some(mut job) = jobs.next() {
+            // A job with large parts writes before the flush.
+            self.shared.timer.begin();
             let done = job.done.take();
             let added = self.add(job);
             self.done.extend(done);
@@ -241,12 +250,15 @@ impl Writer {
                 self.done.drain(..).for_each(|done| done(Ok(())));
                 threads::sleep(Duration::from_millis(400));
             }
+            self.shared.timer.begin();
             self.pad(end.next_multiple_of(PAGE))?;
             self.write_pages(&[])?;
             let sync_begin = Instant::now();
             self.tail.segment.file.sync_data()?;
             self.tail.synced = end as u32;
+            self.tail.segment.set_durable(self.tail.synced, self.tail.chain);
             self.retry_while_full(|writer| writer.anchor.advance(writer.tail.seq, writer.tail.synced))?;
+            self.shared.timer.end(end - begin);
             let (write_time, sync_time) = (std::mem::take(&mut self.write_time), sync_begin.elapsed());
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
@@ -285,6 +297,8 @@ impl Writer {
                         return Err(error);
                     }
                     self.shared.wake.wait_for(&mut queue, RETRY);
+                    // A full disk is not a slow one.
+                    self.shared.timer.begin();
                 }
                 done => return done,
             }

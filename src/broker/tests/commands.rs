@@ -1,5 +1,6 @@
 //! Round trips of commands and answers; no input can harm the decoder.
 
+use crate::broker::command::PositionVerdict::{Changed, Moved, NoRoom};
 use crate::broker::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use crate::broker::{GroupMetadata, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
@@ -68,6 +69,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
                 namespace: NamespaceId(namespace),
                 reader,
                 changes,
+                max_bytes: namespace.into(),
             }
         }),
         any::<u64>().prop_map(|topic| RangeCommand::DropTopic(TopicId(topic))),
@@ -94,7 +96,7 @@ fn answer() -> impl Strategy<Value = RangeAnswer> {
     prop_oneof![
         vec(verdict(), 0..30).prop_map(RangeAnswer::Append),
         vec(proptest::option::of(0..=i64::MAX), 0..30).prop_map(RangeAnswer::TrimLogStart),
-        any::<bool>().prop_map(RangeAnswer::ChangePositions),
+        proptest::sample::select(&[Changed, Moved, NoRoom][..]).prop_map(RangeAnswer::ChangePositions),
         Just(RangeAnswer::DropTopic),
         Just(RangeAnswer::NotUnderstood),
     ]

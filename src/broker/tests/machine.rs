@@ -119,6 +119,7 @@ impl Node {
         let (wakeups, metrics) = (Arc::<Wakeups>::default(), Arc::<BrokerMetrics>::default());
         let stop = CancellationToken::new();
         let machine = PartitionMachine::open(MachineParts {
+            transfer_step_bytes: 1,
             range: RANGE,
             logs: logs.clone(),
             meta: meta.clone(),
@@ -222,6 +223,7 @@ fn stored(verdict: BatchVerdict) -> (i64, bool) {
 
 fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
     RangeCommand::ChangePositions {
+        max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "r".into(),
         changes: vec![PositionChange::Set(

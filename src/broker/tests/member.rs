@@ -102,7 +102,7 @@ impl TestMember {
         });
         catalog.forward_through(&forward);
         let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));
-        let serving = forward.serve(server).serve(listener, &Transport::Plain).unwrap();
+        let serving = forward.serve(server).serve(listener, &Transport::Plain);
         let broker = Broker::start(BrokerParts {
             node: id,
             catalog,

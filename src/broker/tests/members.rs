@@ -61,6 +61,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
         .await
         .unwrap();
     let machine = PartitionMachine::open(MachineParts {
+        transfer_step_bytes: 1 << 20,
         range: RANGE,
         logs: logs.clone(),
         meta,
@@ -73,7 +74,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
     let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let _serving = server.serve(listener, &Transport::Plain).unwrap();
+    let _serving = server.serve(listener, &Transport::Plain);
     addresses.send_modify(|addresses| {
         Arc::make_mut(addresses).insert(id, address);
     });

@@ -1,5 +1,6 @@
 //! Reader positions and groups' metadata.
 
+use crate::broker::command::PositionVerdict::Changed;
 use crate::broker::encoding::{BinaryValue, decode};
 use crate::broker::positions::Positions;
 use crate::broker::{GroupMetadata, Position, PositionChange, Reader};
@@ -47,7 +48,7 @@ fn offsets(positions: &Positions, reader: &str) -> Vec<(u64, u32, i64)> {
 #[test]
 fn a_condition_that_fails_leaves_everything_as_it_was() {
     let mut positions = Positions::default();
-    let mut change = |changes| positions.change(NAMESPACE, "r", changes, |_| false);
+    let mut change = |changes| positions.change(NAMESPACE, "r", changes, u64::MAX, |_| false) == Changed;
     assert!(change(vec![set_if(1, 0, None, 5)]));
     assert!(!change(vec![set_if(1, 0, None, 6)]), "somebody was there");
     assert!(!change(vec![set(1, 1, 9), set_if(1, 0, Some(4), 6)]));
@@ -60,10 +61,10 @@ fn a_condition_that_fails_leaves_everything_as_it_was() {
 fn changes_are_applied_in_order() {
     let mut positions = Positions::default();
     let changes = vec![set(1, 0, 5), PositionChange::DeleteAll, set(1, 1, 6), set(1, 1, 7)];
-    assert!(positions.change(NAMESPACE, "r", changes, |_| false));
+    assert_eq!(positions.change(NAMESPACE, "r", changes, u64::MAX, |_| false), Changed);
     assert_eq!(offsets(&positions, "r"), [(1, 1, 7)]);
     let delete = vec![PositionChange::Delete(partition(1, 1))];
-    assert!(positions.change(NAMESPACE, "r", delete, |_| false));
+    assert_eq!(positions.change(NAMESPACE, "r", delete, u64::MAX, |_| false), Changed);
     assert!(
         positions.readers(NAMESPACE).next().is_none(),
         "a reader without positions is none"
@@ -73,7 +74,7 @@ fn changes_are_applied_in_order() {
 #[test]
 fn a_groups_metadata_changes_only_from_the_expected_generation() {
     let mut positions = Positions::default();
-    let mut change = |changes| positions.change(NAMESPACE, "g", changes, |_| false);
+    let mut change = |changes| positions.change(NAMESPACE, "g", changes, u64::MAX, |_| false) == Changed;
     assert!(!change(vec![PositionChange::SetGroupIf(0, group(1))]), "there is none");
     assert!(change(vec![PositionChange::SetGroup(group(4)), set(1, 0, 5)]));
     assert!(!change(vec![
@@ -84,7 +85,7 @@ fn a_groups_metadata_changes_only_from_the_expected_generation() {
     let stored = positions.reader(NAMESPACE, "g").unwrap();
     assert_eq!(stored.group, Some(group(5)));
     assert_eq!((stored.positions.len(), stored.active_ms()), (1, 9));
-    let mut change = |changes| positions.change(NAMESPACE, "g", changes, |_| false);
+    let mut change = |changes| positions.change(NAMESPACE, "g", changes, u64::MAX, |_| false) == Changed;
     assert!(change(vec![PositionChange::Delete(partition(1, 0))]));
     assert!(change(vec![PositionChange::DeleteGroup]));
     assert!(positions.reader(NAMESPACE, "g").is_none());
@@ -93,8 +94,8 @@ fn a_groups_metadata_changes_only_from_the_expected_generation() {
 #[test]
 fn dropping_a_topic_removes_its_positions_for_good() {
     let mut positions = Positions::default();
-    positions.change(NAMESPACE, "both", vec![set(1, 0, 5), set(2, 0, 6)], |_| false);
-    positions.change(NAMESPACE, "one", vec![set(1, 0, 5)], |_| false);
+    positions.change(NAMESPACE, "both", vec![set(1, 0, 5), set(2, 0, 6)], u64::MAX, |_| false);
+    positions.change(NAMESPACE, "one", vec![set(1, 0, 5)], u64::MAX, |_| false);
     positions.take_changed();
     positions.drop_topic(TopicId(1));
     assert_eq!(offsets(&positions, "both"), [(2, 0, 6)]);
@@ -103,18 +104,25 @@ fn dropping_a_topic_removes_its_positions_for_good() {
     assert_eq!(positions.topics(), [TopicId(2)].into());
     let changed = positions.take_changed();
     assert_eq!(changed, [(NAMESPACE, "both".to_owned()), (NAMESPACE, "one".to_owned())]);
-    assert!(positions.change(NAMESPACE, "late", vec![set(1, 0, 5)], |t| t == TopicId(1)));
+    assert_eq!(
+        positions.change(NAMESPACE, "late", vec![set(1, 0, 5)], u64::MAX, |t| t == TopicId(1)),
+        Changed
+    );
     assert_eq!(offsets(&positions, "late"), []);
 }
 
 #[test]
 fn readers_are_separate_by_namespace_and_found_by_topic() {
     let mut positions = Positions::default();
-    positions.change(NAMESPACE, "a", vec![set(1, 0, 5), set(1, 7, 6), set(2, 0, 7)], |_| {
-        false
-    });
-    positions.change(NAMESPACE, "b", vec![set(1, 0, 8)], |_| false);
-    positions.change(NamespaceId(2), "a", vec![set(1, 0, 9)], |_| false);
+    positions.change(
+        NAMESPACE,
+        "a",
+        vec![set(1, 0, 5), set(1, 7, 6), set(2, 0, 7)],
+        u64::MAX,
+        |_| false,
+    );
+    positions.change(NAMESPACE, "b", vec![set(1, 0, 8)], u64::MAX, |_| false);
+    positions.change(NamespaceId(2), "a", vec![set(1, 0, 9)], u64::MAX, |_| false);
     let found = positions.in_topic(NAMESPACE, TopicId(1));
     let found: Vec<_> = found.iter().map(|(r, i, p)| (r.as_str(), *i, p.offset)).collect();
     assert_eq!(found, [("a", 0, 5), ("a", 7, 6), ("b", 0, 8)]);
@@ -129,10 +137,16 @@ fn encoded(positions: &Positions, namespace: NamespaceId, reader: &str) -> Optio
 #[test]
 fn changed_readers_are_reported_once_and_can_be_restored() {
     let mut positions = Positions::default();
-    positions.change(NAMESPACE, "a", vec![set(1, 0, 5), set(2, 3, 6)], |_| false);
-    positions.change(NAMESPACE, "b", vec![set(1, 0, 5)], |_| false);
-    positions.change(NAMESPACE, "b", vec![PositionChange::DeleteAll], |_| false);
-    positions.change(NAMESPACE, "g", vec![PositionChange::SetGroup(group(4))], |_| false);
+    positions.change(NAMESPACE, "a", vec![set(1, 0, 5), set(2, 3, 6)], u64::MAX, |_| false);
+    positions.change(NAMESPACE, "b", vec![set(1, 0, 5)], u64::MAX, |_| false);
+    positions.change(NAMESPACE, "b", vec![PositionChange::DeleteAll], u64::MAX, |_| false);
+    positions.change(
+        NAMESPACE,
+        "g",
+        vec![PositionChange::SetGroup(group(4))],
+        u64::MAX,
+        |_| false,
+    );
     let mut restored = Positions::default();
     for (namespace, reader) in positions.take_changed() {
         if let Some(encoded) = encoded(&positions, namespace, &reader) {

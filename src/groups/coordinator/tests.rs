@@ -33,6 +33,7 @@ fn at(group: &str, topic: Option<&Topic>) -> GroupAddress {
         group: Arc::from(group),
         scope: None,
         topic_namespace: topic.map(|t| t.namespace),
+        user: None,
     }
 }
 
@@ -465,13 +466,13 @@ async fn limits_on_groups_and_members_are_enforced() {
 /// Regression: commits for ever new groups filled the memory and the log of all members.
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_offsets_have_a_memory_limit() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(2)).await;
-    let config = GroupConfig {
-        max_offset_bytes: 900,
-        ..quick()
+    let config = crate::broker::BrokerConfig {
+        max_position_bytes: 1800,
+        ..Default::default()
     };
-    let groups = Coordinator::new(store.broker.clone(), config);
+    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
+    let topic = store.topic("orders", partitions(2)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
     let no_member = claim("", -1);
     let mut taken = Vec::new();
     for n in 0..20 {
@@ -736,4 +737,35 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
         assert_eq!((named.len(), &*named[0].group), (1, "g7"));
         assert_eq!(pages.next().await.unwrap(), None);
     }
+}
+
+/// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn other_readers_leave_room_for_new_groups() {
+    let config = crate::broker::BrokerConfig {
+        max_position_bytes: 10_000,
+        ..Default::default()
+    };
+    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let set = PositionChange::Set(
+        PartitionId {
+            topic: topic.id,
+            index: 0,
+        },
+        Default::default(),
+    );
+    let mut outcome = Ok(());
+    for n in 0..100 {
+        outcome = store
+            .broker
+            .change_positions(topic.namespace, &format!("reader {n}"), vec![set.clone()])
+            .await;
+    }
+    assert_eq!(outcome, Err(crate::broker::PositionError::NoRoom));
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    groups
+        .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))
+        .await
+        .unwrap();
 }

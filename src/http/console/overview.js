@@ -168,6 +168,8 @@ const details = (one) => h("section", { class: "panel", "aria-label": `Member ${
     ["Other members", one.at ?? "–"], ["Leads", plural(one.leading ?? 0, "range")],
     ["Lag", plural(one.lag ?? 0, "log entry", "log entries")],
     ["Roles", (one.roles ?? []).join(", ") || "none"], one.load && ["Memory", bytes(one.load.memory)],
+    one.load && ["Scrubber", `${one.load.scrub_percent} % of a round, ${plural(one.load.scrub_rounds, "round")} done`],
+    one.load && ["Segments", `${count(one.load.damaged_segments)} damaged, ${count(one.load.repaired_segments)} repaired`],
     one.load && ["Running for", duration(one.load.uptime)],
     one.load && ["Version", one.load.version], ["Broker id", one.broker], ["Node id", h("code", null, one.node)]));
 

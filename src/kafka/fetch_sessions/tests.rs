@@ -101,7 +101,7 @@ fn a_session_lives_by_its_epochs() {
         go_on(&sessions, id, 5, vec![], vec![]),
         Err(ResponseError::FetchSessionIdNotFound)
     );
-    assert_eq!(sessions.kept.lock().partitions, 0);
+    assert_eq!(sessions.kept.lock().bytes, 0);
 }
 
 /// Regression: the topic names of a session were slices of its requests, so each session kept a whole frame in memory.
@@ -147,7 +147,7 @@ fn a_fetch_that_is_dropped_takes_its_session_along() {
         go_on(&sessions, id, 2, vec![], vec![]),
         Err(ResponseError::FetchSessionIdNotFound)
     );
-    assert_eq!(sessions.kept.lock().partitions, 0);
+    assert_eq!(sessions.kept.lock().bytes, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,4 +229,24 @@ fn a_session_is_not_there_for_other_users() {
         let _ = sessions.begin(&other, id, -1, false, vec![topic("a", &[0])], vec![]);
     }
     assert!(sessions.begin(&user(1), id, 1, false, vec![], vec![]).is_ok());
+}
+
+#[test]
+fn topic_names_count_towards_the_memory_of_sessions() {
+    let sessions = FetchSessions::new(10_000);
+    let named = |len: usize| {
+        let name = |n| TopicName(StrBytes::from_string(format!("{n:0len$}")));
+        Vec::from_iter((0..1000).map(|n| topic("", &[]).with_topic(name(n))))
+    };
+    assert_eq!(start(&sessions, named(32_000)), None);
+    let kept = (0..1000).take_while(|_| start(&sessions, named(600)).is_some()).count();
+    assert!((1..MOST_BYTES / 600_000).contains(&kept), "{kept}");
+
+    let sessions = FetchSessions::new(1);
+    let number = start(&sessions, vec![topic("a", &[0])]).unwrap();
+    let long = named(32_000)
+        .swap_remove(0)
+        .with_partitions(vec![FetchPartition::default()]);
+    go_on(&sessions, number, 1, vec![long], vec![]).unwrap();
+    assert_eq!(sessions.kept.lock().bytes, 0, "a session that grows too much ends");
 }

@@ -81,6 +81,7 @@ pub(crate) fn address<'a>(
         group: Arc::from(group),
         scope,
         topic_namespace: touched,
+        user: call.subject.user_id(),
     })
 }
 

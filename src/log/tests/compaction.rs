@@ -12,7 +12,7 @@ type Row = (Offset, u8, Option<usize>);
 
 const HORIZON: i64 = 1_000_000;
 
-fn rules() -> Compaction {
+pub(super) fn rules() -> Compaction {
     Compaction {
         up_to: Offset::MAX,
         now_ms: 10_000,
@@ -336,6 +336,15 @@ fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_goo
         now_ms: HORIZON,
         ..rules
     };
+    // This pass does not see the tombstone, which an earlier one has marked as compacted.
+    compact(
+        &compacted,
+        &Compaction {
+            up_to: 2,
+            ..later.clone()
+        },
+    );
+    assert!(compacted.log(0).compacted_end() < 2);
     compact(&compacted, &later);
     assert_eq!(offsets(&compacted), [1, 3]);
 }

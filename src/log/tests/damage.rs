@@ -37,13 +37,6 @@ fn path(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
 }
 
-fn refusal(memory: &MemoryFs, at: &[(PartitionId, LogCheckpoint)]) -> String {
-    let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
-    let error = Logs::open(fs, config(DIR), at.iter().cloned()).err().unwrap();
-    assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
-    error.to_string()
-}
-
 #[test]
 fn damaged_batches_are_reported_and_never_served() {
     let memory = MemoryFs::new(1);
@@ -143,16 +136,27 @@ fn retention_by_time_works_with_a_damaged_index() {
 }
 
 #[test]
-fn missing_durable_bytes_fail_recovery() {
+fn missing_durable_bytes_are_reported_and_their_offsets_are_not_used_again() {
     let memory = MemoryFs::new(3);
-    let (_, at) = stored(&memory, 40);
-    let files = names(&memory, ".log");
-    let newest = files.last().unwrap();
-    let file = memory.open(&path(newest)).unwrap();
+    let (written, at) = stored(&memory, 40);
+    let (newest, last) = (names(&memory, ".log").pop().unwrap(), written.last().unwrap());
+    let assert_reported = || {
+        let logs = open(&memory.for_process(), &config(DIR), &at);
+        let log = logs.partition(id(0));
+        assert!(
+            log.read(last.base_offset, 0, true)
+                .err()
+                .unwrap()
+                .to_string()
+                .contains(&newest)
+        );
+        assert_eq!(log.log_end(), last.last_offset + 1);
+    };
+    let file = memory.open(&path(&newest)).unwrap();
     file.set_len(file.len().unwrap() - 1).unwrap();
-    assert!(refusal(&memory, &at).contains(newest));
-    memory.remove(&path(newest)).unwrap();
-    assert!(refusal(&memory, &at).contains(newest));
+    assert_reported();
+    memory.remove(&path(&newest)).unwrap();
+    assert_reported();
 }
 
 /// Regression: a log whose files were lost opened as if its records had been deleted.

@@ -219,3 +219,49 @@ fn a_segment_whose_list_lost_rows_before_its_release_is_kept_whole() {
         assert!(all(&store, 0) == written && all(&store, 1) == written);
     }
 }
+
+#[test]
+fn a_quiet_partition_does_not_keep_the_files_of_a_busy_one() {
+    let (memory, mut store) = Store::in_memory(1, 16 << 20);
+    for offset in 0..60 {
+        store.append(0, &numbered(offset, SIZE), offset);
+        store.append(1, &numbered(offset, LARGE), offset);
+    }
+    store.checkpoint();
+    release(&store);
+    assert!(store.logs.plan_relocations().is_empty(), "the files are in good use");
+    let quiet = all(&store, 1);
+    store.log(0).trim(60);
+    store.checkpoint();
+    eventually("the quiet partition has copied its batches", || {
+        for (log, offsets) in store.logs.plan_relocations() {
+            log.relocate(offsets, super::compaction::rules(), &|_| Ok(())).unwrap();
+        }
+        store.files(EXTENTS, ".data").is_empty()
+    });
+    assert!(all(&store, 1) == quiet);
+    assert!(all(&store.crash(&memory), 1) == quiet);
+}
+
+#[test]
+fn damaged_lists_are_rebuilt_from_the_references() {
+    for is_released in [false, true] {
+        let (memory, mut store) = Store::in_memory(1, 1 << 20);
+        let written = fill(&mut store);
+        if is_released {
+            release(&store);
+        }
+        store
+            .files(EXTENTS, ".list")
+            .iter()
+            .for_each(|list| memory.flip_bit(list, 40 * 8).unwrap());
+        let store = store.crash(&memory);
+        assert!(store.logs.rebuild_extent_lists().unwrap() > 0);
+        eventually("all lists are sound", || store.wal.extents().verify_lists().is_empty());
+        let store = store.crash(&memory);
+        release(&store);
+        assert!(all(&store, 0) == written && all(&store, 1) == written);
+        (0..2).for_each(|partition| store.log(partition).trim(30));
+        eventually("the space returns", || store.files(EXTENTS, ".data").is_empty());
+    }
+}

@@ -110,7 +110,13 @@ fn a_flipped_bit_anywhere_is_found_and_repaired() {
 fn lost_segments_are_fetched_again() {
     let source = Replica::new();
     let segments = source.files(".log");
-    for lost in [&segments[..1], &segments[..2], &segments[1..2], &segments[..]] {
+    for lost in [
+        &segments[..1],
+        &segments[..2],
+        &segments[1..2],
+        &segments[1..],
+        &segments[..],
+    ] {
         let copy = Replica::new();
         lost.iter().for_each(|file| copy.memory.remove(file).unwrap());
         copy.memory.sync_dir(Path::new(DIR)).unwrap();
@@ -215,4 +221,26 @@ fn files_that_were_missing_at_a_checkpoint_count_when_they_are_back() {
     let copy = copy.restart();
     let all: Vec<u8> = written().iter().flat_map(content).collect();
     assert!(fetched(&copy.log().read(0, 1 << 20, true).unwrap()) == all);
+}
+
+#[test]
+fn giving_up_removes_only_the_damaged_batches() {
+    let copy = Replica::new();
+    for batch in [1, 7] {
+        copy.memory
+            .flip_bit(&copy.files(".log")[0], (FILE_HEADER + batch * 300 + 200) * 8)
+            .unwrap();
+    }
+    let RepairStart::Begun(mut repair) = copy.log().begin_repair(2).unwrap() else {
+        panic!("a checkpoint covers everything");
+    };
+    assert_eq!(repair.skip_damaged().unwrap(), [2..4, 14..16]);
+    repair.commit().unwrap();
+    let copy = copy.restart();
+    assert_eq!(copy.scrub(), [0i64; 0]);
+    let kept = written()
+        .into_iter()
+        .filter(|batch| ![2, 14].contains(&batch.base_offset));
+    let kept: Vec<u8> = kept.flat_map(|batch| content(&batch)).collect();
+    assert!(fetched(&copy.log().read(0, usize::MAX, true).unwrap()) == kept);
 }

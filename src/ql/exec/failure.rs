@@ -74,6 +74,7 @@ impl From<PositionError> for ErrorKind {
     fn from(error: PositionError) -> Self {
         match error {
             PositionError::Propose(error) => error.into(),
+            PositionError::NoRoom => Self::InvalidPosition(error.to_string()),
             PositionError::Moved | PositionError::NoNamespace => Self::Retry(error.to_string()),
         }
     }

@@ -214,6 +214,7 @@ impl Engine {
             group: Arc::from(group),
             scope,
             topic_namespace: None,
+            user: None,
         };
         retry_without_leader(&self.broker, || async {
             match self.groups.describe_anywhere(&address).await {

@@ -3,14 +3,15 @@
 use super::super::value::Value;
 use super::Engine;
 use super::groups::GroupRow;
-use super::members::ObservedMember;
+use super::members::{ObservedMember, member_name};
 use super::rights::Rights;
 use super::topics::RangeReplicas;
 use crate::auth::{AccessTarget, Action};
-use cluster::catalog::Topic;
-use cluster::ids::RangeId;
+use cluster::catalog::{CatalogState, Topic};
+use cluster::ids::{NodeId, RangeId};
 use cluster::membership::MemberState;
 use cluster::peer::proto::MemberLoad;
+use cluster::routes::MemberStatus;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use std::time::Duration;
 const SLOW_APPEND: Duration = Duration::from_millis(500);
 /// The disk is nearly full if less than this many times its headroom is free.
 const LOW_DISK: u64 = 10;
+/// A certificate needs attention this long before it expires.
+const CERTIFICATE_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// A group is far behind if its oldest unread message is older.
 const FAR_BEHIND: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of groups in the answer.
@@ -46,7 +49,8 @@ impl Engine {
         let mut problems = self.partition_problems(rights);
         let members = self.observed_members(rights.state);
         let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
-        let members: Vec<Problem> = members.iter().flat_map(problems_of).collect();
+        let mut members: Vec<Problem> = members.iter().flat_map(problems_of).collect();
+        members.extend(observed_problems(rights.state, &self.broker.routes().members()));
         let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
             (Some(_), _) => "down",
             (None, true) => "ok",
@@ -193,6 +197,40 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     state.into_iter().chain(load).collect()
 }
 
+/// What this node has noticed about the members.
+fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
+    let problem = |severity, node: &NodeId, what: String, advice| {
+        let name = member_name(state, *node);
+        let (subject, what) = (format!("member {name}"), format!("{name} {what}"));
+        Problem {
+            severity,
+            subject,
+            what,
+            advice,
+        }
+    };
+    let diverged = members.diverged.iter().map(|(node, range)| {
+        let advice =
+            "Keep a copy of its folder, and report this. If the other members agree, start it with an empty folder.";
+        problem(
+            CRITICAL,
+            node,
+            format!("has another state of range {range} than the other members"),
+            advice,
+        )
+    });
+    let moved = members.moved.iter().map(|(node, at)| {
+        let advice = "Declare the new address with ALTER REPLICA .. AT.";
+        problem(
+            WARNING,
+            node,
+            format!("answers at {at}, and not at its declared address"),
+            advice,
+        )
+    });
+    diverged.chain(moved).collect()
+}
+
 fn load_problems(name: &str, load: &MemberLoad) -> Vec<(&'static str, String, &'static str)> {
     let mut problems = Vec::new();
     if load.disk_free < load.disk_headroom {
@@ -215,6 +253,37 @@ fn load_problems(name: &str, load: &MemberLoad) -> Vec<(&'static str, String, &'
             "A member repairs them from other copies. If they remain, its log names the files and the reason. Check its disk.",
         ));
     }
+    if !load.damaged_folder.is_empty() {
+        problems.push((
+            CRITICAL,
+            format!("{name} could not start from its files: {}", load.damaged_folder),
+            "A member replaces its folder as soon as the others have all its data. Do not stop a node that has the last copy: first copy its topics with a Kafka client.",
+        ));
+    }
+    if load.disk_slow {
+        problems.push((
+            CRITICAL,
+            format!("the disk of {name} hangs, or is very slow"),
+            "Check the disk, and what else uses it. Members with sound disks take over its leaderships.",
+        ));
+    }
+    if load.catalog_lags {
+        problems.push((
+            WARNING,
+            format!("the catalog of {name} lags behind"),
+            "Check its disk, and the network between members. It is not ready until it has caught up.",
+        ));
+    }
+    problems.extend(load.certificate_expiry.and_then(|expiry| {
+        let expiry = jiff::Timestamp::from_second(expiry).ok()?;
+        let (severity, tense) = match expiry.as_second() - jiff::Timestamp::now().as_second() {
+            ..=0 => (CRITICAL, "expired"),
+            left if left <= CERTIFICATE_WARNING.as_secs() as i64 => (WARNING, "expires"),
+            _ => return None,
+        };
+        let advice = "Replace its files. The node reads them again by itself.";
+        Some((severity, format!("a certificate of {name} {tense} at {expiry}"), advice))
+    }));
     let append = Duration::from_micros(load.recent_append_micros);
     if append > SLOW_APPEND {
         problems.push((

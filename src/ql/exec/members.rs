@@ -116,16 +116,23 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
 
 /// Totals since the member's start, and what it has.
 fn load_of(load: &MemberLoad) -> Value {
+    // Without records, a round is over as soon as it begins.
+    let scrub_percent = (100 * load.scrub_done_bytes).checked_div(load.scrub_total_bytes);
+    let scrub_percent = scrub_percent.unwrap_or_else(|| 100 * load.scrub_rounds.min(1));
     Value::object([
         ("append_seconds", Value::Float(load.append_micros as f64 / 1e6)),
         ("appended_bytes", load.appended_bytes.into()),
         ("appended_records", load.appended_records.into()),
         ("appends", load.appends.into()),
+        ("damaged_segments", load.damaged_segments.into()),
         ("disk_free", load.disk_free.into()),
         ("disk_headroom", load.disk_headroom.into()),
         ("disk_size", load.disk_size.into()),
         ("memory", Some(load.memory).filter(|bytes| *bytes > 0).into()),
         ("received_bytes", load.received_bytes.into()),
+        ("repaired_segments", load.repaired_segments.into()),
+        ("scrub_percent", scrub_percent.into()),
+        ("scrub_rounds", load.scrub_rounds.into()),
         ("sent_bytes", load.sent_bytes.into()),
         ("uptime", Value::Duration(Duration::from_millis(load.uptime_ms))),
         ("version", load.version.as_str().into()),

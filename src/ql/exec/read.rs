@@ -17,7 +17,7 @@ use super::scan::Scan;
 use super::start::{offset, partitions};
 use super::{Engine, ResultBudget, now_ms};
 use crate::auth::{AccessTarget, Action};
-use crate::broker::{Position, PositionChange, PositionError};
+use crate::broker::{Account, Position, PositionChange, PositionError};
 use crate::groups::{MAX_READER_NAME, group_of_reader};
 use crate::log::Offset;
 use cluster::catalog::Topic;
@@ -40,6 +40,8 @@ struct TopicRead<'r> {
     /// The partitions to read.
     partitions: Range<u32>,
     budget: ResultBudget,
+    /// Who is charged for a new reader.
+    account: Account,
 }
 
 impl Read {
@@ -70,6 +72,7 @@ impl Engine {
         }
         let others = visible_namespaces(rights, topic);
         let work = TopicRead {
+            account: Account::for_readers(rights.access.user().map(|user| user.id)),
             read,
             topic,
             partitions: partitions(topic, read.partition)?,
@@ -170,6 +173,7 @@ impl Engine {
                 changes.push(PositionChange::SetIf(id, was, position));
             }
         }
+        changes.extend((!changes.is_empty()).then_some(PositionChange::ChargeTo(work.account)));
         match with_commit_timeout(self.broker.change_positions(namespace, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.answer(scan, notes))),
             Err(PositionError::Moved) => Ok(None),

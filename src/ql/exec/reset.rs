@@ -8,7 +8,7 @@ use super::rights::Rights;
 use super::start::{offset, partitions};
 use super::{Engine, now_ms};
 use crate::auth::{AccessTarget, Action};
-use crate::broker::{OffsetQuery, PartitionQuery, Position, PositionChange};
+use crate::broker::{Account, OffsetQuery, PartitionQuery, Position, PositionChange};
 use crate::groups::reader_name;
 use crate::log::Offset;
 use cluster::catalog::Topic;
@@ -91,6 +91,8 @@ impl Engine {
         if !reset.preview {
             // A group without a namespace gets that of its first topic.
             let namespace = group.namespace.map_or(topic.namespace, NamespaceId);
+            let user = rights.access.user().map(|user| user.id);
+            changes.push(PositionChange::ChargeTo(Account::for_groups(user)));
             let reader = reader_name(&group.group);
             with_commit_timeout(self.broker.change_positions(namespace, &reader, changes)).await??;
         }

@@ -325,3 +325,19 @@ fn counters_show_what_clients_do() {
     assert!(node.metric("tessaridb_kafka_sent_bytes_total") > 5 * 40);
     assert_eq!(node.metric("tessaridb_kafka_connections"), 1);
 }
+
+#[test]
+fn a_page_whose_name_was_pointed_at_an_open_store_runs_nothing() {
+    let node = Process::start(&["--serve-names", "store.example"]);
+    let status = |name: &str| {
+        let head =
+            format!("POST /script HTTP/1.1\r\nHost: {name}:9080\r\nOrigin: http://{name}:9080\r\nConnection: close");
+        let answer =
+            crate::support::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
+        answer.expect("an answer").0
+    };
+    assert_eq!(
+        ["attacker.example", "store.example", "localhost"].map(status),
+        [403, 200, 200]
+    );
+}

@@ -5,11 +5,12 @@ mod sweep;
 
 use crate::support::group_member::until;
 use crate::support::process::{Process, run};
-use crate::support::requests::{create, fetch_from, produce};
+use crate::support::requests::{batches, create, fetch_from, produce, records};
 use crate::support::wire::Wire;
 use kafka_protocol::records::RecordBatchDecoder;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use store::{Store, check, files, flip};
 use tessaridb::record::{BatchBuilder, NewRecord};
 
@@ -113,7 +114,7 @@ fn a_damaged_segment_of_the_leader_is_never_served_and_is_repaired() {
 }
 
 #[test]
-fn the_last_copy_reports_its_damage_and_stays_as_it_is() {
+fn the_last_copy_reports_its_damage_and_stays_as_it_is_until_it_is_given_up() {
     let mut store = Store::with_records(1).stopped(0);
     let (segment, folder) = (store.segment(0), store.nodes()[0].data());
     flip(&segment, 64 + 61 + 9);
@@ -139,6 +140,33 @@ fn the_last_copy_reports_its_damage_and_stays_as_it_is() {
     assert_eq!(node.metric("tessaridb_damaged_segments"), 1);
     let health = node.script("INFO FOR HEALTH");
     assert!(health.contains("has damaged segments: 1"), "{health}");
+
+    let mut store = store.stopped(0);
+    assert!(report.contains("offsets 0 to 0:"), "{report}");
+    let give_up = |from, to| {
+        run(
+            &[
+                "give-up",
+                ".",
+                "--topic",
+                store::TOPIC,
+                "--partition",
+                "0",
+                "--from",
+                from,
+                "--to",
+                to,
+            ],
+            &folder,
+        )
+    };
+    assert!(give_up("30", "31").2.contains("nothing is damaged"));
+    assert_eq!(give_up("0", "5").1, "gave up offsets 0 to 0\n");
+    store.restart(0);
+    let fetched = fetch_from(&mut Wire::connect(store.nodes()[0].kafka), store::TOPIC, 0, 0);
+    assert_eq!(batches(records(&fetched))[0].0, 1);
+    store.forget(0);
+    store.assert_whole(0);
 }
 
 #[test]
@@ -153,6 +181,33 @@ fn an_operator_gives_up_the_damaged_end_of_the_last_log() {
     assert_eq!(status, Some(0), "{error}");
     store.restart(0);
     store.assert_whole(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_follower_whose_folder_went_back_in_time_gets_the_entries_again() {
+    let store = Store::with_records(3);
+    let follower = (store.leader() + 1) % 3;
+    let mut store = store.stopped(follower);
+    let folder = store.nodes()[follower].data();
+    let backup = folder.with_file_name("backup");
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&folder, &backup])
+            .status()
+            .expect("cp")
+            .success()
+    );
+    store.restart(follower);
+    store.append(10);
+    store.until_checkpoint(follower);
+    store.kill(follower);
+    fs::remove_dir_all(&folder)
+        .and_then(|()| fs::rename(&backup, &folder))
+        .expect("restored");
+    store.restart(follower);
+    store.assert_whole(follower);
 }
 
 const TABLE: &str = "shop.orders.table";

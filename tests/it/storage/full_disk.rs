@@ -1,15 +1,22 @@
 //! A node with a full disk: the errors for clients and operators, and the recovery when space is freed.
 
+use crate::support::cluster::{Cluster, node_id};
 use crate::support::process::{Process, TIMEOUT};
-use crate::support::requests::{batch, fetch_from, produce};
+use crate::support::requests::{batch, create, fetch_from, large, produce};
 use crate::support::wire::Wire;
 use std::fs::File;
 use std::io::Read;
 use std::time::{Duration, Instant};
+use tessaridb::record::{BatchBuilder, NewRecord};
 
 /// Mounts a small file system on the node's folder, visible only to the node, and runs the node.
-const ON_A_DISK: &str = r#"mkdir -p "$1" && exec unshare --mount --map-root-user \
-    sh -c 'mount -t tmpfs -o size=500m tmpfs "$1" && exec "$0" "$@"' "$0" "$@""#;
+fn on_a_disk(mebibytes: u32) -> String {
+    format!(
+        r#"mkdir -p "$1" && exec unshare --mount --map-root-user \
+        sh -c 'mount -t tmpfs -o size={mebibytes}m tmpfs "$1" && exec "$0" "$@"' "$0" "$@""#
+    )
+}
+
 /// Remaining space: too little for records, enough for declarations.
 const LEFT: u64 = 150 << 20;
 
@@ -24,7 +31,7 @@ fn until(what: &str, node: &Process, mut holds: impl FnMut() -> bool) {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_full_disk_is_reported_to_clients_and_operators() {
-    let node = Process::start_by(ON_A_DISK, &["--kafka-database", "shop.orders"]);
+    let node = Process::start_by(&on_a_disk(500), &["--kafka-database", "shop.orders"]);
     node.script(
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC t;",
     );
@@ -75,4 +82,76 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
     until("records are taken again", &node, || send().error_code == 0);
     assert_eq!(node.metric("tessaridb_disk_full"), 0);
     assert!(node.log().contains("records are taken"));
+}
+
+/// Regression: it kept leading, filled its disk to the last byte, and then could not free anything.
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_member_with_a_full_disk_steps_back_until_space_is_freed() {
+    let cluster = Cluster::form_by(
+        &[None, None, Some(&on_a_disk(400))],
+        &["--retention-check-seconds", "1"],
+    );
+    let (node, full) = (&cluster.nodes[0], &cluster.nodes[2]);
+    for (topic, frees) in [
+        ("dropped", "DROP TOPIC shop.orders.dropped"),
+        ("expired", "ALTER TOPIC shop.orders.expired RETAIN 1s"),
+    ] {
+        cluster.define_topic(topic, 6);
+        let (mut wire, name, records) = (
+            Wire::connect(node.kafka),
+            format!("shop.orders.{topic}"),
+            large(900_000),
+        );
+        // More than its whole disk.
+        for partition in (0..6).cycle().take(480) {
+            until("records are stored", node, || {
+                produce(&mut wire, &name, &[(partition, records.clone())])[0].error_code == 0
+            });
+        }
+        cluster.wait_for("it leads nothing", &[0], &cluster.topic(topic), |info| {
+            !Cluster::leaders(info).contains(&node_id(2))
+        });
+        until("it is not ready", full, || {
+            full.get("/ready").is_some_and(|(status, _)| status == 503)
+        });
+        assert!(
+            full.metric("tessaridb_disk_free_bytes") > 100 << 20,
+            "it has used up its headroom"
+        );
+        cluster.verdict(0, frees);
+        // Health warns of a disk of this size for good.
+        cluster.wait_for("it has caught up", &[0, 2], "INFO FOR HEALTH", |health| {
+            !health.contains("critical") && !health.contains("catching up") && !health.contains("behind")
+        });
+        until("it leads again", full, || full.metric("tessaridb_ranges_led") > 0);
+    }
+}
+
+/// Regression: compaction had no room to make room, so writes stopped for good.
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_compacted_topic_may_be_written_many_times_on_a_small_disk() {
+    let node = Process::start_by(
+        &on_a_disk(700),
+        &["--kafka-database", "shop.orders", "--retention-check-seconds", "1"],
+    );
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");
+    let (mut wire, value) = (Wire::connect(node.kafka), vec![7; 500_000]);
+    create(&mut wire, "table", 1, &[("cleanup.policy", "compact")]);
+    // A table of 150 MB, five times.
+    for key in (0..300u32).cycle().take(1500) {
+        let (mut builder, key) = (BatchBuilder::new(), key.to_be_bytes());
+        builder
+            .push(NewRecord {
+                key: Some(&key),
+                value: Some(&value),
+                ..NewRecord::default()
+            })
+            .expect("a record");
+        let batch = builder.build().expect("a batch");
+        until("a record is stored", &node, || {
+            produce(&mut wire, "table", &[(0, batch.clone())])[0].error_code == 0
+        });
+    }
 }

@@ -8,12 +8,15 @@ use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicN
 use kafka_protocol::protocol::StrBytes;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
+pub const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 /// Certificates for processes on this machine.
-struct Authority {
+pub struct Authority {
     dir: TempDir,
+    issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
@@ -22,19 +25,26 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = params.self_signed(&key).expect("an authority").pem();
-        let issuer = Issuer::new(params, key);
+        let pem = params.self_signed(&key).expect("an authority").pem();
+        std::fs::write(dir.path().join("authority.pem"), pem).expect("a file");
+        let authority = Self {
+            dir,
+            issuer: Issuer::new(params, key),
+        };
+        authority.issue(YEAR);
+        authority
+    }
+
+    /// Replaces the certificate that all members use. Returns when it expires, in seconds since the epoch.
+    pub fn issue(&self, valid: Duration) -> u64 {
+        let expiry = (SystemTime::UNIX_EPOCH.elapsed().expect("a clock") + valid).as_secs();
         let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new(vec!["localhost".into(), "127.0.0.1".into()]).expect("parameters");
-        let node = params.signed_by(&key, &issuer).expect("a certificate").pem();
-        for (name, text) in [
-            ("authority.pem", authority),
-            ("node.pem", node),
-            ("node.key", key.serialize_pem()),
-        ] {
-            std::fs::write(dir.path().join(name), text).expect("a file");
-        }
-        Self { dir }
+        let mut params = CertificateParams::new(vec!["localhost".into(), "127.0.0.1".into()]).expect("parameters");
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry);
+        let node = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
+        std::fs::write(self.path("node.pem"), node).expect("a file");
+        std::fs::write(self.path("node.key"), key.serialize_pem()).expect("a file");
+        expiry
     }
 
     fn path(&self, name: &str) -> String {
@@ -50,7 +60,7 @@ pub struct Cluster {
     peers: Vec<u16>,
     /// Whether the nodes have the ids from [`node_id`].
     numbered: bool,
-    _authority: Authority,
+    pub authority: Authority,
 }
 
 /// The cluster flags of the nodes.
@@ -79,6 +89,20 @@ impl Cluster {
     }
 
     fn start_with(count: usize, flags: ClusterFlags, extra: &[&str]) -> Self {
+        Self::start_by(count, flags, extra, &|_| None)
+    }
+
+    /// Like [`Self::form_with_arguments`]. Each member may have a script as for [`Process::start_by`].
+    pub fn form_by(scripts: &[Option<&str>], arguments: &[&str]) -> Self {
+        Self::declare_members(Self::start_by(
+            scripts.len(),
+            ClusterFlags::IdAndMembers,
+            arguments,
+            &|number| scripts[number],
+        ))
+    }
+
+    fn start_by<'s>(count: usize, flags: ClusterFlags, extra: &[&str], by: &dyn Fn(usize) -> Option<&'s str>) -> Self {
         let authority = Authority::new();
         let peers: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let addresses: Vec<String> = peers.iter().map(|peer| format!("127.0.0.1:{peer}")).collect();
@@ -103,7 +127,7 @@ impl Cluster {
                 arguments.extend(["--cluster-members", &members]);
             }
             arguments.extend(extra);
-            Process::start_unready(&arguments)
+            Process::start_unready(by(number), &arguments)
         };
         let mut nodes: Vec<Process> = addresses.iter().enumerate().map(node).collect();
         nodes.iter_mut().for_each(Process::until_ready);
@@ -111,7 +135,7 @@ impl Cluster {
             nodes,
             peers,
             numbered: matches!(flags, ClusterFlags::IdAndMembers),
-            _authority: authority,
+            authority,
         }
     }
 
@@ -140,6 +164,30 @@ impl Cluster {
             reported.matches("state: 'voting'").count() == count
         });
         cluster
+    }
+
+    /// Stops all members, and starts them with new addresses for each other. Returns these.
+    pub fn move_all(&mut self) -> Vec<String> {
+        let addresses: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|_| format!("127.0.0.1:{}", free_port()))
+            .collect();
+        self.nodes.iter_mut().for_each(Process::kill);
+        for (node, address) in self.nodes.iter_mut().zip(&addresses) {
+            node.set_argument("--cluster-address", address);
+            node.set_argument("--cluster-members", &addresses.join(","));
+            node.begin();
+        }
+        self.nodes.iter_mut().for_each(Process::until_ready);
+        addresses
+    }
+
+    /// Waits until each of `nodes` finds the store healthy.
+    pub fn until_healthy(&self, nodes: &[usize]) {
+        self.wait_for("the store is healthy", nodes, "INFO FOR HEALTH", |health| {
+            health.contains("state: 'ok'")
+        });
     }
 
     /// The statement that declares a node as the member `m<number>`.
@@ -177,7 +225,7 @@ impl Cluster {
                     "{what}: node {number} says {reported:?}\n{}",
                     self.logs()
                 );
-                std::thread::sleep(std::time::Duration::from_millis(50));
+                std::thread::sleep(Duration::from_millis(50));
             }
         }
     }
@@ -217,7 +265,7 @@ impl Cluster {
                 return Self::leaders(&reported).iter().map(member).collect();
             }
             assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", self.logs());
-            std::thread::sleep(std::time::Duration::from_millis(20));
+            std::thread::sleep(Duration::from_millis(20));
         }
     }
 
@@ -240,7 +288,7 @@ impl Cluster {
                 return answer.clone();
             }
             assert!(start.elapsed() < TIMEOUT, "{script}: {answers:?}");
-            std::thread::sleep(std::time::Duration::from_millis(50));
+            std::thread::sleep(Duration::from_millis(50));
         }
     }
 
@@ -253,7 +301,7 @@ impl Cluster {
                 Some((status, text)) if status != 503 && !text.contains("\"retry\"") => return (status, text),
                 answer => assert!(start.elapsed() < TIMEOUT, "{script}: {answer:?}"),
             }
-            std::thread::sleep(std::time::Duration::from_millis(50));
+            std::thread::sleep(Duration::from_millis(50));
         }
     }
 

@@ -43,8 +43,9 @@ impl Process {
         Self::new(arguments, environment, None, None)
     }
 
-    pub fn start_unready(arguments: &[&str]) -> Self {
-        let mut process = Self::prepare(arguments, &[], None, None);
+    /// `by`: as for [`Self::start_by`].
+    pub fn start_unready(by: Option<&str>, arguments: &[&str]) -> Self {
+        let mut process = Self::prepare(arguments, &[], by, None);
         process.begin();
         process
     }
@@ -101,6 +102,12 @@ impl Process {
         process
     }
 
+    /// Changes the value of a flag for the next start.
+    pub fn set_argument(&mut self, flag: &str, value: &str) {
+        let at = self.arguments.iter().position(|argument| argument == flag);
+        self.arguments[at.expect("the flag") + 1] = value.to_owned();
+    }
+
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -129,12 +136,17 @@ impl Process {
 
     /// The value of a series, given by its name and labels.
     pub fn metric(&self, series: &str) -> u64 {
-        let text = self.get("/metrics").expect("metrics").1;
-        let found = text
+        self.try_metric(series)
+            .unwrap_or_else(|| panic!("{series} in {:?}", self.get("/metrics")))
+    }
+
+    /// The same; `None` while the node starts.
+    pub fn try_metric(&self, series: &str) -> Option<u64> {
+        let text = self.get("/metrics")?.1;
+        let value = text
             .lines()
-            .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        let value = found.unwrap_or_else(|| panic!("{series} in {text}"));
-        value.parse().expect("a number")
+            .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))?;
+        Some(value.parse().expect("a number"))
     }
 
     pub fn signal(&self, signal: i32) {

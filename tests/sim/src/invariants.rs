@@ -7,7 +7,9 @@ mod leaders;
 mod liveness;
 mod offsets;
 mod positions;
+mod promises;
 mod replicas;
+pub mod scrubbed;
 mod watermarks;
 
 pub use liveness::{FORMING, HEALING, NAME as LIVENESS};
@@ -22,6 +24,7 @@ pub struct Invariants {
     pub leaders: leaders::Leaders,
     pub offsets: offsets::Offsets,
     pub positions: positions::Positions,
+    pub promises: promises::Promises,
     pub replicas: replicas::Replicas,
     pub watermarks: watermarks::Watermarks,
 }

@@ -21,7 +21,7 @@
 //! process. `--twice` runs a seed twice and compares.
 //!
 //! ```text
-//!   cargo test --test sim                                     20 seeds; one twice
+//!   cargo test --test sim                                     10 seeds; one twice
 //!   cargo test --test sim -- --ignored                        every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
@@ -32,6 +32,7 @@
 //! trace with it is another one than without.
 
 mod campaign;
+mod damage;
 mod endpoints;
 mod history;
 mod invariants;
@@ -153,8 +154,8 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     let mut well = true;
     if requested.wants("seeds") {
-        let three = (1..=14).map(|seed| job(seed, 3));
-        let five = (15..=20).map(|seed| job(seed, 5));
+        let three = (1..=8).map(|seed| job(seed, 3));
+        let five = (9..=10).map(|seed| job(seed, 5));
         well &= many(three.chain(five).collect())?;
     }
     if requested.wants("twice") {

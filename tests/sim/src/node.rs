@@ -9,7 +9,6 @@ use cluster::forward::{Forward, ForwardParts};
 use cluster::fs::MemoryFs;
 use cluster::ids::{NodeId, SYSTEM_RANGE};
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles};
-use cluster::meta::MetaStore;
 use cluster::peer::{LeadershipFeed, PeerServer, Peers, Transport};
 use cluster::raft::{HostConfig, Range, RangeHost, Start};
 use cluster::routes::Routes;
@@ -19,9 +18,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tessaridb::broker::{Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
+use tessaridb::broker::{Broker, BrokerConfig, BrokerParts, ScrubConfig, admit};
 use tessaridb::log::{LogConfig, Logs};
 use tessaridb::node::ranges;
+use tessaridb::node::storage::Storage;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
@@ -73,9 +73,9 @@ impl Beginning {
         let transport = Transport::Simulated(Arc::new(self.line.clone()));
         let peers = Peers::new(id, transport, identity.node_status(), identity.addresses());
         let membership = Membership::new(identity.clone(), ReportedAddresses::default());
-        let meta = Arc::new(MetaStore::open(files.clone(), Path::new("/data/meta.redb"))?);
-        let config = host_config(&self.plan);
-        let host = RangeHost::open_with_peers(files.clone(), Path::new(WAL), id, config, Some(peers.clone())).await?;
+        let config = (host_config(&self.plan), log_config());
+        let Storage { host, meta, logs } =
+            Storage::open(files, Path::new("/data"), id, config, Some(peers.clone())).await?;
         let mut all = CatalogMachine::open(meta.clone())?;
         host.apply_all(SYSTEM_RANGE, &mut all)?;
         identity.expect(all.state());
@@ -84,7 +84,6 @@ impl Beginning {
         let how = if self.first { Start::Bootstrap } else { Start::Join };
         let system = host.start(SYSTEM_RANGE, Box::new(machine), how).await?;
         let catalog = Catalog::new(source, system.clone());
-        let logs = Logs::open(files, log_config(&host), log_checkpoints(&meta)?)?;
         let routes = Routes::new(id);
         routes.follow(&system);
         let forward = Forward::new(ForwardParts {
@@ -107,6 +106,11 @@ impl Beginning {
             meta,
             config: BrokerConfig {
                 retention_interval: Duration::from_millis(400),
+                transfer_step_bytes: 3_000,
+                scrub: ScrubConfig {
+                    bytes_per_second: u64::MAX,
+                    pause: Duration::from_secs(if self.plan.damages() { 1 } else { 20 }),
+                },
                 ..BrokerConfig::default()
             },
         });
@@ -184,6 +188,7 @@ fn host_config(plan: &Plan) -> HostConfig {
             live_segments: 3,
             cache_bytes: 4 << 10,
             headroom: HEADROOM,
+            other_dirs: Vec::new(),
             extent_bytes: 400,
         },
         heartbeat: Duration::from_millis(300),
@@ -196,13 +201,13 @@ fn host_config(plan: &Plan) -> HostConfig {
     }
 }
 
-fn log_config(host: &RangeHost) -> LogConfig {
+fn log_config() -> LogConfig {
     LogConfig {
         dir: "/data/topics".into(),
         segment_bytes: 4_000,
         index_interval: 300,
         tail_bytes: 64 << 20,
-        extents: Some(host.extents()),
+        extents: None,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Depends on nothing but the seed and the number of nodes. Times are milliseconds of the simulation.
 
+use crate::damage::Damage;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -78,12 +79,19 @@ pub enum Fault {
         /// The node.
         node: usize,
     },
-    /// A bit flips in a file with records.
+    /// A file is chosen, and damaged at the end.
     Damage {
         /// The node.
         node: usize,
-        /// Chooses the file and the bit.
-        place: u64,
+        /// Which file, and how.
+        damage: Damage,
+    },
+    /// A member loses its roles, and with them its ranges. Later it gets them back.
+    Roles {
+        /// The node.
+        node: usize,
+        /// Milliseconds without roles. From 12 s on, it deletes its copies meanwhile.
+        lasts: u64,
     },
     /// A node's disk is full.
     Full {
@@ -142,6 +150,8 @@ pub struct Plan {
     pub slow_sync: u64,
     /// Pause of a producer between its windows, at most.
     pub pause: u64,
+    /// The number of records after which the compacted topic is altered to keep all.
+    pub compacted_records: Option<i64>,
     /// In order of their beginnings.
     pub episodes: Vec<Episode>,
 }
@@ -163,6 +173,7 @@ impl Plan {
             keep_bytes: 1 << r.random_range(8..16),
             slow_sync: *pick(r, &[0, 2, 10, 40]),
             pause: *pick(r, &[20, 60, 200]),
+            compacted_records: r.random_bool(0.3).then(|| r.random_range(20..150)),
             episodes: Vec::new(),
         };
         // Only one node's clock is ever wrong: the store trusts the median.
@@ -196,38 +207,51 @@ impl Plan {
             });
             at += r.random_range(100..2_500);
         }
-        // Once at most: what was acknowledged is on a majority, which outlives one disk.
-        if r.random_bool(0.4) {
-            let at = r.random_range(0..length);
-            let node = r.random_range(0..nodes);
-            let episode = Episode {
-                at,
-                until: (at + r.random_range(50..4_000)).min(length),
-                fault: match r.random() {
-                    true => Fault::Wipe { node },
-                    false => Fault::Replace { node },
-                },
-            };
-            let place = plan.episodes.partition_point(|before| before.at <= at);
-            plan.episodes.insert(place, episode);
-        } else if r.random_bool(0.5) {
-            // All on one node, so that each record is sound on a majority of the copies.
-            let node = r.random_range(0..nodes);
-            for _ in 0..r.random_range(1..=4) {
-                let (at, place) = (r.random_range(0..length), r.random());
-                let (until, fault) = (at + 1, Fault::Damage { node, place });
-                plan.episodes.push(Episode { at, until, fault });
-            }
-            plan.episodes.sort_by_key(|episode| episode.at);
+        // All on one node, and it loses its disk once at most: what was acknowledged is on a majority, which outlives that.
+        let node = r.random_range(0..nodes);
+        let mut faults = Vec::new();
+        let kind = r.random_range(0..10);
+        match kind {
+            0 => faults.push(Fault::Wipe { node }),
+            1 => faults.push(Fault::Replace { node }),
+            2 | 3 => faults.push(Fault::Roles {
+                node,
+                lasts: r.random_range(500..16_000),
+            }),
+            4 | 5 => faults.push(Fault::Damage {
+                node,
+                damage: Damage::of_folder(r),
+            }),
+            _ => {}
         }
+        if matches!(kind, 3 | 5..=7) {
+            faults.extend((0..r.random_range(1..=4)).map(|_| Fault::Damage {
+                node,
+                damage: Damage::of_records(r),
+            }));
+        }
+        for fault in faults {
+            let at = r.random_range(0..length - 100);
+            let until = (at + r.random_range(50..4_000)).min(length - 10);
+            plan.episodes.push(Episode { at, until, fault });
+        }
+        plan.episodes.sort_by_key(|episode| episode.at);
         plan
+    }
+
+    /// Whether any fault meets a condition.
+    pub fn has(&self, condition: impl Fn(&Fault) -> bool) -> bool {
+        self.episodes.iter().any(|episode| condition(&episode.fault))
     }
 
     /// Whether files are damaged.
     pub fn damages(&self) -> bool {
-        self.episodes
-            .iter()
-            .any(|episode| matches!(episode.fault, Fault::Damage { .. }))
+        self.has(|fault| matches!(fault, Fault::Damage { .. }))
+    }
+
+    /// Whether a member gives up copies.
+    pub fn moves_ranges(&self) -> bool {
+        self.has(|fault| matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }))
     }
 }
 

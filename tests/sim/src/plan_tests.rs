@@ -1,5 +1,7 @@
 //! Tests of the plans. They are a target of their own, because the simulation has no test harness.
 
+#[allow(dead_code, reason = "the same")]
+mod damage;
 #[allow(dead_code, reason = "only the simulation carries a plan out")]
 mod plan;
 
@@ -31,5 +33,12 @@ fn every_kind_of_fault_comes_about() {
     assert!(has(|f| matches!(f, Fault::Wipe { .. })));
     assert!(has(|f| matches!(f, Fault::Replace { .. })));
     assert!(has(|f| matches!(f, Fault::Full { .. })));
+    assert!(has(|f| matches!(f, Fault::Roles { .. })));
+    assert!(has(
+        |f| matches!(f, Fault::Damage { damage, .. } if damage.is_of_folder())
+    ));
+    assert!(has(
+        |f| matches!(f, Fault::Damage { damage, .. } if !damage.is_of_folder())
+    ));
     assert!(has(|f| matches!(f, Fault::Clock { .. })));
 }

@@ -1,11 +1,13 @@
 //! That each invariant can fail: every planted bug is noticed by the one that it breaks, were it the only one.
 
 use crate::campaign::{self, Job, Ran};
+use crate::damage::How;
+use crate::plan::{Fault, Plan};
 use cluster::planted::Bug;
 use parking_lot::Mutex;
 
 /// Seeds tried before a bug counts as not noticed.
-const SEEDS: u64 = 30;
+const SEEDS: usize = 30;
 
 /// Bugs that show only where a crash hits the right moment: not tried here, as in the few seeds tried they did not
 /// show. By hand: `--plant ForgottenVote --seeds 1000`.
@@ -16,14 +18,43 @@ fn noticed_by(bug: Bug) -> &'static str {
     match bug {
         Bug::AckBeforeSync | Bug::RepeatsStored => "acknowledged",
         Bug::ForgottenVote | Bug::LeadsUnelected => "leaders",
-        Bug::SkippedAppend | Bug::SweptExtent => "replicas",
-        Bug::KeepsOldest => "compaction",
+        Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutCopy => "replicas",
+        Bug::KeepsOldest | Bug::DeletesAlone => "compaction",
         Bug::UnevenStamp => "offsets",
         Bug::ReadWithoutLead => "watermarks",
         Bug::UnsavedPositions => "positions",
         Bug::SkippedDeclaration => "catalog",
-        // A member that forgot its votes and records is taken for one that has them.
-        Bug::NeverReady | Bug::OldIdReturns => "liveness",
+        Bug::NeverReady => "liveness",
+        Bug::OldIdReturns | Bug::ForgetsQuietly => "promises",
+        Bug::IdleScrubber => "scrubbed",
+    }
+}
+
+/// Whether a plan has the faults that a bug needs to show.
+fn may_show(bug: Bug, plan: &Plan) -> bool {
+    let damages = |suffix, ways: &[How]| {
+        plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.suffix == suffix && ways.contains(&damage.how)))
+    };
+    match bug {
+        Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
+        Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
+        Bug::ForgetsQuietly => damages(".wal", &[How::Cut, How::Restored]),
+        Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })),
+        // The member must come back behind the log that the others keep.
+        Bug::DeletesAlone => {
+            plan.keep_bytes < 2048
+                && plan.has(|fault| {
+                    matches!(
+                        fault,
+                        Fault::Roles {
+                            lasts: 5_000..11_000,
+                            ..
+                        }
+                    )
+                })
+        }
+        Bug::SweptExtent => !plan.damages(),
+        _ => true,
     }
 }
 
@@ -45,7 +76,8 @@ fn is_noticed(bug: Bug) -> anyhow::Result<bool> {
         only: Some(wanted.to_owned()),
     };
     let found = Mutex::new(None);
-    campaign::run((1..=SEEDS).map(job).collect(), |ran: &Ran| {
+    let seeds = (1..).filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
+    campaign::run(seeds.take(SEEDS).map(job).collect(), |ran: &Ran| {
         let noticed = ran.broke.as_deref() == Some(wanted);
         if noticed {
             found.lock().get_or_insert_with(|| ran.clone());

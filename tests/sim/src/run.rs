@@ -1,7 +1,7 @@
 //! A simulation from its beginning to its end.
 
 use crate::history::{History, Violation};
-use crate::invariants::{FORMING, HEALING, LIVENESS, compaction};
+use crate::invariants::{FORMING, HEALING, LIVENESS, compaction, scrubbed};
 use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
@@ -10,6 +10,7 @@ use crate::workload::{Clients, Shared, Stage, Working, declare};
 use crate::world::World;
 use cluster::catalog::Topic;
 use cluster::ids::{PartitionId, SYSTEM_RANGE};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -18,6 +19,9 @@ use tokio::sync::watch;
 
 /// Milliseconds between two looks at all replicas.
 const COMPARE: u64 = 2_000;
+
+/// Milliseconds between two looks for damage.
+const SOUND: u64 = 200;
 
 /// How a simulation ended.
 pub struct Outcome {
@@ -37,7 +41,7 @@ pub fn run(seed: u64, nodes: usize, trace: Trace, only: Option<String>) -> Outco
     let plan = Arc::new(Plan::new(seed, nodes));
     let mut world = World::new(seed, plan.clone(), trace.clone(), only);
     let history = world.history.clone();
-    panic_is_violation(history);
+    panic_is_violation(history, plan.damages());
     let ended = simulate(&mut world, &plan);
     if let Err(violation) = ended {
         world.history.violate(violation);
@@ -55,9 +59,13 @@ pub fn run(seed: u64, nodes: usize, trace: Trace, only: Option<String>) -> Outco
 }
 
 /// A panic on any thread ends the simulation: otherwise the loss of a task would stay unnoticed.
-fn panic_is_violation(history: History) {
+fn panic_is_violation(history: History, may_damage: bool) {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        // redb panics at a damaged header, which the node catches.
+        if may_damage && panic.location().is_some_and(|at| at.file().contains("/redb-")) {
+            return;
+        }
         history.violate(Violation {
             invariant: "panics",
             what: panic.to_string().replace('\n', " "),
@@ -84,6 +92,10 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     befall(world, plan, &topic)?;
     heal(world, plan);
     stage.send_replace(Stage::Healed);
+    while !world.has_all_roles() && world.now < FORMING + plan.length + HEALING {
+        ensure_up(world, plan);
+        step(world, &topic)?;
+    }
     let healed = world.now;
     let work = |world: &mut World, what: &str, done: &dyn Fn(&World) -> bool| {
         while !done(world) {
@@ -113,7 +125,8 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
             .map_err(|violation| lengths(violation, world, plan, topic))?;
     }
     if plan.damages() {
-        let is_repaired = |world: &World| world.now.is_multiple_of(COMPARE) && is_sound(world);
+        let rounds = RefCell::default();
+        let is_repaired = |world: &World| world.now.is_multiple_of(SOUND) && is_sound(world, &mut rounds.borrow_mut());
         work(world, "a damaged copy is not repaired", &is_repaired)?;
     }
     end(world, plan, &topic, &clients)
@@ -201,7 +214,8 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Kill { node, power, silent } => world.kill(*node, *power, *silent),
         Fault::Wipe { node } => world.wipe(*node),
         Fault::Replace { node } => world.replace(*node),
-        Fault::Damage { node, place } => world.damage(*node, *place),
+        Fault::Damage { node, damage } => world.aim(*node, *damage),
+        Fault::Roles { node, lasts } => world.change_roles(*node, *lasts),
         Fault::Full { node, left } => world.limit_space(*node, Some(*left)),
         Fault::Clock { node, ahead } => world.set_clock(*node, *ahead),
         Fault::Blackout => (0..plan.nodes).for_each(|node| world.kill(node, true, true)),
@@ -220,7 +234,8 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Pause { node } => world.pause(*node, false),
         Fault::Full { node, .. } => world.limit_space(*node, None),
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
-        Fault::HandOver { .. } | Fault::Replace { .. } | Fault::Damage { .. } => {}
+        Fault::Damage { node, damage } => world.damage(*node, *damage),
+        Fault::HandOver { .. } | Fault::Replace { .. } | Fault::Roles { .. } => {}
     }
 }
 
@@ -286,17 +301,20 @@ fn settled(world: &World, plan: &Plan, topic: &Topic) -> bool {
     })
 }
 
-/// Whether the scrubber would find no damage on any node. What it would find is reported for repair.
-fn is_sound(world: &World) -> bool {
+/// Whether each node's scrubber has made a whole round, and all that it found is repaired. `rounds`: how many it had
+/// made at the first call.
+fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
     let mut is_sound = true;
-    for node in (0..world.endpoints.count()).filter_map(|node| world.open(node)) {
-        for log in node.logs.all() {
-            let (mut from, end) = log.bounds();
-            while from < end {
-                from = log.scrub(from).next;
-            }
-        }
-        is_sound &= node.logs.damaged().is_empty();
+    for number in 0..world.endpoints.count() {
+        let Some(node) = world.open(number) else { return false };
+        let now = node.broker.metrics().scrub_rounds.get();
+        // A restart resets the count.
+        let first = rounds
+            .entry(number)
+            .and_modify(|first| *first = now.min(*first))
+            .or_insert(now);
+        is_sound &=
+            now > *first + 1 && node.logs.damaged().is_empty() && node.host.extents().lists_to_rebuild().is_empty();
     }
     is_sound
 }
@@ -355,6 +373,9 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         }
     }
     for node in (0..plan.nodes).filter_map(|node| world.open(node)) {
+        for log in node.logs.all() {
+            world.history.report(|_| scrubbed::copy(&log, node.id.0));
+        }
         let repaired = node.broker.metrics().repaired_segments.get();
         world
             .history
@@ -367,7 +388,9 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         if let Some(log) = log(&clients.table, 0) {
             let (compacted, end) = (log.compacted_end(), log.log_end());
             world.history.note(format_args!("compacted to {compacted} of {end}"));
-            world.history.report(|_| compaction::copy(&log, node.id.0));
+            world
+                .history
+                .report(|_| compaction::copy(&log, *clients.shared.kept_from.lock(), node.id.0));
         }
     }
     let sent = clients.shared.sent.lock().clone();

@@ -6,6 +6,7 @@ mod groups;
 mod producer;
 mod reader;
 mod replace;
+mod roles;
 mod table;
 mod trimmer;
 
@@ -22,6 +23,7 @@ use tokio::task::JoinHandle;
 
 pub use declare::declare;
 pub use replace::replace;
+pub use roles::change_roles;
 
 /// How far the simulation is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +56,8 @@ pub struct Shared {
     pub sent: Mutex<BTreeMap<(u32, u32), u64>>,
     /// How far each partition was read.
     pub read: Mutex<BTreeMap<u32, i64>>,
+    /// The first offset of the compacted topic that was written after it was altered to keep all.
+    pub kept_from: Mutex<Option<i64>>,
 }
 
 /// Clients at work.

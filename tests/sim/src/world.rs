@@ -4,6 +4,7 @@
 //! still is not stepped, one that goes on finds that its clock has jumped, and one that is killed is dropped with its
 //! runtime.
 
+use crate::damage::{Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
 use crate::history::{History, Violation};
 use crate::invariants::LIVENESS;
@@ -12,19 +13,24 @@ use crate::node::{Beginning, Node, id_of};
 use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::replace;
+use crate::workload::{change_roles, replace};
 use cluster::fs::{FileSystem, MemoryFs};
 use cluster::ids::{NodeId, SYSTEM_RANGE};
 use cluster::planted::{self, Bug};
 use parking_lot::Mutex;
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tessaridb::node::storage::Damaged;
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 
 /// Milliseconds of a step. What is sent within one arrives in a later one.
 pub const STEP: u64 = 2;
+
+/// Milliseconds between two looks at what followers have confirmed.
+const PROMISES: u64 = 100;
 
 pub struct World {
     pub now: u64,
@@ -36,6 +42,9 @@ pub struct World {
     machines: Vec<Machine>,
     /// Members that are being replaced, and whether nothing is left on them.
     leaving: Vec<(usize, Arc<AtomicBool>)>,
+    /// The files that are about to be damaged.
+    victims: BTreeMap<Damage, Victim>,
+    operators: Vec<JoinHandle<()>>,
 }
 
 /// Where a node lives.
@@ -53,12 +62,16 @@ struct Machine {
     behind: u64,
     /// Seconds that its wall clock is ahead.
     ahead: i64,
+    /// A file was damaged without which the node can't start.
+    may_be_damaged: bool,
 }
 
 struct Alive {
     runtime: Runtime,
     node: Arc<OnceLock<Node>>,
-    failed: Arc<Mutex<Option<String>>>,
+    failed: Arc<Mutex<Option<anyhow::Error>>>,
+    /// Whether its log was compared with what it had confirmed in earlier lives.
+    is_checked: AtomicBool,
 }
 
 /// A runtime that is stepped.
@@ -86,6 +99,7 @@ impl World {
             stands: false,
             behind: 0,
             ahead: 0,
+            may_be_damaged: false,
         };
         Self {
             now: 0,
@@ -95,6 +109,8 @@ impl World {
             clients: runtime(),
             machines: (0..plan.nodes).map(machine).collect(),
             leaving: Vec::new(),
+            victims: BTreeMap::new(),
+            operators: Vec::new(),
             plan,
         }
     }
@@ -152,7 +168,7 @@ impl World {
             async move {
                 match Box::pin(beginning.open()).await {
                     Ok(node) => drop(open.set(node)),
-                    Err(error) => *failed.lock() = Some(format!("{error:#}")),
+                    Err(error) => *failed.lock() = Some(error),
                 }
             }
         });
@@ -165,6 +181,7 @@ impl World {
             runtime,
             node: open,
             failed,
+            is_checked: AtomicBool::new(false),
         });
         machine.stands = false;
         machine.behind = 0;
@@ -216,24 +233,51 @@ impl World {
         files.set_capacity(left.map_or(u64::MAX, |left| files.used() + left));
     }
 
-    /// Flips a bit in a segment, an index or a file with extents. `place` chooses it.
-    pub fn damage(&mut self, node: usize, place: u64) {
-        let files = &self.machines[node].files;
-        let mut candidates = Vec::new();
-        for dir in ["/data/topics", "/data/wal/extents"].map(Path::new) {
-            let entries = files
-                .list(dir)
-                .unwrap_or_default()
-                .into_iter()
-                .filter(|entry| entry.len > 0);
-            let with_records =
-                entries.filter(|entry| [".log", ".index", ".data"].iter().any(|end| entry.name.ends_with(end)));
-            candidates.extend(with_records.map(|entry| (dir.join(entry.name), entry.len)));
+    /// Chooses the file for a damage.
+    pub fn aim(&mut self, node: usize, damage: Damage) {
+        if let Some(victim) = damage.choose(&self.machines[node].files) {
+            self.victims.insert(damage, victim);
         }
-        if let Some((path, len)) = candidates.get((place >> 32) as usize % candidates.len().max(1)) {
-            self.history.note(format_args!("damaged {}", path.display()));
-            let _ = files.flip_bit(path, place % (len * 8));
+    }
+
+    /// Damages the chosen file. If only a start reads it, the node's process ends before, and starts again.
+    pub fn damage(&mut self, node: usize, damage: Damage) {
+        // Compaction or the log may have removed the file meanwhile.
+        let files = self.machines[node].files.clone();
+        let chosen = self
+            .victims
+            .remove(&damage)
+            .filter(|victim| files.open(&victim.path).is_ok());
+        let Some(victim) = chosen.or_else(|| damage.choose(&files)) else {
+            return;
+        };
+        if damage.is_of_folder() {
+            // After a power cut, damage to the last writes looks like an interrupted write.
+            if self.open(node).is_none() {
+                return;
+            }
+            self.kill(node, false, false);
+            self.machines[node].may_be_damaged = true;
         }
+        let outcome = damage.apply(&files, &victim);
+        self.history
+            .note(format_args!("{:?} {}: {outcome:?}", damage.how, victim.path.display()));
+        if damage.is_of_folder() {
+            self.start(node);
+        }
+    }
+
+    /// A member loses its roles for a time.
+    pub fn change_roles(&mut self, node: usize, lasts: u64) {
+        let task = self
+            .clients
+            .spawn(change_roles(self.endpoints.clone(), self.id(node), lasts));
+        self.operators.push(task);
+    }
+
+    /// Whether all members have their roles back.
+    pub fn has_all_roles(&self) -> bool {
+        self.operators.iter().all(JoinHandle::is_finished)
     }
 
     /// A node's wall clock is so many seconds ahead.
@@ -273,10 +317,15 @@ impl World {
 
     /// What shows at every moment.
     fn look(&mut self) {
-        let mut ended = Vec::new();
+        let (mut ended, mut damaged) = (Vec::new(), Vec::new());
         for (number, machine) in self.machines.iter().enumerate() {
             let Some(alive) = &machine.life else { continue };
-            if let Some(why) = alive.failed.lock().take() {
+            if let Some(error) = alive.failed.lock().take() {
+                let why = format!("{error:#}");
+                if machine.may_be_damaged && error.is::<Damaged>() {
+                    damaged.push((number, why));
+                    continue;
+                }
                 // A disk that fails or is full ends what is being opened, too.
                 if why.contains("os error 5") || why.contains("os error 28") {
                     ended.push(number);
@@ -292,16 +341,34 @@ impl World {
                 ended.push(number);
                 continue;
             }
+            if !self.plan.moves_ranges() && !alive.is_checked.swap(true, Ordering::Relaxed) {
+                self.history.report(|i| i.promises.restarted(node.id, &node.host));
+            }
+            let diverged = &node.broker.routes().members().diverged;
+            self.history.report(|i| i.replicas.agree(diverged));
             let view = node.broker.catalog().view();
             self.history.report(|i| i.catalog.show(node.id.0, &view));
             let ranges = view.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
             for range in ranges.filter_map(|id| node.host.range(id)) {
                 let now = *range.leadership().borrow();
+                if now.here
+                    && self.now.is_multiple_of(PROMISES)
+                    && let Some(progress) = node.host.progress(range.id())
+                {
+                    self.history.report(|i| i.promises.note(node.id, range.id(), &progress));
+                }
                 if let Some(leader) = now.leader {
                     self.history
                         .report(|i| i.leaders.report(node.id, range.id(), now.term, leader));
                 }
             }
+        }
+        // It returns as a new node, as `node::rejoin` does.
+        for (node, why) in damaged {
+            self.history.note(format_args!("node {node}: {why}"));
+            self.machines[node].may_be_damaged = false;
+            self.wipe(node);
+            self.start(node);
         }
         for node in ended {
             self.history.note(format_args!("node {node} writes no more"));

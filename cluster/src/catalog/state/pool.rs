@@ -63,11 +63,30 @@ impl CatalogState {
         self.grow_pool(replication);
         let coordinator_range = self
             .pool(replication)
-            .min_by_key(|r| (r.coordinated_namespaces, r.partitions, r.id))
+            .min_by_key(|r| (self.is_down(r), r.coordinated_namespaces, r.partitions, r.id))
             .map(|r| r.id)
             .ok_or_else(|| CatalogError::InvalidValue("no member can hold a range".into()))?;
         self.change_range(coordinator_range, |r| r.coordinated_namespaces += 1);
         Ok(coordinator_range)
+    }
+
+    /// Whether a range has no majority without the avoided members.
+    fn is_down(&self, row: &RangeRow) -> bool {
+        !row.has_majority(|node| !self.avoided.contains(&node))
+    }
+
+    /// Whether the range existed, and was removed. False for a range that this state has not seen yet.
+    pub fn was_removed(&self, id: RangeId) -> bool {
+        (1..self.next.range).contains(&id.0) && !self.ranges.contains_key(&id)
+    }
+
+    /// Removes a range that holds nothing. The pool gets a new one when it is needed.
+    pub(super) fn remove_range(&mut self, id: RangeId) -> Result<(), CatalogError> {
+        if self.range(id).is_some_and(|row| !row.is_empty()) {
+            return Err(CatalogError::InvalidValue(format!("range {id} is in use")));
+        }
+        self.ranges.remove(&id);
+        Ok(())
     }
 
     fn pool(&self, replication: Option<u8>) -> impl Iterator<Item = &Arc<RangeRow>> {
@@ -83,7 +102,7 @@ impl CatalogState {
         for _ in self.pool(replication).count() as u32..wanted {
             let held = |node: &NodeId| self.ranges().filter(|row| row.voters.contains(node)).count();
             let mut voters: Vec<NodeId> = self.holders().collect();
-            voters.sort_by_key(|node| (held(node), *node));
+            voters.sort_by_key(|node| (self.avoided.contains(node), held(node), *node));
             voters.truncate(self.replicas(replication));
             voters.sort_unstable();
             let id = RangeId(self.next.range);
@@ -104,25 +123,26 @@ impl CatalogState {
     }
 
     /// Places new partitions until the topic has `wanted`. If the topic continues a dropped one, its partitions go to
-    /// the same ranges; others to the least used range of the pool.
+    /// the same ranges; others to the least used range of the pool that is not down.
     pub(super) fn place_partitions(&mut self, topic: &mut Topic, wanted: u32) {
         let replication = self.namespace_by_id(topic.namespace).and_then(|row| row.replication);
         self.grow_pool(replication);
         let earlier = topic.previous.and_then(|_| self.dropped.last(&topic.full_name()));
         let earlier = earlier.map_or(&[][..], |dropped| &dropped.ranges);
         let partitions = &mut topic.partitions;
-        let mut load: Vec<(u32, RangeId)> = self.pool(replication).map(|r| (r.partitions, r.id)).collect();
+        let pool = self.pool(replication);
+        let mut load: Vec<(bool, u32, RangeId)> = pool.map(|r| (self.is_down(r), r.partitions, r.id)).collect();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
-            let place = match load.iter().position(|(_, id)| Some(id) == earlier) {
+            let place = match load.iter().position(|(.., id)| Some(id) == earlier) {
                 Some(at) => load.get_mut(at),
                 None => load.iter_mut().min(),
             };
-            let Some(place) = place else { return };
-            place.0 += 1;
-            partitions.push(place.1);
+            let Some((_, count, id)) = place else { return };
+            *count += 1;
+            partitions.push(*id);
         }
-        for (count, id) in load {
+        for (_, count, id) in load {
             self.change_range(id, |r| r.partitions = count);
         }
     }

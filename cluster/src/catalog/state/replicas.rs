@@ -110,6 +110,7 @@ impl CatalogState {
             }
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
             MemberCommand::MarkLost { range } => self.change_range(range, |row| row.lost = true),
+            MemberCommand::RemoveRange { range } => self.remove_range(range)?,
             MemberCommand::RaiseVersion { to, members } => self.raise_version(to, &members)?,
         }
         match self.lacking_role() {

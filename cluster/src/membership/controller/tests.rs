@@ -140,7 +140,7 @@ impl Cluster {
                     voter: *voter,
                     near: heard,
                     heard,
-                    stopping: false,
+                    declines: false,
                     gone: !heard && self.state.is_banned(*node),
                 };
                 (*node, replica)

@@ -1,4 +1,4 @@
-//! Fetches the record data that snapshots leave out from any member that has it, at a limited rate.
+//! Fetches the record data that snapshots leave out from any member that has it.
 
 use super::super::{LogId, SnapshotMeta};
 use super::{MAX_MESSAGE, convert};
@@ -8,6 +8,7 @@ use crate::peer::proto::FetchRequest;
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::{Class, PeerError, Peers};
 use crate::threads;
+use crate::wal::Wal;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -26,23 +27,23 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 
 /// Rate limit of a node's fetches in bytes per second, all ranges together.
 pub(in crate::raft) struct FetchRateLimit {
-    rate: u64,
+    rate: Option<u64>,
     free: Mutex<Instant>,
 }
 
 impl FetchRateLimit {
-    pub fn new(rate: u64) -> Self {
+    pub fn new(rate: Option<u64>) -> Self {
         Self {
-            rate: rate.max(1),
+            rate,
             free: Mutex::new(Instant::now()),
         }
     }
 
     /// Accounts for these bytes and returns when the next chunk may be requested.
     fn after(&self, bytes: usize) -> Instant {
-        let took = Duration::from_secs_f64(bytes as f64 / self.rate as f64);
+        let seconds = self.rate.map_or(0.0, |rate| bytes as f64 / rate.max(1) as f64);
         let mut free = self.free.lock();
-        *free = (*free).max(Instant::now()) + took;
+        *free = (*free).max(Instant::now()) + Duration::from_secs_f64(seconds);
         *free
     }
 }
@@ -53,6 +54,7 @@ pub(in crate::raft) struct Fetcher {
     range: RangeId,
     peers: Option<Peers>,
     pace: Arc<FetchRateLimit>,
+    wal: Arc<Wal>,
     stop: CancellationToken,
     runtime: Handle,
     /// The last entry of the snapshot.
@@ -65,11 +67,18 @@ pub(in crate::raft) struct Fetcher {
 
 impl Fetcher {
     /// Must be called within a tokio runtime. Fetches end when `stop` is cancelled.
-    pub fn new(range: RangeId, peers: Option<Peers>, pace: Arc<FetchRateLimit>, stop: CancellationToken) -> Self {
+    pub fn new(
+        range: RangeId,
+        peers: Option<Peers>,
+        pace: Arc<FetchRateLimit>,
+        wal: Arc<Wal>,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
             range,
             peers,
             pace,
+            wal,
             stop,
             runtime: Handle::current(),
             committed: None,
@@ -134,6 +143,10 @@ impl Fetcher {
 
 impl BulkFetcher for Fetcher {
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Bytes> {
+        // The write-ahead log does not see these bytes, so it would not notice that they fill the disk.
+        while self.wal.space().full {
+            self.wait(sleep(PAUSE.0))?;
+        }
         loop {
             let Some(node) = self.members.front().copied() else {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "the range has no other member"));
@@ -141,7 +154,9 @@ impl BulkFetcher for Fetcher {
             match self.wait(self.fetch_from(node, chunk.clone()))? {
                 Ok(piece) => {
                     self.failures = 0;
-                    self.wait(sleep_until(self.pace.after(piece.len())))?;
+                    if self.pace.rate.is_some() {
+                        self.wait(sleep_until(self.pace.after(piece.len())))?;
+                    }
                     return Ok(piece);
                 }
                 Err(error) => {

@@ -2,12 +2,13 @@
 
 use super::super::host::RangeHost;
 use super::super::synthetic::{install_snapshot_from, learn_commit};
-use super::super::{Raft, Types};
+use super::super::{Entry, Raft, Types};
 use super::{MAX_MESSAGE, convert};
 use crate::ids::RangeId;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
 use crate::peer::{CallingNode, PeerServer, proto};
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use std::future::ready;
 use tokio::sync::Semaphore;
@@ -43,8 +44,17 @@ fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// The requests of one session, up to the first invalid one.
+fn disk_is_full() -> Status {
+    Status::resource_exhausted("the disk is full")
+}
+
+fn has_records(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(command) if !command.parts.is_empty())
+}
+
+/// The requests of one session, up to the first that is invalid, or that has records for a full disk.
 fn requests(
+    host: RangeHost,
     first: proto::AppendRequest,
     rest: Streaming<proto::AppendRequest>,
 ) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static {
@@ -53,10 +63,14 @@ fn requests(
         .chain(rest)
         .map(move |request| {
             let request = request?;
-            match request.range == range {
-                true => convert::append_from(request),
-                false => Err(Status::invalid_argument("a session serves one range only")),
+            if request.range != range {
+                return Err(Status::invalid_argument("a session serves one range only"));
             }
+            let request = convert::append_from(request)?;
+            if request.entries.iter().any(has_records) && !host.takes_records(RangeId(range)) {
+                return Err(disk_is_full());
+            }
+            Ok(request)
         })
         .scan((), move |(), request| {
             ready(match request {
@@ -86,7 +100,7 @@ impl RaftRpc for Service {
                 return Ok(stream::empty().boxed());
             };
             let raft = replica(&host, first.range)?;
-            let answers = raft.stream_append(requests(first, input));
+            let answers = raft.stream_append(requests(host, first, input));
             let answers = answers.map(|answer| answer.map(convert::appended_to).map_err(stopped));
             Ok::<_, Status>(answers.boxed())
         });
@@ -127,6 +141,10 @@ impl RaftRpc for Service {
     ) -> Result<Response<proto::SnapshotResponse>, Status> {
         let from = request.extensions().get::<CallingNode>().map(|CallingNode(node)| *node);
         let request = request.into_inner();
+        // A member does not vote while it installs a snapshot, and can't finish without space for the records.
+        if self.host.bulk(RangeId(request.range)).is_some() && self.host.space().full {
+            return Err(disk_is_full());
+        }
         tracing::info!(
             range = request.range,
             ?from,

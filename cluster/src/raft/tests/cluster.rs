@@ -234,7 +234,7 @@ impl RaftCluster {
         let server = forward.serve(server);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let _serving = server.serve(listener, &transport).unwrap();
+        let _serving = server.serve(listener, &transport);
         member.running = Some(Alive {
             host,
             forward,

@@ -20,11 +20,15 @@ const HEADER: &[u8; ROW] = b"TSDB-EXT\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\
 const MAX_LEN: u64 = 64 << 20;
 
 /// An extent, and the batch that it holds.
-#[derive(Clone, Copy)]
-pub(super) struct Claim {
+#[derive(Clone, Copy, Debug)]
+pub struct Claim {
+    /// The batch's partition.
     pub partition: PartitionId,
+    /// The offset of its last record.
     pub last_offset: i64,
+    /// Position of the extent's first byte in its segment.
     pub position: u32,
+    /// Number of bytes.
     pub len: u32,
 }
 

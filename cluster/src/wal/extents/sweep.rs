@@ -21,6 +21,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Holes are punched once a file takes more space than its needed pages plus this fraction of them.
 const SLACK: u64 = 16;
 
+/// A file is sparse if it is this many times as long as its needed pages.
+const SPARSE: u64 = 4;
+
 struct Sweeper<'a> {
     extents: &'a Extents,
     first_needed: &'a dyn Fn(PartitionId) -> i64,
@@ -60,7 +63,7 @@ impl Extents {
 
 impl ExtentState {
     /// The files that have left the log's folder, from seq `from` on.
-    fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
+    pub(super) fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
         let files = self.files.range(from..);
         files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
     }
@@ -78,7 +81,9 @@ impl Sweeper<'_> {
         let Extents { state, changed, .. } = self.extents;
         let (mut state, earliest) = (state.lock(), Instant::now() + PAUSE);
         while !state.stopped && !changed.wait_until(&mut state, earliest) {}
-        while !state.stopped && self.unswept.is_empty() && state.trimmed.is_empty() && state.movable().is_empty() {
+        let has_work =
+            |state: &ExtentState| !(state.trimmed.is_empty() && state.rebuilt.is_empty() && state.movable().is_empty());
+        while !state.stopped && self.unswept.is_empty() && !has_work(&state) {
             changed.wait(&mut state);
         }
         (!state.stopped).then(|| std::mem::take(&mut state.trimmed))
@@ -87,6 +92,8 @@ impl Sweeper<'_> {
     /// Sweeps the unswept files, and those of each trimmed partition up to its first needed extent.
     fn round(&mut self, trimmed: BTreeSet<PartitionId>) -> io::Result<()> {
         let mut due: BTreeMap<_, _> = trimmed.iter().filter_map(|id| self.spans.remove_entry(id)).collect();
+        self.move_released()?;
+        self.write_rebuilt_lists();
         let mut from = 0;
         loop {
             // Also within a long round: a start reads all segments that are still in the log's folder.
@@ -130,6 +137,26 @@ impl Sweeper<'_> {
         Ok(())
     }
 
+    /// After an error the list stays damaged, and is rebuilt again.
+    fn write_rebuilt_lists(&mut self) {
+        let extents = self.extents;
+        let rebuilt = std::mem::take(&mut extents.state.lock().rebuilt);
+        for (seq, claims) in rebuilt {
+            if extents.state.lock().moved(seq).next() != Some(seq) {
+                continue;
+            }
+            let written = if claims.is_empty() {
+                self.delete(seq)
+            } else {
+                self.unswept.insert(seq);
+                extents.write_rebuilt(seq, &claims)
+            };
+            if let Err(error) = written {
+                tracing::warn!(segment = seq, %error, "can't write the rebuilt list of a log file");
+            }
+        }
+    }
+
     /// Frees the bytes of a file that no partition needs. Returns its needed extents.
     fn sweep(&mut self, seq: u64) -> Vec<Claim> {
         let extents = self.extents;
@@ -143,8 +170,7 @@ impl Sweeper<'_> {
             needed.sort_by_key(|claim: &Claim| claim.position);
             match needed.len() {
                 0 => self.delete(seq),
-                count if self.can_punch => self.punch(seq, &needed, count < claims.len()),
-                _ => Ok(()),
+                count => self.punch(seq, &needed, count < claims.len()),
             }
         });
         self.unswept.remove(&seq);
@@ -168,12 +194,13 @@ impl Sweeper<'_> {
 
     fn delete(&self, seq: u64) -> io::Result<()> {
         let extents = self.extents;
-        extents.fs.remove(&extents.moved_path(seq))?;
+        fs::remove_if_exists(&*extents.fs, &extents.moved_path(seq))?;
         // The last handle is closed outside of the lock, because that frees the file's blocks.
         let _handle = {
             let mut state = extents.state.lock();
             let handle = state.files.remove(&seq).and_then(|file| file.handle());
             state.open.retain(|(open, _)| *open != seq);
+            state.sparse.remove(&seq);
             handle
         };
         // The next start deletes a list that is left.
@@ -187,7 +214,10 @@ impl Sweeper<'_> {
         let len = file.len()?.next_multiple_of(PAGE);
         let holes = holes(needed, len);
         let kept = len - holes.iter().map(|hole| hole.end - hole.start).sum::<u64>();
-        if file.allocated()? <= kept + kept / SLACK {
+        if kept * SPARSE < len {
+            self.extents.state.lock().sparse.insert(seq, len);
+        }
+        if !self.can_punch || file.allocated()? <= kept + kept / SLACK {
             return Ok(());
         }
         let has_readers = {

@@ -141,3 +141,31 @@ fn an_operator_can_give_up_a_damaged_last_write() {
     let wal = Wal::open(Arc::new(files), dir, without_spares()).unwrap();
     assert_eq!(all(&wal.group(RangeId(1))).len(), 29);
 }
+
+#[test]
+fn an_open_log_notices_damage_to_its_files_and_restores_its_anchor() {
+    let (files, dir) = (MemoryFs::new(3), Path::new("/wal"));
+    let wal = Wal::open(files.for_process(), dir, without_spares()).unwrap();
+    append(&wal.group(RangeId(1)), (2..90).map(|n| entry(1, n, 1000)).collect()).unwrap();
+    let damaged = || {
+        wal.segments()
+            .into_iter()
+            .filter(|seq| wal.verify_segment(*seq).is_err())
+            .count()
+    };
+    assert!(wal.segments().len() > 1 && damaged() == 0);
+    for segment in files.list(dir).unwrap().into_iter().filter(|entry| !entry.is_dir) {
+        for byte in [9, 4096 + 10] {
+            files.flip_bit(&dir.join(&segment.name), byte * 8).unwrap();
+            assert_eq!(damaged(), 1, "{} at {byte}", segment.name);
+            files.flip_bit(&dir.join(&segment.name), byte * 8).unwrap();
+        }
+    }
+    files.remove(Path::new("/wal.anchor")).unwrap();
+    // It does nothing until the writer has finished its last write.
+    while files.open(Path::new("/wal.anchor")).is_err() {
+        wal.restore_anchor().unwrap();
+    }
+    files.kill();
+    Wal::open(files.for_process(), dir, without_spares()).unwrap();
+}

@@ -51,6 +51,7 @@ impl Writer {
         }
         // A segment is durable before the next one is written. If a next one exists, this one is therefore complete.
         self.flush()?;
+        self.shared.timer.begin();
         self.tail = self.retry_while_full(|writer| {
             let WalTail { seq, chain, salt, .. } = writer.tail;
             WalTail::in_new_segment(&writer.shared.segments, seq + 1, chain, salt)

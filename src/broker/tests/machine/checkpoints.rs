@@ -41,6 +41,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     node.run(&set(1, 0, 1));
     node.checkpoint(b"1").unwrap();
     let forget = || RangeCommand::ChangePositions {
+        max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "r".into(),
         changes: vec![PositionChange::DeleteAll],
@@ -67,6 +68,7 @@ fn a_groups_metadata_survives_a_restart_and_reaches_other_members() {
         protocol_type: "consumer".into(),
     };
     node.run(&RangeCommand::ChangePositions {
+        max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "kafka:g".into(),
         changes: vec![PositionChange::SetGroup(metadata.clone())],
@@ -110,4 +112,35 @@ fn a_checkpoint_writes_only_the_producer_tables_that_changed() {
     let repeats = vec![(id, batch(Some((9, 0, 0)), 3)), (id, batch(Some((9, 0, 3)), 1))];
     let answers = node.append(1, repeats).into_iter().map(stored);
     assert_eq!(answers.collect::<Vec<_>>(), [(0, true), (4, true)]);
+}
+
+/// Regression: a restart discarded what a member had fetched, so one that restarted now and then never caught up.
+#[test]
+fn an_interrupted_transfer_goes_on_where_it_was() {
+    let (mut source, mut copy, id) = (node(), node(), partition(1, 0));
+    let appends: Vec<_> = (0..100)
+        .map(|sequence| vec![(id, batch(Some((7, 0, sequence)), 1))])
+        .collect();
+    appends
+        .iter()
+        .for_each(|batches| drop(source.append(1, batches.clone())));
+    copy.append(1, appends[0].clone());
+    copy.checkpoint(b"first").unwrap();
+    copy.files.power_off_at_sync(20);
+    copy.install_from(&mut source, b"all").unwrap_err();
+    let mut copy = copy.crash();
+    assert_eq!(copy.machine.recovered().unwrap(), b"first");
+    let fetched = copy.logs.partition(id).log_end();
+    assert!((2..100).contains(&fetched), "{fetched}");
+
+    // Another leader sends the entries instead of a snapshot. What the log has already is not appended again.
+    for (offset, batches) in (0..).zip(&appends).skip(1) {
+        assert_eq!(stored(copy.append(1, batches.clone())[0]), (offset, false));
+        if offset % 7 == 2 {
+            copy.checkpoint(b"later").unwrap();
+            copy = copy.crash();
+        }
+    }
+    assert!(copy.content(id) == source.content(id));
+    assert_eq!(copy.machine.digest(), source.machine.digest());
 }

@@ -54,6 +54,7 @@ async fn info_shows_a_groups_members_and_positions() {
         group: Arc::from("billing"),
         scope: None,
         topic_namespace: Some(topic.namespace),
+        user: None,
     };
     let claim = settle(&store, &address).await;
     let commit = |index, offset| PartitionCommit {
@@ -96,6 +97,7 @@ async fn topics_that_a_group_names_without_their_database_are_shown() {
         group: Arc::from("billing"),
         scope: None,
         topic_namespace: Some(store.topic("plain").namespace),
+        user: None,
     };
     let request = JoinRequest {
         protocols: vec![AssignmentProtocol::new(
@@ -118,6 +120,7 @@ async fn a_group_that_waits_for_a_missing_topic_is_shown() {
         group: Arc::from("early"),
         scope: None,
         topic_namespace: None,
+        user: None,
     };
     let request = JoinRequest {
         protocols: vec![AssignmentProtocol::new(
@@ -142,6 +145,7 @@ async fn groups_that_read_hidden_topics_are_hidden() {
         group: Arc::from("billing"),
         scope: None,
         topic_namespace: Some(store.topic("orders").namespace),
+        user: None,
     };
     settle(&store, &address).await;
     let users = "USE NAMESPACE shop; DEFINE DATABASE hr; BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
@@ -166,6 +170,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
         group: Arc::from("live"),
         scope: None,
         topic_namespace: Some(topic.namespace),
+        user: None,
     };
     let claim = settle(&store, &address).await;
     let commits = vec![PartitionCommit {

@@ -50,6 +50,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
         group: Arc::from("billing"),
         scope: None,
         topic_namespace: Some(topic.namespace),
+        user: None,
     };
     settle(&store, &address).await;
     for (reader, offset) in [("kafka:billing", 1), ("kafka:reports", 3), ("no-group", 0)] {

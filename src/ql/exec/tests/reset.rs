@@ -97,6 +97,7 @@ async fn a_reset_that_makes_no_sense_is_refused() {
         group: Arc::from("billing"),
         scope: None,
         topic_namespace: Some(store.topic("orders").namespace),
+        user: None,
     };
     settle(&store, &address).await;
     let refused = store.refusal("RESET GROUP 'billing' ON orders TO LATEST").await;

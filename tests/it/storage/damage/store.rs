@@ -5,6 +5,7 @@ use crate::support::group_member::until;
 use crate::support::process::{Process, TIMEOUT, run};
 use crate::support::requests::{fetch_from, produce};
 use crate::support::wire::Wire;
+use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::records::RecordBatchDecoder;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,7 +19,11 @@ pub const TOPIC: &str = "shop.orders.events";
 /// A reader whose position the store must keep.
 const READ: &str = "READ FROM shop.orders.events FOR CONSUMER 'reader' LIMIT 1";
 
-const FLAGS: [&str; 6] = [
+const FLAGS: [&str; 10] = [
+    "--scrub-pause-seconds",
+    "2",
+    "--scrub-bytes-per-second",
+    "200000000",
     "--checkpoint-seconds",
     "1",
     "--retention-check-seconds",
@@ -133,6 +138,11 @@ impl Store {
         }
     }
 
+    /// No longer expects the record at an offset.
+    pub fn forget(&mut self, offset: i64) {
+        self.acknowledged.remove(&offset);
+    }
+
     pub fn kill(&mut self, member: usize) {
         self.cluster.nodes[member].kill();
         self.killed.push(member);
@@ -173,19 +183,24 @@ impl Store {
                 "offset {offset}: error {}",
                 fetched.error_code
             );
-            let batches = RecordBatchDecoder::decode_all(&mut fetched.records.unwrap_or_default());
-            let batches = batches.expect("only sound batches are served");
-            if batches.is_empty() {
+            compare(&mut unread, fetched);
+            if unread.contains_key(&offset) {
                 std::thread::sleep(Duration::from_millis(20));
             }
-            for record in batches.into_iter().flat_map(|batch| batch.records) {
-                if let Some(number) = unread.remove(&record.offset) {
-                    assert!(
-                        record.value.as_deref() == Some(&value(number)[..]),
-                        "offset {}",
-                        record.offset
-                    );
-                }
+        }
+    }
+
+    /// Reads each acknowledged record once. It is the right one, or the answer is KAFKA_STORAGE_ERROR.
+    pub fn assert_nothing_wrong(&self, member: usize) {
+        let mut wire = Wire::connect(self.nodes()[member].kafka);
+        let mut unread = self.acknowledged.clone();
+        while let Some((&offset, _)) = unread.first_key_value() {
+            let fetched = fetch_from(&mut wire, TOPIC, 0, offset);
+            if fetched.error_code == 56 {
+                unread.remove(&offset);
+            } else {
+                compare(&mut unread, fetched);
+                assert!(!unread.contains_key(&offset), "offset {offset} is left out");
             }
         }
     }
@@ -204,22 +219,48 @@ impl Store {
         self.until_in_sync();
         self.cluster.nodes[member].terminate();
         let (status, report) = check(&self.nodes()[member].data());
-        // A segment whose list is damaged has all its records. Only its space does not return.
-        let is_list = |line: &str| line.contains(".list is damaged");
-        assert!(
-            status == Some(0) || status == Some(1) && report.lines().all(is_list),
-            "{report}"
-        );
+        assert_eq!(status, Some(0), "{report}");
         self.restart(member);
     }
 
     /// Waits until all members have a complete copy of each range, as far as they know.
     pub fn until_in_sync(&self) {
-        let all = self.running();
-        self.cluster
-            .wait_for("all copies are complete", &all, "INFO FOR HEALTH", |health| {
-                health.contains("state: 'ok'")
-            });
+        self.cluster.until_healthy(&self.running());
+    }
+
+    /// Waits until a member's scrubber has looked at all its files after this call.
+    pub fn until_scrubbed(&self, member: usize) {
+        let series = ["tessaridb_scrub_rounds_total", "tessaridb_folder_scrub_rounds_total"];
+        let rounds = || series.map(|series| self.nodes()[member].try_metric(series).unwrap_or(0));
+        let (mut first, start) = (rounds(), Instant::now());
+        loop {
+            // The node may restart, which resets them.
+            let now = rounds();
+            first = [0, 1].map(|n| first[n].min(now[n]));
+            if now[0] > first[0] + 1 && now[1] > first[1] + 1 {
+                return;
+            }
+            assert!(start.elapsed() < 2 * TIMEOUT, "the scrubber stands still");
+            std::thread::sleep(Duration::from_millis(250));
+        }
+    }
+}
+
+/// Checks the records of an answer, and removes them from `unread`.
+fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
+    let batches = RecordBatchDecoder::decode_all(&mut fetched.records.unwrap_or_default());
+    for record in batches
+        .expect("only sound batches are served")
+        .into_iter()
+        .flat_map(|batch| batch.records)
+    {
+        if let Some(number) = unread.remove(&record.offset) {
+            assert!(
+                record.value.as_deref() == Some(&value(number)[..]),
+                "offset {}",
+                record.offset
+            );
+        }
     }
 }
 

@@ -1,13 +1,13 @@
-//! Damages a random file of one member again and again: every kind of file, in every way.
+//! Damages one file of a store again and again: every kind of file, in every way, while its node runs and while it is
+//! stopped. The cases come in turn, and the place in the file is random. Each prints a line with its outcome.
 //!
 //! ```text
-//! TESSARIDB_DAMAGES=100 TESSARIDB_SEED=7 cargo test --test it -- --ignored --nocapture damage::sweep
+//! TESSARIDB_DAMAGES=132 TESSARIDB_SEED=7 cargo test --test it -- --ignored --nocapture damage::sweep
 //! ```
 
 use super::store::{Store, check, files, flip};
-use crate::support::group_member::until;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -55,45 +55,67 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
 }
 
-fn contents(folder: &Path) -> HashMap<PathBuf, Vec<u8>> {
+fn contents(folder: &Path, kind: &str) -> HashMap<PathBuf, Vec<u8>> {
     // A running node may have removed a file meanwhile.
     let read = |file: PathBuf| fs::read(&file).ok().map(|bytes| (file, bytes));
-    files(folder, "").into_iter().filter_map(read).collect()
+    files(folder, kind).into_iter().filter_map(read).collect()
 }
 
-/// Damages one file of a stopped node, and says how. `earlier`: the files before the last records.
-fn damage(folder: &Path, earlier: &HashMap<PathBuf, Vec<u8>>, random: &mut StdRng) -> String {
-    loop {
-        let (kind, damage) = (
-            KINDS.choose(random).expect("kinds"),
-            DAMAGES.choose(random).expect("damages"),
-        );
-        let Some(path) = files(folder, kind).choose(random).cloned() else {
-            continue;
-        };
-        let before = fs::read(&path).expect("a file");
+/// A kind of file, a damage, and whether the node runs meanwhile.
+#[derive(Clone, Copy, Debug)]
+struct Case(&'static str, Damage, bool);
+
+/// The cases of this run, each with whether it hits a leader. Runs with consecutive seeds continue each other.
+fn cases(default_count: u64) -> impl Iterator<Item = (Case, bool)> {
+    let both = |kind, damage| {
+        [(false, false), (false, true), (true, false), (true, true)]
+            .map(|(runs, leads)| (Case(kind, damage, runs), leads))
+    };
+    let mut all: Vec<_> = KINDS
+        .into_iter()
+        .flat_map(|kind| DAMAGES.map(|damage| both(kind, damage)))
+        .flatten()
+        .collect();
+    all.shuffle(&mut StdRng::seed_from_u64(0));
+    let count = setting("TESSARIDB_DAMAGES", default_count) as usize;
+    all.into_iter()
+        .cycle()
+        .skip(setting("TESSARIDB_SEED", 1) as usize * count)
+        .take(count)
+}
+
+/// Damages a file, and returns it. `earlier`: the files before the last records. `None` if that changes no such file.
+fn damage(
+    folder: &Path,
+    Case(kind, damage, _): Case,
+    earlier: &HashMap<PathBuf, Vec<u8>>,
+    random: &mut StdRng,
+) -> Option<(PathBuf, usize)> {
+    (0..30).find_map(|_| {
+        let path = files(folder, kind).choose(random)?.clone();
+        let before = fs::read(&path).ok()?;
         // Unused parts of files are zeros, and damage there would prove little.
         let mut places = (0..10_000).map(|_| random.random_range(0..before.len().max(1)));
-        let Some(at) = places.find(|at| before.get(*at).is_some_and(|byte| *byte != 0)) else {
-            continue;
-        };
+        let at = places.find(|at| before.get(*at).is_some_and(|byte| *byte != 0))?;
         let (file, len) = (
-            File::options().write(true).open(&path).expect("a file"),
+            File::options().write(true).open(&path).ok()?,
             (before.len() - at).min(512),
         );
         match damage {
             Damage::Flipped => flip(&path, at as u64),
             Damage::Zeroed => file.write_all_at(&vec![0; len], at as u64).expect("written"),
             Damage::Cut => file.set_len(at as u64).expect("cut"),
-            Damage::Removed => fs::remove_file(&path).expect("removed"),
-            Damage::Stale => fs::write(&path, earlier.get(&path).unwrap_or(&before)).expect("written"),
+            Damage::Removed => fs::remove_file(&path).ok()?,
+            Damage::Stale => {
+                fs::write(&path, earlier.get(&path).filter(|earlier| **earlier != before)?).expect("written")
+            }
             Damage::Misplaced => file.write_all_at(&before[..len], at as u64).expect("written"),
         }
-        if fs::read(&path).ok().is_none_or(|after| after != before) {
-            let name = path.strip_prefix(folder).expect("within the folder").display();
-            return format!("{name} {damage:?} at {at}");
-        }
-    }
+        fs::read(&path)
+            .ok()
+            .is_none_or(|after| after != before)
+            .then_some((path, at))
+    })
 }
 
 /// A store whose write-ahead log has released a file with large records.
@@ -103,60 +125,106 @@ fn filled(members: usize) -> (Store, StdRng) {
     (store, StdRng::seed_from_u64(setting("TESSARIDB_SEED", 1)))
 }
 
+/// Appends records, and returns a member's files as they were before.
+fn age(store: &mut Store, member: usize, Case(kind, damage, _): Case) -> HashMap<PathBuf, Vec<u8>> {
+    let folder = store.nodes()[member].data();
+    let earlier = if matches!(damage, Damage::Stale) {
+        contents(&folder, kind)
+    } else {
+        HashMap::new()
+    };
+    store.append(3);
+    store.until_checkpoint(member);
+    earlier
+}
+
 #[test]
 #[ignore = "slow"]
 fn three_members_heal_any_damage_to_one_file() {
     let (mut store, mut random) = filled(3);
-    for _ in 0..setting("TESSARIDB_DAMAGES", 2) {
-        let member = random.random_range(0..3);
-        let role = if store.leader() == member { "leader" } else { "follower" };
-        let folder = store.nodes()[member].data();
-        let earlier = contents(&folder);
-        store.append(6);
-        store.until_checkpoint(member);
-        store.kill(member);
-        let what = damage(&folder, &earlier, &mut random);
-        println!("{role}: {what}");
-        let start = Instant::now();
-        store.restart(member);
-        let node = &store.nodes()[member];
-        until("the scrubber has seen everything", || {
-            node.metric("tessaridb_scrub_rounds_total") > 0
-        });
-        until("all is repaired", || node.metric("tessaridb_damaged_segments") == 0);
+    for (case @ Case(kind, how, runs), leads) in cases(2) {
+        let member = (store.leader() + if leads { 0 } else { random.random_range(1..3) }) % 3;
+        let earlier = age(&mut store, member, case);
+        if !runs {
+            store.kill(member);
+        }
+        let (start, logged) = (Instant::now(), store.nodes()[member].log().len());
+        let damaged = damage(&store.nodes()[member].data(), case, &earlier, &mut random);
+        println!("{case:?}: {damaged:?} of member {member}");
+        if !runs {
+            store.restart(member);
+        }
+        if damaged.is_none() {
+            continue;
+        }
+        // Clients read on, through another member.
+        store.assert_records((member + 1) % 3);
+        store.until_scrubbed(member);
         store.until_in_sync();
-        println!("    healed and scrubbed after {:.0?}", start.elapsed());
+        let (seconds, log) = (start.elapsed().as_secs(), store.nodes()[member].log().split_off(logged));
         store.assert_whole(member);
+        let outcomes = [(super::REJOINS, "copied"), ("repaired a damaged segment", "repaired")];
+        let outcome = outcomes
+            .into_iter()
+            .find(|(line, _)| log.contains(line))
+            .map_or("local", |(_, outcome)| outcome);
+        let role = if leads { "leader" } else { "follower" };
+        println!("outcome: {kind} {how:?} runs={runs} {role} {outcome} {seconds} s");
     }
 }
 
-/// The node serves all records, or its check finds the damage. In no case does a start make the damage worse.
+/// The node serves all records, or its check finds the damage. In no case does it make the damage worse.
 #[test]
 #[ignore = "slow"]
 fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
     let (mut store, mut random) = filled(1);
-    for _ in 0..setting("TESSARIDB_DAMAGES", 6) {
-        let folder = store.nodes()[0].data();
-        let earlier = contents(&folder);
-        store.append(6);
-        store.until_checkpoint(0);
-        store.kill(0);
-        let sound = contents(&folder);
-        let what = damage(&folder, &earlier, &mut random);
-        let damaged = folder.join(what.split(' ').next().expect("a name"));
-        let (status, report) = check(&folder);
-        println!("{what}\n    {}", report.lines().next().unwrap_or_default());
-        if status != Some(0) {
-            assert_eq!(status, Some(1), "{report}");
-            if report.contains("folder is damaged") {
-                store.refusal(0);
-            } else {
-                store.restart(0);
-                store.kill(0);
-            }
-            fs::write(&damaged, &sound[&damaged]).expect("restored");
+    for (case @ Case(kind, how, runs), _) in cases(4) {
+        let (folder, earlier) = (store.nodes()[0].data(), age(&mut store, 0, case));
+        if runs {
+            store.until_scrubbed(0);
+        } else {
+            store.kill(0);
         }
+        let sound = contents(&folder, kind);
+        let damaged = damage(&folder, case, &earlier, &mut random);
+        println!("{case:?}: {damaged:?}");
+        let mut is_reported = true;
+        if runs {
+            store.until_scrubbed(0);
+            store.assert_nothing_wrong(0);
+            is_reported = !store.script("INFO FOR HEALTH").contains("state: 'ok'");
+            store.kill(0);
+        }
+        let (status, report) = check(&folder);
+        assert!(
+            status == Some(0) || status == Some(1) && is_reported,
+            "{status:?} {report}"
+        );
+        let outcome = match &damaged {
+            Some((path, _)) if status == Some(1) => {
+                let refuses = report.contains("folder is damaged");
+                if refuses {
+                    store.refusal(0);
+                } else {
+                    store.restart(0);
+                    store.assert_nothing_wrong(0);
+                    store.kill(0);
+                }
+                // The node rebuilds lists by itself.
+                if ![".list", "sums"].contains(&kind) {
+                    fs::write(path, &sound[path]).expect("restored");
+                }
+                if refuses { "refused" } else { "served" }
+            }
+            _ => "local",
+        };
         store.restart(0);
+        if [".list", "sums"].contains(&kind) {
+            store.until_scrubbed(0);
+        }
         store.assert_whole(0);
+        if damaged.is_some() {
+            println!("outcome: {kind} {how:?} runs={runs} single {outcome}");
+        }
     }
 }

@@ -14,8 +14,14 @@ pub fn record(offset: i64) -> (String, Option<String>) {
     ((offset / 17 + offset * offset % 7).to_string(), value)
 }
 
-/// Checks a copy that has all records so far.
-pub fn copy(log: &PartitionLog, node: u128) -> Checked {
+/// Checks a copy that has all records so far. From `kept_from` on, they were written after compaction was switched off.
+pub fn copy(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
+    if let (Some(from), Ok(offsets)) = (kept_from, offsets(log)) {
+        let missing = (from..log.log_end()).find(|offset| offsets.binary_search(offset).is_err());
+        check(NAME, missing.is_none(), || {
+            format!("node {node} has removed {missing:?}, but must keep all from {from} on")
+        })?;
+    }
     let table = |offsets: &mut dyn Iterator<Item = i64>| {
         let mut table: BTreeMap<String, i64> = offsets.map(|offset| (record(offset).0, offset)).collect();
         table.retain(|_, offset| record(*offset).1.is_some());

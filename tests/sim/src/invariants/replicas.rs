@@ -1,8 +1,10 @@
 //! Replicas of a partition hold the same bytes, as far as both hold any.
 
 use super::{Checked, check};
-use std::collections::BTreeMap;
+use cluster::ids::{NodeId, RangeId};
+use std::collections::{BTreeMap, BTreeSet};
 use tessaridb::log::PartitionLog;
+use tessaridb::record::BatchHeader;
 
 const NAME: &str = "replicas";
 
@@ -23,8 +25,24 @@ impl Replicas {
 
     /// Everything has healed and settled: a node can read all of its copy.
     pub fn readable(&self, log: &PartitionLog, node: u128) -> Checked {
-        let error = (log.log_start()..log.log_end()).find_map(|offset| log.read(offset, 0, true).err());
-        check(NAME, error.is_none(), || format!("node {node}: {error:?}"))
+        let first_offset = |offset| {
+            let batch = log.read(offset, 0, true)?.load()?;
+            anyhow::Ok(BatchHeader::parse(&batch)?.base_offset)
+        };
+        (log.log_start()..log.log_end()).try_for_each(|offset| {
+            let first = first_offset(offset);
+            let has_it = first.as_ref().is_ok_and(|first| *first <= offset);
+            check(NAME, has_it, || {
+                format!("node {node} reads {first:?} for offset {offset}")
+            })
+        })
+    }
+
+    /// A node has compared the digests of all copies.
+    pub fn agree(&self, diverged: &BTreeSet<(NodeId, RangeId)>) -> Checked {
+        check(NAME, diverged.is_empty(), || {
+            format!("the states of {diverged:?} differ from the others")
+        })
     }
 
     /// A node has repaired so many segments. Repairs must not hide damage that the product itself does.

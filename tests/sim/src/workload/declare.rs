@@ -111,7 +111,8 @@ async fn declare_topic(endpoints: &Endpoints, plan: &Plan, name: &str, spec: Top
     topic
 }
 
-async fn propose(endpoints: &Endpoints, at: usize, command: CatalogCommand) -> CatalogReply {
+/// Proposes a command until it is applied.
+pub(super) async fn propose(endpoints: &Endpoints, at: usize, command: CatalogCommand) -> CatalogReply {
     let mut at = at;
     loop {
         let declare = command.clone();

@@ -1,8 +1,11 @@
-//! The producer of the compacted topic: one batch at a time, sent again until it is acknowledged.
+//! The producer of the compacted topic: one batch at a time, sent again until it is acknowledged. It may switch
+//! compaction off on its way.
 
 use super::Clients;
+use super::declare::propose;
 use super::producer::{append_batch, producer_id};
 use crate::invariants::compaction::record;
+use cluster::catalog::{CatalogCommand, CleanupChange, CleanupPolicy, TopicChange};
 use tessaridb::broker::AppendError;
 use tessaridb::record::{BatchBuilder, NewRecord};
 
@@ -11,6 +14,17 @@ pub async fn run(clients: Clients) {
     let endpoints = &clients.endpoints;
     let (id, mut next) = (producer_id(&clients, || endpoints.some()).await, 0);
     while !clients.is_over() {
+        if clients.plan.compacted_records.is_some_and(|records| next >= records)
+            && clients.shared.kept_from.lock().is_none()
+        {
+            let changes = vec![TopicChange::Cleanup(CleanupChange::Policy(CleanupPolicy::Delete))];
+            let alter = CatalogCommand::AlterTopic {
+                topic: clients.table.id,
+                changes,
+            };
+            propose(endpoints, endpoints.some(), alter).await;
+            *clients.shared.kept_from.lock() = Some(next);
+        }
         let end = next + 1 + endpoints.any(6) as i64;
         let mut builder = BatchBuilder::new().producer(id, 0, next as i32);
         for (key, value) in (next..end).map(record) {

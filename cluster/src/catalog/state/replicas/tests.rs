@@ -368,3 +368,17 @@ fn rows_of_members_read_back() {
         s
     );
 }
+
+#[test]
+fn a_range_is_removed_only_while_it_is_empty() {
+    let mut s = three();
+    s.apply(namespace("shop", Some(1))).unwrap();
+    let range = s.namespace("shop").unwrap().coordinator;
+    let remove = CatalogCommand::Member(MemberCommand::RemoveRange { range });
+    s.apply(remove.clone()).unwrap_err();
+    s.apply(CatalogCommand::DropNamespace { name: "shop".into() }).unwrap();
+    s.apply(remove).unwrap();
+    assert!(s.was_removed(range) && !s.was_removed(RangeId(0)) && !s.was_removed(RangeId(99)));
+    s.apply(namespace("shop", Some(1))).unwrap();
+    assert_eq!(s.ranges().count(), 6);
+}

@@ -1,0 +1,103 @@
+//! Tells a slow or hung disk by the time that writes take.
+
+use parking_lot::Mutex;
+use std::time::{Duration, Instant};
+
+/// A write is slow if it takes longer than this, plus the time for its bytes at [`MIN_BYTES_PER_SECOND`].
+const SLOW_WRITE: Duration = Duration::from_millis(250);
+const MIN_BYTES_PER_SECOND: f64 = 16e6;
+
+/// The disk is slow once consecutive slow writes have taken this long, or one write has.
+const SLOW_RUN: Duration = Duration::from_secs(4);
+
+/// It then counts as slow for this long, so that leaderships don't move back and forth.
+const REMEMBERED: Duration = Duration::from_secs(15);
+
+/// Measures the writes of one writer. They must not overlap.
+#[derive(Debug, Default)]
+pub struct WriteTimer(Mutex<Timing>);
+
+#[derive(Debug, Default)]
+struct Timing {
+    /// When the write in progress began.
+    begun: Option<Instant>,
+    /// The duration of the slow writes since the last quick one.
+    run: Duration,
+    /// When that last reached [`SLOW_RUN`].
+    slow_at: Option<Instant>,
+}
+
+impl WriteTimer {
+    /// A write begins, or begins anew.
+    pub fn begin(&self) {
+        self.0.lock().begun = Some(Instant::now());
+    }
+
+    /// The write has ended, with about this many bytes.
+    pub fn end(&self, bytes: u64) {
+        self.0.lock().end(Instant::now(), bytes);
+    }
+
+    /// Whether the disk hangs, or was slow a moment ago. Never waits for the disk.
+    pub fn is_slow(&self) -> bool {
+        self.0.lock().is_slow(Instant::now())
+    }
+}
+
+impl Timing {
+    fn end(&mut self, now: Instant, bytes: u64) {
+        let Some(begun) = self.begun.take() else { return };
+        let took = now.saturating_duration_since(begun);
+        let allowed = SLOW_WRITE + Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND);
+        self.run = if took > allowed {
+            self.run + took
+        } else {
+            Duration::ZERO
+        };
+        if self.run >= SLOW_RUN {
+            self.slow_at = Some(now);
+        }
+    }
+
+    fn is_slow(&self, now: Instant) -> bool {
+        let since = |then| now.saturating_duration_since(then);
+        self.begun.is_some_and(|begun| since(begun) >= SLOW_RUN)
+            || self.slow_at.is_some_and(|at| since(at) < REMEMBERED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The state and the time after writes of so many milliseconds and bytes.
+    fn after(writes: &[(u64, u64)]) -> (Timing, Instant) {
+        let (mut timing, mut now) = (Timing::default(), Instant::now());
+        for (millis, bytes) in writes {
+            timing.begun = Some(now);
+            now += Duration::from_millis(*millis);
+            timing.end(now, *bytes);
+        }
+        (timing, now)
+    }
+
+    #[test]
+    fn only_an_unbroken_run_of_slow_writes_makes_a_disk_slow() {
+        let is_slow = |writes: &[(u64, u64)]| {
+            let (timing, now) = after(writes);
+            timing.is_slow(now)
+        };
+        assert!(is_slow(&[(500, 100); 8]));
+        assert!(!is_slow(&[(3000, 100), (1, 100), (3000, 100)]));
+        assert!(!is_slow(&[(500, 16 << 20); 8]), "it is busy");
+    }
+
+    #[test]
+    fn a_hung_disk_is_slow_until_some_time_after_it_answers() {
+        let (mut timing, now) = after(&[(1, 100)]);
+        timing.begun = Some(now);
+        assert!(!timing.is_slow(now + SLOW_RUN / 2) && timing.is_slow(now + SLOW_RUN));
+        timing.end(now + SLOW_RUN, 100);
+        assert!(timing.is_slow(now + REMEMBERED) && !timing.is_slow(now + SLOW_RUN + REMEMBERED));
+    }
+}

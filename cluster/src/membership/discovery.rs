@@ -1,0 +1,57 @@
+//! Finds members whose addresses have changed. If all have, the catalog can't be changed until they find each other.
+
+use super::identity::Identity;
+use crate::peer::Peers;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+/// Interval between searches for silent members.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Looks for silent members at the seeds and at their declared addresses, for ever.
+pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
+    if identity.seeds.is_empty() {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(AGAIN).await;
+        search(identity, peers).await;
+    }
+}
+
+async fn search(identity: &Identity, peers: &Peers) {
+    let (used, live) = (identity.addresses().borrow().clone(), identity.gossip.seen().live);
+    let (heard, silent): (Vec<_>, Vec<_>) = used.iter().partition(|(node, _)| live.contains(node));
+    if silent.is_empty() {
+        return;
+    }
+    let declared = identity.declared.lock().clone();
+    let mut candidates: BTreeSet<&String> = identity
+        .seeds
+        .iter()
+        .chain(declared.values())
+        .chain(used.values())
+        .collect();
+    candidates.retain(|candidate| heard.iter().all(|(_, at)| at != candidate));
+    let ask = |at: &'_ String| {
+        let at = at.clone();
+        async move { peers.hello(&at, None).await.ok().map(|greeting| (at, greeting)) }
+    };
+    let answers = join_all(candidates.into_iter().map(ask)).await;
+    let store = identity.node_status().borrow().store;
+    for (node, used) in silent {
+        let own = answers
+            .iter()
+            .flatten()
+            .filter(|(_, greeting)| greeting.node == *node && greeting.store == store);
+        let found: Vec<&String> = own.map(|(at, _)| at).collect();
+        if let Some(at) = found.first().filter(|_| !found.contains(&used)) {
+            tracing::warn!(peer = %node, at, before = used, "found a member at another address");
+            identity
+                .moved
+                .send_modify(|moved| drop(moved.insert(*node, (*at).clone())));
+        }
+    }
+}

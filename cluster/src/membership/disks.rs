@@ -1,0 +1,124 @@
+//! What members derive from each other's reports about their disks and the state of their copies.
+
+use super::gossip::ClusterView;
+use super::steps::Replica;
+use crate::catalog::CatalogState;
+use crate::ids::{NodeId, RangeId};
+use crate::raft::DiskState;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The voter that takes over a range from `me`, if the disk of `me` is not sound.
+pub(super) fn successor(
+    state: &CatalogState,
+    seen: &ClusterView,
+    me: NodeId,
+    range: RangeId,
+    replicas: &BTreeMap<NodeId, Replica>,
+) -> Option<NodeId> {
+    if seen.disk(me) == DiskState::Sound {
+        return None;
+    }
+    let preferred = state.range(range).and_then(|row| row.leader);
+    let ready = replicas.iter().filter(|(_, replica)| replica.voter && replica.ready());
+    let may_lead = |node: &NodeId| state.member(*node).is_some_and(|member| member.coordinates());
+    let candidates = ready.map(|(node, _)| *node).filter(may_lead);
+    let candidates: Vec<NodeId> = candidates.collect();
+    // All ranges are handed over at once, so their ids spread them.
+    let spread = || candidates.get(range.0 as usize % candidates.len().max(1)).copied();
+    preferred.filter(|node| candidates.contains(node)).or_else(spread)
+}
+
+/// Whether full disks cost a range the majority that could store records.
+pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
+    let Some(report) = seen.range(range) else { return false };
+    let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
+    let writable = report
+        .voters()
+        .filter(|node| report.members[node].heard && !is_full(node));
+    report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
+}
+
+/// Whether clients should leave `me` alone: its disk is not sound, and those of most members are.
+pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
+    let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
+    let is_sound = |node: NodeId| seen.recent(node).is_some_and(|report| report.disk == DiskState::Sound);
+    seen.disk(me) != DiskState::Sound && members.iter().filter(|node| is_sound(**node)).count() * 2 > members.len()
+}
+
+/// The copies whose digest is not that of most copies at the same index.
+pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
+    let mut hashes: BTreeMap<_, Vec<(NodeId, u64)>> = BTreeMap::new();
+    for (node, report) in seen.live.iter().filter_map(|node| Some((*node, seen.recent(*node)?))) {
+        for (range, digest) in &report.digests {
+            // Builds of other store versions may hash other fields.
+            let place = (*range, digest.index, report.supported_store_version);
+            hashes.entry(place).or_default().push((node, digest.hash));
+        }
+    }
+    let mut diverged = BTreeSet::new();
+    for ((range, ..), copies) in &hashes {
+        let is_rare = |hash: &u64| copies.iter().filter(|(_, other)| other == hash).count() * 2 <= copies.len();
+        diverged.extend(
+            copies
+                .iter()
+                .filter(|(_, hash)| is_rare(hash))
+                .map(|(node, _)| (*node, *range)),
+        );
+    }
+    diverged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::gossip::{Gossip, RangeReport, ReplicaReport, StatusReport};
+    use super::*;
+    use crate::raft::StateDigest;
+
+    const RANGE: RangeId = RangeId(1);
+
+    /// Nodes 1 to 3 with these reports. The first leads the range.
+    fn seen(mut reports: [StatusReport; 3]) -> ClusterView {
+        let voter = ReplicaReport {
+            voter: true,
+            heard: true,
+            ..ReplicaReport::default()
+        };
+        let members = (1..=3).map(|node| (NodeId(node), voter)).collect();
+        reports[0].led.insert(RANGE, RangeReport { term: 1, members });
+        let gossip = Gossip::default();
+        (1..)
+            .zip(reports)
+            .for_each(|(node, report)| gossip.put(NodeId(node), report));
+        gossip.seen()
+    }
+
+    #[test]
+    fn a_range_refuses_records_only_without_a_majority_that_has_space() {
+        use DiskState::{Full, Slow, Sound};
+        let lacks = |disks: [DiskState; 3]| {
+            lacks_space(
+                &seen(disks.map(|disk| StatusReport {
+                    disk,
+                    ..StatusReport::default()
+                })),
+                RANGE,
+            )
+        };
+        assert!(!lacks([Sound, Sound, Full]) && !lacks([Slow, Slow, Full]));
+        assert!(lacks([Sound, Full, Full]));
+    }
+
+    #[test]
+    fn a_copy_diverges_if_its_digest_at_an_index_is_not_the_usual_one() {
+        let found = |digests: [(u64, u64); 3]| {
+            let report = |(index, hash)| StatusReport {
+                digests: vec![(RANGE, StateDigest { index, hash })],
+                ..StatusReport::default()
+            };
+            Vec::from_iter(diverged(&seen(digests.map(report))).into_iter().map(|(node, _)| node.0))
+        };
+        assert!(found([(5, 7), (5, 7), (6, 8)]).is_empty());
+        assert_eq!(found([(5, 7), (5, 8), (5, 7)]), [2]);
+        assert_eq!(found([(5, 7), (5, 8), (6, 7)]), [1, 2], "either may be wrong");
+    }
+}

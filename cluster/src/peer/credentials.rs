@@ -1,0 +1,80 @@
+//! The certificates of connections between members.
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use std::fmt;
+use std::sync::Arc;
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+
+/// Invalid: the certificate, the key or the authority can't be used.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid certificate, key or authority for peer connections: {0}")]
+pub struct CredentialsError(String);
+
+fn invalid(error: impl fmt::Display) -> CredentialsError {
+    CredentialsError(error.to_string())
+}
+
+/// A node's certificate and key, and the certificate authority of the store.
+pub struct PeerCredentials {
+    pub(super) client: ClientTlsConfig,
+    pub(super) server: Arc<ServerConfig>,
+    chain: Vec<CertificateDer<'static>>,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
+
+impl fmt::Debug for PeerCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PeerCredentials(..)")
+    }
+}
+
+impl PeerCredentials {
+    /// Reads three PEM texts: the node's certificate chain, for server and client use; its private key; and the
+    /// certificates of the authority.
+    ///
+    /// # Errors
+    /// One of them is malformed, or the key belongs to another certificate.
+    pub fn new(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, CredentialsError> {
+        let parse = |pem| {
+            CertificateDer::pem_slice_iter(pem)
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(invalid)
+        };
+        let (chain, mut roots) = (parse(certificate)?, RootCertStore::empty());
+        roots.add_parsable_certificates(parse(authority)?);
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+        let verifier = verifier.build().map_err(invalid)?;
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(invalid)?
+            .with_client_cert_verifier(verifier.clone())
+            .with_single_cert(chain.clone(), PrivateKeyDer::from_pem_slice(key).map_err(invalid)?)
+            .map_err(invalid)?;
+        server.alpn_protocols = vec![b"h2".to_vec()];
+        let client = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(authority))
+            .identity(Identity::from_pem(certificate, key));
+        let server = Arc::new(server);
+        Ok(Self {
+            client,
+            server,
+            chain,
+            verifier,
+        })
+    }
+
+    /// Checks that a member with the same authority would accept the certificate now.
+    ///
+    /// # Errors
+    /// It is from another authority, has expired, or is not valid yet.
+    pub fn verify(&self) -> Result<(), CredentialsError> {
+        let (own, intermediates) = self.chain.split_first().ok_or_else(|| invalid("no certificate"))?;
+        let verified = self.verifier.verify_client_cert(own, intermediates, UnixTime::now());
+        verified.map(drop).map_err(invalid)
+    }
+}

@@ -1,0 +1,84 @@
+//! Finds damaged lists, and replaces them by the claims that the partition logs still have.
+
+use super::list::{self, Claim, ListSum};
+use super::{Extents, sums};
+use crate::fs;
+use std::collections::BTreeMap;
+use std::io;
+
+impl Extents {
+    /// Reads all lists, and returns what is wrong with them, by segment. Blocks.
+    pub fn verify_lists(&self) -> BTreeMap<u64, io::Error> {
+        let segments: Vec<u64> = self.state.lock().files.keys().copied().collect();
+        self.damaged_among(segments)
+    }
+
+    fn damaged_among(&self, segments: Vec<u64>) -> BTreeMap<u64, io::Error> {
+        let damage = |seq: u64| self.claims(seq).err().filter(|_| self.state.lock().is_claimed(seq));
+        segments
+            .into_iter()
+            .filter_map(|seq| Some((seq, damage(seq)?)))
+            .collect()
+    }
+
+    /// Verifies the lists that may still grow, and their sums. Only a start can take these out of use. Blocks.
+    pub fn verify_open_lists(&self) -> io::Result<()> {
+        sums::read(&*self.fs, &self.dir)?;
+        let open = self
+            .state
+            .lock()
+            .sums()
+            .into_iter()
+            .filter_map(|(seq, sum)| sum.map(|_| seq));
+        self.damaged_among(open.collect()).into_values().try_for_each(Err)
+    }
+
+    /// The segments whose lists are damaged and get no more claims. Blocks.
+    pub fn lists_to_rebuild(&self) -> Vec<u64> {
+        let closed: Vec<u64> = {
+            let state = self.state.lock();
+            let closed = state
+                .files
+                .iter()
+                .filter(|(_, file)| file.wal_name.is_none() || file.sum.is_none());
+            closed.map(|(seq, _)| *seq).collect()
+        };
+        self.damaged_among(closed).into_keys().collect()
+    }
+
+    /// Replaces the list of one of [`Self::lists_to_rebuild`]. **Whatever `claims` leave out is freed.** Call
+    /// [`Self::sync`] next; neither call may overlap with another sync.
+    pub fn rebuild_list(&self, seq: u64, claims: Vec<Claim>) {
+        let state = &mut *self.state.lock();
+        let Some(file) = state.files.get_mut(&seq) else { return };
+        if file.wal_name.is_some() && !state.released.contains_key(&seq) {
+            file.sum = Some(ListSum::default());
+            state.unlisted.extend((!claims.is_empty()).then_some((seq, claims)));
+            state.sums_changed = true;
+        } else {
+            state.rebuilt.insert(seq, claims);
+            self.changed.notify_one();
+        }
+    }
+
+    /// Writes the new list of a moved file, and then renames the file after its sum. Only for the sweeper.
+    pub(super) fn write_rebuilt(&self, seq: u64, claims: &[Claim]) -> io::Result<()> {
+        let (path, mut sum) = (self.list_path(seq), ListSum::default());
+        fs::remove_if_exists(&*self.fs, &path)?;
+        list::append(&*self.fs, &path, seq, &mut sum, claims)?.sync_data()?;
+        self.fs.sync_dir(&self.dir)?;
+        self.fs
+            .rename(&self.moved_path(seq), &self.dir.join(sums::data_name(seq, Some(sum))))?;
+        self.state
+            .lock()
+            .files
+            .entry(seq)
+            .and_modify(|file| file.sum = Some(sum));
+        self.fs.sync_dir(&self.dir)
+    }
+
+    /// Closes the files that no reader holds. The next reads then notice files that were removed or replaced.
+    pub fn close_files(&self) {
+        let _closed = std::mem::take(&mut self.state.lock().open);
+    }
+}

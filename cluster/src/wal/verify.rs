@@ -1,0 +1,66 @@
+//! Verifies the log's files while it is open, so that damage is known before a start needs them.
+
+use super::Wal;
+use super::format::{PAGE, RECORD_HEADER_LEN, SegmentHeader};
+use super::recover::next_record;
+use super::segment::{Segments, WalSegment};
+use std::io;
+
+impl Wal {
+    /// The segments that a start would need, oldest first.
+    pub fn segments(&self) -> Vec<u64> {
+        self.shared.segments.live_seqs()
+    }
+
+    /// Verifies the durable records of a segment, if it is still in use. Returns the bytes read. Blocks.
+    ///
+    /// # Errors
+    /// The file is damaged, missing or unreadable.
+    pub fn verify_segment(&self, seq: u64) -> io::Result<usize> {
+        let segments = &self.shared.segments;
+        let Ok(segment) = segments.get(seq) else { return Ok(0) };
+        match verify(segments, seq, &segment) {
+            // A released segment may have been moved or deleted.
+            Err(_) if segments.get(seq).is_err() => Ok(0),
+            Err(error) => {
+                let path = segments.dir.join(&segment.name);
+                Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+            }
+            verified => verified,
+        }
+    }
+
+    /// Writes the anchor again if it is damaged, missing or outdated. Does nothing during a write. Blocks.
+    pub fn restore_anchor(&self) -> io::Result<()> {
+        let segments = &self.shared.segments;
+        match self.shared.writer.try_lock().as_deref_mut() {
+            Some(Some(writer)) => writer.anchor.restore(&*segments.files, &segments.dir),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usize> {
+    let (durable, last_checksum) = segment.durable();
+    if durable == 0 {
+        return Ok(0);
+    }
+    // By its name, as a start would. The open file may have been removed or replaced.
+    let file = segments.files.open(&segments.dir.join(&segment.name))?;
+    let mut bytes = vec![0; durable as usize];
+    file.read_exact_at(&mut bytes, 0)?;
+    let damaged = |at: usize| io::Error::new(io::ErrorKind::InvalidData, format!("a bad record at {at}"));
+    let header = bytes
+        .first_chunk::<{ PAGE as usize }>()
+        .and_then(|page| SegmentHeader::decode(page).ok()?);
+    let mut header = header.filter(|header| header.seq == seq).ok_or_else(|| damaged(0))?;
+    let mut end = PAGE as usize;
+    while let Some((at, record, _)) = next_record(&bytes, end, header) {
+        header.chain = record.crc;
+        end = at + RECORD_HEADER_LEN + record.len as usize;
+    }
+    if (end, header.chain) != (bytes.len(), last_checksum) {
+        return Err(damaged(end));
+    }
+    Ok(bytes.len())
+}

@@ -1,0 +1,146 @@
+//! Counts wrong passwords, and remembers where users have signed in from.
+//!
+//! An address that a user has signed in from has a count of its own. So guesses from elsewhere don't lock that client
+//! out, and its sign-ins give the guesser no further tries.
+
+use super::queue::SignInClient;
+use super::recent_clients::RecentClients;
+use super::sign_in::{SignInError, WallClock};
+use super::throttle::{self, UnrecordedFailures};
+use cluster::catalog::{Catalog, CatalogCommand, KnownClient};
+use parking_lot::Mutex;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// How long a sign-in waits until the catalog has recorded a wrong password. Until then this node counts it.
+const RECORD_TIME: Duration = Duration::from_secs(5);
+
+const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+/// An address stays known for this long after a sign-in. Connections may last for weeks.
+const KNOWN_MS: i64 = 90 * DAY_MS;
+
+/// The count that a wrong password adds to.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Count {
+    /// That of the name, for all addresses that it has not signed in from.
+    Name,
+    /// That of the name at this address.
+    Address(IpAddr),
+}
+
+impl Count {
+    fn key(self, client: &SignInClient) -> String {
+        match self {
+            Self::Name => format!(" {}", client.name),
+            Self::Address(address) => format!("{address} {}", client.name),
+        }
+    }
+}
+
+pub(super) struct Attempts {
+    catalog: Catalog,
+    clock: WallClock,
+    /// These count before the catalog has them, and while it can't be written.
+    recent: Mutex<RecentClients>,
+    unrecorded: Mutex<UnrecordedFailures>,
+}
+
+impl Attempts {
+    pub fn new(catalog: Catalog, clock: WallClock) -> Self {
+        Self {
+            catalog,
+            clock,
+            recent: Mutex::default(),
+            unrecorded: Mutex::default(),
+        }
+    }
+
+    fn recorded(&self, client: &SignInClient) -> Option<KnownClient> {
+        self.catalog.view().known_client(&client.name, client.address?)
+    }
+
+    /// Whether the client has signed in before, on any member.
+    pub fn is_known(&self, client: &SignInClient) -> bool {
+        let now_ms = (self.clock)();
+        let is_recent = |known: KnownClient| now_ms.saturating_sub(known.signed_in_ms) < KNOWN_MS;
+        self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
+    }
+
+    /// The client's count, unless it must wait because of it.
+    pub fn admit(&self, client: &SignInClient) -> Result<Count, SignInError> {
+        let (count, recorded) = match client.address.filter(|_| self.is_known(client)) {
+            Some(address) => (
+                Count::Address(address),
+                self.recorded(client).and_then(|known| known.wrong),
+            ),
+            None => (Count::Name, self.catalog.view().wrong_passwords(&client.name)),
+        };
+        let wrong = self.unrecorded.lock().with(&count.key(client), recorded);
+        match wrong.and_then(|wrong| throttle::wait(wrong, (self.clock)())) {
+            Some(wait) => Err(SignInError::Throttled { wait }),
+            None => Ok(count),
+        }
+    }
+
+    /// Counts a wrong password on this node. Call [`Self::record_failure`] next.
+    pub fn note_failure(&self, client: &SignInClient, count: Count) {
+        self.unrecorded.lock().add(&count.key(client), (self.clock)());
+    }
+
+    /// Counts a wrong password for all members.
+    pub async fn record_failure(&self, client: &SignInClient, count: Count) {
+        let (name, now_ms) = (client.name.to_string(), (self.clock)());
+        let command = match count {
+            Count::Name => CatalogCommand::CountWrongPassword { name, now_ms },
+            Count::Address(address) => CatalogCommand::CountWrongPasswordFrom { name, address, now_ms },
+        };
+        if propose(
+            self.catalog.clone(),
+            command,
+            "a wrong password is counted on this node only",
+        )
+        .await
+        {
+            self.unrecorded.lock().recorded(&count.key(client));
+        }
+    }
+
+    /// Resets the client's count, and makes its address known.
+    pub async fn record_success(&self, client: &SignInClient, count: Count) {
+        let (name, now_ms) = (client.name.to_string(), (self.clock)());
+        self.unrecorded.lock().forget(&count.key(client));
+        let is_first_for_a_while = self.recent.lock().add(client.clone(), now_ms);
+        if matches!(count, Count::Name) && self.catalog.view().wrong_passwords(&name).is_some() {
+            let command = CatalogCommand::ForgetWrongPasswords { name: name.clone() };
+            propose(
+                self.catalog.clone(),
+                command,
+                "the count of wrong passwords was not reset",
+            )
+            .await;
+        }
+        let (Some(address), recorded) = (client.address, self.recorded(client)) else {
+            return;
+        };
+        let command = CatalogCommand::RecordSignIn { name, address, now_ms };
+        let record = propose(self.catalog.clone(), command, "a sign-in is known on this node only");
+        if recorded.is_some_and(|known| known.wrong.is_some()) {
+            record.await;
+        } else if is_first_for_a_while
+            && recorded.is_none_or(|known| now_ms.saturating_sub(known.signed_in_ms) > DAY_MS)
+        {
+            tokio::spawn(record);
+        }
+    }
+}
+
+/// Returns false and logs `failure` if the catalog did not take the command in time.
+async fn propose(catalog: Catalog, command: CatalogCommand, failure: &'static str) -> bool {
+    let error = match tokio::time::timeout(RECORD_TIME, catalog.propose(command)).await {
+        Ok(Ok(_)) => return true,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no answer in time".to_owned(),
+    };
+    tracing::warn!(error, "{failure}");
+    false
+}

@@ -1,0 +1,64 @@
+//! Protection against DNS rebinding: a page of another site lets its name resolve to this node's address. Its requests
+//! then look like those of the console, and a store without users would run them.
+
+use axum::http::{HeaderMap, header};
+use cluster::catalog::CatalogState;
+use std::net::IpAddr;
+
+/// The name of the page that sent a request, unless it is known to be one of this node. `names`: those from its flags.
+///
+/// Clients other than browsers send no `Origin`. A page that came over HTTPS has proven its name.
+pub(super) fn foreign_name<'h>(headers: &'h HeaderMap, names: &[String], catalog: &CatalogState) -> Option<&'h str> {
+    let name = host(headers.get(header::ORIGIN)?.to_str().ok()?.strip_prefix("http://")?);
+    // Public DNS has no names without a dot, and none below `localhost`.
+    let is_local = name.parse::<IpAddr>().is_ok() || !name.contains('.') || name.ends_with(".localhost");
+    let declared = catalog
+        .members()
+        .flat_map(|member| [&member.at, &member.clients_at, &member.http_at]);
+    let is_own = declared
+        .flatten()
+        .chain(names)
+        .any(|own| host(own).eq_ignore_ascii_case(name));
+    (!is_local && !is_own).then_some(name)
+}
+
+/// The host of a URL, or of `HOST:PORT`.
+fn host(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    match address.strip_prefix('[') {
+        Some(bracketed) => bracketed.split(']').next(),
+        None => address.split([':', '/']).next(),
+    }
+    .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pages_under_a_public_name_of_others_are_foreign() {
+        let is_foreign = |origin: &str| {
+            let headers = HeaderMap::from_iter([(header::ORIGIN, origin.parse().unwrap())]);
+            foreign_name(&headers, &["Store.example".to_owned()], &CatalogState::default()).is_some()
+        };
+        for own in [
+            "127.0.0.1:9080",
+            "[::ffff:10.0.0.1]:9080",
+            "localhost",
+            "a.localhost:1",
+            "broker:1",
+            "store.example:9080",
+        ] {
+            assert!(!is_foreign(&format!("http://{own}")), "{own}");
+        }
+        for other in [
+            "attacker.example:9080",
+            "127.0.0.1.attacker.example",
+            "store.example.attacker.example",
+        ] {
+            assert!(is_foreign(&format!("http://{other}")), "{other}");
+        }
+        assert!(!is_foreign("https://proxy.example"));
+    }
+}

@@ -1,0 +1,161 @@
+//! Care of the write-ahead log's files with extents, which needs to know the partitions' segments.
+//!
+//! * Relocation copies extents into segments, so that a few old batches don't keep many large files alive.
+//! * A damaged list of extents is rebuilt from the references in the segments.
+
+use super::format::{CompactionMarks, FILE_HEADER};
+use super::logs::{Logs, sync_extents};
+use super::partition::PartitionLog;
+use super::scan::BatchScanner;
+use super::{Compaction, Offset};
+use cluster::wal::Claim;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A relocation must give up files this many times as long as what it copies.
+const GAIN: u64 = 4;
+
+/// The result of an earlier relocation is merged with the next one while it is smaller than this.
+const SMALL_SEGMENT: u64 = 4 << 20;
+
+impl Logs {
+    /// The offsets whose extents are worth copying now, by partition. Closes their segments. Blocks.
+    pub fn plan_relocations(&self) -> Vec<(Arc<PartitionLog>, Range<Offset>)> {
+        let Some(extents) = &self.shared.config.extents else {
+            return Vec::new();
+        };
+        let pinned = extents.pinned(&|id| self.first_needed_extent(id)).into_iter();
+        let plan = pinned.filter_map(|(id, pinned)| {
+            let log = self.get(id)?;
+            let offsets = log.plan_relocation(pinned.last_offset, pinned.bytes / GAIN)?;
+            Some((log, offsets))
+        });
+        plan.collect()
+    }
+
+    /// Rebuilds the lists of extents that are damaged, and returns their number. That reads all batch headers. Blocks.
+    ///
+    /// # Errors
+    /// A segment can't be read, so its references are unknown. Nothing has changed then.
+    pub fn rebuild_extent_lists(&self) -> io::Result<usize> {
+        let Some(extents) = &self.shared.config.extents else {
+            return Ok(0);
+        };
+        let mut lists: BTreeMap<u64, Vec<Claim>> = extents
+            .lists_to_rebuild()
+            .into_iter()
+            .map(|seq| (seq, Vec::new()))
+            .collect();
+        let count = lists.len();
+        if count == 0 {
+            return Ok(0);
+        }
+        for log in self.all() {
+            log.collect_claims(&mut lists)?;
+        }
+        self.shared.while_open(|| {
+            let syncing = self.shared.syncing.lock();
+            lists
+                .into_iter()
+                .for_each(|(seq, claims)| extents.rebuild_list(seq, claims));
+            drop(syncing);
+            sync_extents(&self.shared, extents).map(|()| count)
+        })
+    }
+
+    /// Closes the files with extents that no reader holds, so that the scrubber finds them by their names.
+    pub fn close_extent_files(&self) {
+        self.shared
+            .config
+            .extents
+            .iter()
+            .for_each(|extents| extents.close_files());
+    }
+}
+
+impl PartitionLog {
+    /// The whole segments to copy so that no extent up to `last` is needed, unless they have more than `max_bytes`.
+    fn plan_relocation(&self, last: Offset, max_bytes: u64) -> Option<Range<Offset>> {
+        let needed = self.first_needed_extent();
+        let state = &mut *self.state.lock();
+        let (mut first, last) = (state.segment_of(needed)?, state.segment_of(last)?);
+        if first > last || needed >= state.log_end {
+            return None;
+        }
+        let before = first.checked_sub(1).map(|before| &state.segments[before]);
+        if before.is_some_and(|before| before.data_len() < SMALL_SEGMENT && before.marks == CompactionMarks::default())
+        {
+            first -= 1;
+        }
+        let segments = state.segments.range(first..=last);
+        let has_marks = segments
+            .clone()
+            .any(|segment| segment.marks != CompactionMarks::default());
+        if has_marks || segments.map(|segment| segment.data_len()).sum::<u64>() > max_bytes {
+            return None;
+        }
+        let end = state.segment_end(last);
+        state.segments[last].close(end);
+        Some(state.segments[first].base..end)
+    }
+
+    /// Copies the batches with these offsets into new segments, as far as a checkpoint covers them. Of `rules`, only
+    /// those for merging count. Blocks, and must not overlap with a compaction or a repair.
+    ///
+    /// # Errors
+    /// As for [`Self::compact`].
+    pub fn relocate(
+        self: &Arc<Self>,
+        offsets: Range<Offset>,
+        rules: Compaction,
+        pace: &dyn Fn(usize) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let rules = Compaction {
+            up_to: offsets.end,
+            ..rules
+        };
+        self.copy_segments(offsets.start, &rules, pace)
+    }
+
+    /// Adds the partition's references to the lists of their segments.
+    fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> io::Result<()> {
+        let mut at = self.first_needed_extent();
+        loop {
+            let view = {
+                let state = self.state.lock();
+                // The batches in the tail were appended after the lists had stopped taking claims.
+                if at >= state.tail.first().unwrap_or(state.log_end) {
+                    return Ok(());
+                }
+                state.view(at).ok_or_else(|| io::Error::other(self.missing(at)))?
+            };
+            if view.id.rewrite.is_none() {
+                let file = self
+                    .shared
+                    .while_open(|| self.open_segment(view.id).map_err(io::Error::other))?;
+                let mut scanner = BatchScanner::new(&*file, (FILE_HEADER, view.id.base), view.end);
+                while let Some(batch) = scanner
+                    .next()
+                    .map_err(|damage| io::Error::other(self.damaged(view.id, damage)))?
+                {
+                    let Some(extent) = batch.reference.map(|reference| reference.extent) else {
+                        continue;
+                    };
+                    lists.entry(extent.segment).and_modify(|claims| {
+                        claims.push(Claim {
+                            partition: self.id,
+                            last_offset: batch.last,
+                            position: extent.position,
+                            len: extent.len,
+                        })
+                    });
+                }
+            } else if view.id.rewrite.is_some_and(|rewrite| rewrite.end < view.end.1) {
+                return Err(io::Error::other(self.missing(at)));
+            }
+            at = view.end.1;
+        }
+    }
+}

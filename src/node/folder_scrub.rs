@@ -1,0 +1,110 @@
+//! The scrubber for the files that only a start reads: the write-ahead log, the checkpoint, and the small files beside
+//! them. Without it, their damage would stay unknown until several members have some.
+//!
+//! Small files are written again from memory. For the others, a member restarts, and `rejoin` does the rest.
+
+use super::adoption::CLUSTER;
+use super::folder::{META, NODE, has_checksum};
+use super::storage::{Damaged, is_disk_error, mark_damage};
+use crate::broker::ScrubConfig;
+use anyhow::Context;
+use cluster::fs::{self, FileSystem};
+use cluster::meta::MetaStore;
+use cluster::threads::blocking;
+use cluster::wal::Wal;
+use prometheus_client::metrics::counter::Counter;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// Most bytes of a small file.
+const SMALL: u64 = 4096;
+
+/// Why the node could not start from its files as they are now, if anything is known.
+pub(super) type FolderDamage = watch::Receiver<Option<String>>;
+
+/// The contents of small files, by name.
+type SmallFiles = BTreeMap<&'static str, Vec<u8>>;
+
+pub(super) struct FolderScrubber {
+    pub files: Arc<dyn FileSystem>,
+    pub dir: PathBuf,
+    pub wal: Arc<Wal>,
+    pub meta: Arc<MetaStore>,
+    pub config: ScrubConfig,
+    pub rounds: Counter,
+}
+
+impl FolderScrubber {
+    /// Scrubs until it is dropped, and reports to `damage`.
+    pub async fn run(self, damage: watch::Sender<Option<String>>) {
+        let (scrubber, mut small) = (Arc::new(self), BTreeMap::new());
+        small = scrubber.restore_small_files(small).await;
+        sleep(scrubber.config.pause / 2).await;
+        loop {
+            let begun = Instant::now();
+            small = scrubber.restore_small_files(small).await;
+            let found = match scrubber.verify().await.map_err(mark_damage) {
+                Ok(()) => None,
+                Err(error) if is_damage(&error) => Some(format!("{error:#}")),
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "can't verify the folder now");
+                    damage.borrow().clone()
+                }
+            };
+            if let (None, Some(found)) = (damage.send_replace(found.clone()), found) {
+                tracing::error!("{found}");
+            }
+            scrubber.rounds.inc();
+            scrubber.config.rest(begun).await;
+        }
+    }
+
+    async fn verify(&self) -> anyhow::Result<()> {
+        let (wal, meta) = (self.wal.clone(), self.meta.clone());
+        blocking(move || {
+            meta.verify().context(META)?;
+            wal.restore_anchor()?;
+            anyhow::Ok(wal.extents().verify_open_lists()?)
+        })
+        .await??;
+        for seq in self.wal.segments() {
+            let wal = self.wal.clone();
+            self.config
+                .pace(blocking(move || wal.verify_segment(seq)).await??)
+                .await;
+        }
+        Ok(())
+    }
+
+    /// Neither file changes while the node runs, but `cluster` may appear. `known`: their contents so far.
+    async fn restore_small_files(self: &Arc<Self>, known: SmallFiles) -> SmallFiles {
+        let scrubber = self.clone();
+        blocking(move || scrubber.restore(known)).await.unwrap_or_default()
+    }
+
+    fn restore(&self, mut known: SmallFiles) -> SmallFiles {
+        for name in [NODE, CLUSTER] {
+            let path = self.dir.join(name);
+            match (fs::read(&*self.files, &path, SMALL).ok(), known.get(name)) {
+                (found, None) => known.extend(found.filter(|found| has_checksum(found)).map(|found| (name, found))),
+                (found, Some(content)) if found.as_ref() == Some(content) => {}
+                (_, Some(content)) => {
+                    let error = fs::replace(&*self.files, &path, content)
+                        .err()
+                        .map(tracing::field::display);
+                    tracing::warn!(file = %path.display(), error, "the file is damaged: writing it again");
+                }
+            }
+        }
+        known
+    }
+}
+
+fn is_damage(error: &anyhow::Error) -> bool {
+    let is_missing = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::NotFound);
+    error.is::<Damaged>() || is_missing || is_disk_error(error)
+}

@@ -1,0 +1,19 @@
+//! After a round of its scrubber, a node knows all damage to its records.
+
+use super::{Checked, check};
+use tessaridb::log::PartitionLog;
+
+const NAME: &str = "scrubbed";
+
+/// Checks a copy in which its node knows no damage.
+pub fn copy(log: &PartitionLog, node: u128) -> Checked {
+    let (mut from, end) = log.bounds();
+    while from < end {
+        let step = log.scrub(from);
+        check(NAME, step.damage.is_none(), || {
+            format!("node {node} has not noticed {:?}", step.damage)
+        })?;
+        from = step.next;
+    }
+    Ok(())
+}
