@@ -33,6 +33,8 @@ pub struct Clock {
     /// Whether no other member has confirmed or corrected this node's clock since the start.
     is_unconfirmed: AtomicBool,
     confirmed: Notify,
+    /// Whether the store may have other members, whose clocks have a say.
+    has_peers: AtomicBool,
     compared: Mutex<Option<ClockComparison>>,
 }
 
@@ -55,6 +57,7 @@ impl Clock {
     pub fn unconfirmed() -> Self {
         Self {
             is_unconfirmed: AtomicBool::new(true),
+            has_peers: AtomicBool::new(true),
             ..Self::default()
         }
     }
@@ -81,8 +84,12 @@ impl Clock {
         self.checked(|times| times.now)
     }
 
-    /// The latest time that has surely passed. Used to decide which data has expired.
+    /// The latest time that has surely passed. Used to decide which data has expired. It is 0 on a member that has not
+    /// heard the clock of another since its start.
     pub fn surely_passed_ms(&self) -> i64 {
+        if self.has_peers.load(Ordering::Acquire) && self.compared.lock().is_none() {
+            return 0;
+        }
         self.checked(|times| times.passed)
     }
 
@@ -97,6 +104,11 @@ impl Clock {
             true => own,
             false => expected,
         }
+    }
+
+    /// Says whether other nodes have joined the store.
+    pub fn set_has_peers(&self, has_peers: bool) {
+        self.has_peers.store(has_peers, Ordering::Release);
     }
 
     /// Believes this node's clock: the store has no other member.
@@ -289,5 +301,15 @@ mod tests {
         for time in [clock.now_ms(), clock.surely_passed_ms()] {
             assert!(time.abs_diff(right) < 60_000, "{time}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_expires_before_the_first_comparison() {
+        let clock = Clock::unconfirmed();
+        clock.confirmed().await;
+        assert_eq!(clock.surely_passed_ms(), 0);
+        let before = own_ms();
+        clock.compare(&[before]);
+        assert!(clock.surely_passed_ms() >= before);
     }
 }

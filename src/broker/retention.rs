@@ -36,7 +36,9 @@ impl Broker {
         // Only whole segments are deleted. Every member closes its active one before it outlives its records by far.
         for range in self.ranges.all().keys() {
             for (_, log, ms, bytes) in with_retention(&catalog, &self.logs, *range) {
-                log.roll_if(now_ms, ms.map(|ms| ms / ROLLS), bytes.map(|bytes| bytes / ROLLS));
+                // The time is 0 while it is unknown.
+                let age = ms.filter(|_| now_ms > 0).map(|ms| ms / ROLLS);
+                log.roll_if(now_ms, age, bytes.map(|bytes| bytes / ROLLS));
             }
         }
         for (range, held) in self.ranges.led() {

@@ -262,6 +262,10 @@ impl Membership {
         loop {
             let state = store.catalog.view();
             let is_alone = self.is_alone(&state);
+            // After a start the catalog may be that of an early checkpoint, but the range's members are current.
+            let system = store.host.range(SYSTEM_RANGE);
+            let has_peers = system.is_none_or(|range| range.members().iter().any(|node| *node != self.me()));
+            self.inner.clock.set_has_peers(has_peers);
             if is_alone {
                 self.inner.clock.believe();
                 store
