@@ -94,11 +94,25 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
     state.ranges().filter(lost).map(|row| row.id)
 }
 
-/// Empty ranges that can never have a leader again, because too many of their voters were dropped or lost their disks.
+/// Empty ranges that can never have a majority again, because too many of their voters were dropped or lost their disks.
 fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
-    let is_useless =
-        move |row: &&Arc<RangeRow>| row.is_empty() && seen.range(row.id).is_none() && !row.has_majority(may_return);
+    // A range that was being moved may still be on a member that its row no longer names.
+    let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
+    let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
+    let is_stranded = move |row: &RangeRow| match seen.range(row.id) {
+        // A leader reports for a while after it has lost its majority.
+        Some(report) => {
+            let voters = report.members.iter().filter(|(_, member)| member.voter);
+            let (back, gone): (Vec<_>, Vec<_>) = voters.partition(|(node, _)| may_return(**node));
+            !gone.is_empty() && back.len() <= gone.len()
+        }
+        None => {
+            let may_be_gone = one_is_gone || !row.founders.iter().all(|node| may_return(*node));
+            !row.has_majority(may_return) || row.moved && may_be_gone
+        }
+    };
+    let is_useless = move |row: &&Arc<RangeRow>| row.is_empty() && is_stranded(row);
     state.ranges().filter(is_useless).map(|row| row.id)
 }
 

@@ -41,6 +41,7 @@ impl Cluster {
 
     fn apply(&mut self, command: CatalogCommand) {
         self.state.apply(command).unwrap();
+        self.ranges.retain(|range, _| !self.state.was_removed(*range));
         for row in self.state.ranges() {
             if let [first, ..] = &row.founders[..] {
                 let voters = row.founders.iter().map(|node| (*node, true)).collect();
@@ -55,6 +56,27 @@ impl Cluster {
             if_not_exists: false,
             replication,
             acknowledge: Acknowledge::Majority,
+        });
+    }
+
+    /// Declares a topic with 12 partitions in the database `d` of a namespace.
+    fn topic(&mut self, namespace: &str, name: &str) {
+        self.apply(CatalogCommand::DefineDatabase {
+            namespace: namespace.into(),
+            name: "d".into(),
+            if_not_exists: true,
+        });
+        self.apply(CatalogCommand::DefineTopic {
+            namespace: namespace.into(),
+            database: "d".into(),
+            name: name.into(),
+            if_not_exists: false,
+            spec: TopicSpec {
+                partitions: 12,
+                ..TopicSpec::default()
+            },
+            uuid: uuid::Uuid::from_u128(name.len() as u128),
+            now_ms: 0,
         });
     }
 
@@ -289,6 +311,7 @@ fn members_can_be_dropped_despite_a_lost_range() {
     }));
     cluster.settle();
     cluster.namespace("single", Some(1));
+    cluster.topic("single", "t");
     cluster.settle();
     // Node 1 becomes the only voter of its ranges. Some ranges existed on node 2 only.
     cluster.away = [NodeId(2), NodeId(3)].into();
@@ -309,16 +332,28 @@ fn members_can_be_dropped_despite_a_lost_range() {
     assert_eq!(cluster.member_phase(3), None);
 }
 
+#[test]
+fn an_empty_range_that_was_about_to_move_does_not_keep_a_dead_member() {
+    let mut cluster = Cluster::with(3);
+    cluster.namespace("single", Some(1));
+    cluster.apply(CatalogCommand::DropNamespace { name: "single".into() });
+    cluster.settle();
+    cluster.drop(2);
+    // Its death is not known yet, so its ranges get other voters.
+    for command in commands(&cluster.state, &cluster.seen()) {
+        cluster.apply(CatalogCommand::Member(command));
+    }
+    cluster.away.insert(NodeId(2));
+    cluster.settle();
+    assert_eq!(cluster.member_phase(2), None);
+}
+
 /// Regression test: topics declared anew to replace lost ones were placed on the lost ranges again.
 #[test]
 fn lost_ranges_get_no_new_partitions() {
     let mut cluster = Cluster::with(3);
     cluster.namespace("single", Some(1));
-    cluster.apply(CatalogCommand::DefineDatabase {
-        namespace: "single".into(),
-        name: "d".into(),
-        if_not_exists: false,
-    });
+    cluster.topic("single", "old");
     cluster.settle();
     cluster.away.insert(NodeId(2));
     cluster.settle();
@@ -330,18 +365,7 @@ fn lost_ranges_get_no_new_partitions() {
     cluster.settle();
     let lost: Vec<_> = cluster.state.ranges().filter(|row| row.lost).collect();
     assert!(!lost.is_empty() && lost.iter().all(|row| row.voters == [NodeId(2)]));
-    cluster.apply(CatalogCommand::DefineTopic {
-        namespace: "single".into(),
-        database: "d".into(),
-        name: "t".into(),
-        if_not_exists: false,
-        spec: TopicSpec {
-            partitions: 12,
-            ..TopicSpec::default()
-        },
-        uuid: uuid::Uuid::from_u128(1),
-        now_ms: 0,
-    });
+    cluster.topic("single", "t");
     let topic = cluster.state.topic("single", "d", "t").unwrap();
     assert_eq!(topic.partitions.len(), 12);
     assert!(
