@@ -71,6 +71,11 @@ impl Damage {
         FOLDER.contains(&self.suffix)
     }
 
+    /// Whether it zeroes the end of the write-ahead log, which only its anchor can tell from entries never written.
+    pub fn loses_last_writes(&self) -> bool {
+        self.suffix == ".wal" && self.how == How::Zeroed
+    }
+
     /// Chooses the file, if there is one.
     pub fn choose(&self, files: &MemoryFs) -> Option<Victim> {
         let mut paths = Vec::new();
@@ -82,7 +87,16 @@ impl Damage {
                     .map(|name| dir.join(name)),
             );
         }
-        let path = paths.get((self.place >> 32) as usize % paths.len().max(1))?.clone();
+        let path = if self.loses_last_writes() {
+            let seq = |path: &PathBuf| {
+                let mut seq = [0; 8];
+                files.open(path).ok()?.read_exact_at(&mut seq, 16).ok()?;
+                Some(u64::from_le_bytes(seq))
+            };
+            paths.into_iter().max_by_key(seq)?
+        } else {
+            paths.get((self.place >> 32) as usize % paths.len().max(1))?.clone()
+        };
         let earlier = fs::read(files, &path, u64::MAX).ok()?;
         Some(Victim { path, earlier })
     }
@@ -95,6 +109,7 @@ impl Damage {
         let at = self.place as u32 as usize % used;
         let len = (now.len() - at).min(512);
         match self.how {
+            _ if self.loses_last_writes() => file.write_all_at(&vec![0; now.len() - at], at as u64),
             How::Flipped => files.flip_bit(path, at as u64 * 8 + self.place % 7),
             How::Zeroed => file.write_all_at(&vec![0; len], at as u64),
             How::Cut => file.set_len(at as u64),

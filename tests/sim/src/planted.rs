@@ -38,7 +38,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     match bug {
         Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
-        Bug::ForgetsQuietly => damages(".wal", &[How::Cut, How::Restored]),
+        Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && !plan.moves_ranges(),
         Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })),
         // The member must come back behind the log that the others keep.
         Bug::DeletesAlone => {

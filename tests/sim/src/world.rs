@@ -247,7 +247,7 @@ impl World {
         let chosen = self
             .victims
             .remove(&damage)
-            .filter(|victim| files.open(&victim.path).is_ok());
+            .filter(|victim| files.open(&victim.path).is_ok() && !damage.loses_last_writes());
         let Some(victim) = chosen.or_else(|| damage.choose(&files)) else {
             return;
         };
