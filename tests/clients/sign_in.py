@@ -104,6 +104,7 @@ class KafkaPython:
 
     def consume(self, settings, topic, group):
         from kafka import KafkaConsumer
+        from kafka.errors import RebalanceInProgressError
 
         consumer = KafkaConsumer(**settings, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False)
         try:
@@ -111,10 +112,17 @@ class KafkaPython:
             consumer.partitions_for_topic(topic)
             consumer.subscribe([topic])
             end = time.monotonic() + TIMEOUT
+            value = None
             while time.monotonic() < end:
                 for records in consumer.poll(timeout_ms=200).values():
-                    consumer.commit()
-                    return records[0].value.decode()
+                    value = value or records[0].value.decode()
+                if value:
+                    try:
+                        consumer.commit()
+                        return value
+                    except RebalanceInProgressError:
+                        # It has begun to join again by itself. The next poll finishes that.
+                        pass
             return "nothing"
         finally:
             consumer.close()
