@@ -50,7 +50,7 @@ pub use scrub::Scrubbed;
 pub use shared::LogHealth;
 
 use crate::record::{BatchHeader, HEADER_LEN, empty_batch};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use cluster::wal::{Extent, Extents};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -96,6 +96,14 @@ pub struct StampedBatch {
 }
 
 impl StampedBatch {
+    /// Whether it has fewer records than offsets.
+    fn has_gaps(&self) -> bool {
+        // The count of records ends the header.
+        let mut bytes = Buf::chain(&self.head[..], &self.rest[..]);
+        bytes.advance(HEADER_LEN - 4);
+        i64::from(bytes.get_i32()) <= self.last_offset - self.base_offset
+    }
+
     /// A whole batch that was read from a log.
     fn stored(header: &BatchHeader, batch: &Bytes, append_ms: i64) -> Self {
         Self {

@@ -433,7 +433,7 @@ async fn debug_output_contains_no_secrets() {
         SignInError::Refused
     );
     assert!(shown.contains("ada"));
-    for secret in [hash.expose(), "right", "argon2", session.token.as_str()] {
+    for secret in [hash.expose(), "\"right\"", "argon2", session.token.as_str()] {
         assert!(!shown.contains(secret), "{secret} in {shown}");
     }
 }

@@ -59,22 +59,21 @@ async fn repair(broker: &Broker, log: Arc<PartitionLog>, offset: Offset) -> io::
         return Ok(());
     };
     let pace = broker.rewrite_pace(&held);
-    let mut repair = match threads::blocking(move || log.begin_repair(offset)).await?? {
-        RepairStart::Begun(repair) => repair,
-        RepairStart::NeedsCheckpoint => {
+    let begin = async |offset| {
+        let log = log.clone();
+        let RepairStart::Begun(repair) = threads::blocking(move || log.begin_repair(offset)).await?? else {
             held.range.request_checkpoint().await;
-            return Ok(());
-        }
+            return Ok(None);
+        };
+        io::Result::Ok(Some(repair))
     };
-    if planted::has(Bug::RepairsWithoutCopy) {
-        (repair, _) = step(repair, Repair::skip_damaged).await?;
-    }
-    loop {
+    // Returns `false`, and changes nothing, if the other copy's batches must not join this copy's earlier ones.
+    let complete = async |mut repair: Box<Repair>, keeps_own: bool| loop {
         let copying = pace.clone();
         let (copied, lacking) = step(repair, move |repair| repair.copy_sound(&copying)).await?;
         if lacking.is_empty() {
             threads::blocking(move || copied.commit()).await??;
-            break;
+            return io::Result::Ok(true);
         }
         let query = ChunkQuery {
             topic: partition.topic.0,
@@ -84,8 +83,34 @@ async fn repair(broker: &Broker, log: Arc<PartitionLog>, offset: Offset) -> io::
         };
         let (chunk, pace) = (fetch(broker, &sources, query).await?, pace.clone());
         broker.metrics.repair_fetched_bytes.inc_by(chunk.len() as u64);
-        let add = move |repair: &mut Repair| pace(chunk.len()).and_then(|()| repair.add_chunk(chunk));
-        (repair, ()) = step(copied, add).await?;
+        let add = move |repair: &mut Repair| {
+            pace(chunk.len())?;
+            if keeps_own && repair.is_overtaken_by(chunk.clone())? {
+                return Ok(false);
+            }
+            repair.add_chunk(chunk).map(|()| true)
+        };
+        match step(copied, add).await? {
+            (added, true) => repair = added,
+            (_, false) => return Ok(false),
+        }
+    };
+    let Some(mut repair) = begin(offset).await? else {
+        return Ok(());
+    };
+    if planted::has(Bug::RepairsWithoutCopy) {
+        (repair, _) = step(repair, Repair::skip_damaged).await?;
+    }
+    if !complete(repair, true).await? {
+        // Oldest first, so that the damage is still there if this is interrupted.
+        let mut from = log.log_start();
+        while from <= offset {
+            let Some(mut repair) = begin(from).await? else {
+                return Ok(());
+            };
+            from = repair.distrust_own();
+            complete(repair, false).await?;
+        }
     }
     tracing::info!(%partition, offset, "repaired a damaged segment from another copy");
     broker.metrics.repaired_segments.inc();
@@ -116,6 +141,7 @@ async fn fetch(broker: &Broker, sources: &BTreeSet<NodeId>, query: ChunkQuery) -
             .request(*node, Request::Chunk(query), CHUNK_TIMEOUT)
             .await
         {
+            Ok(Part::Chunk(chunk)) if chunk.is_empty() => refusals.push(format!("node {node} can't read it either")),
             Ok(Part::Chunk(chunk)) => return Ok(chunk),
             Ok(_) => refusals.push(format!("node {node}: an unexpected answer")),
             Err(error) => refusals.push(format!("node {node}: {error}")),

@@ -23,7 +23,8 @@ pub(super) struct FileCache {
 impl FileCache {
     /// Creates the directory if it is missing. Caches at most `limit` open files; files held by readers don't count.
     pub fn new(fs: Arc<dyn FileSystem>, dir: PathBuf, limit: usize) -> io::Result<Self> {
-        fs.create_dir(&dir)?;
+        fs.create_dir(&dir)
+            .map_err(|error| io::Error::new(error.kind(), format!("can't create {}: {error}", dir.display())))?;
         Ok(Self {
             volume_sync: fs.volume_sync(&dir)?,
             fs,
@@ -80,6 +81,11 @@ impl FileCache {
                 let file = self.with_room(|| self.fs.open(&path))?;
                 file.set_len(0)?;
                 file
+            }
+            // Somebody has removed the whole directory.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                self.fs.create_dir(&self.dir)?;
+                self.fs.create(&path)?
             }
             made => made?,
         };

@@ -143,6 +143,8 @@ impl FileId {
             head[48..56].copy_from_slice(&offset.to_be_bytes());
             head[56] = 1;
         }
+        let generation = self.segment.rewrite.map_or(0, |rewrite| rewrite.generation);
+        head[57..60].copy_from_slice(&generation.to_be_bytes()[5..]);
         let crc = crc32_iscsi(&head[..60]);
         head[60..].copy_from_slice(&crc.to_be_bytes());
         head
@@ -152,7 +154,7 @@ impl FileId {
     pub fn check_header(&self, head: &[u8; FILE_HEADER as usize]) -> Result<(), String> {
         match (&head[8..]).get_u32() {
             _ if head == &self.header(CompactionMarks::decode(head)) => Ok(()),
-            VERSION => Err("the file header is damaged, or belongs to another partition or offset".to_owned()),
+            VERSION => Err("the file header is damaged, or belongs to another segment".to_owned()),
             version => Err(format!("unsupported format version {version}, expected {VERSION}")),
         }
     }

@@ -16,7 +16,7 @@ use super::segment::{Segment, SegmentTimes};
 use super::{LogCheckpoint, Offset, index};
 use cluster::ids::PartitionId;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 
 /// Lengths of a segment's two files; `None` if missing.
@@ -98,11 +98,12 @@ impl Listing {
                 None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
             };
-            // An index without its segment is left over from a removal.
-            let Some(len) = lens.segment.filter(|_| is_needed) else {
+            if !is_needed {
                 remove(files, partition, name, lens)?;
                 continue;
-            };
+            }
+            // An index without its segment stays: an operator may bring the segment back.
+            let Some(len) = lens.segment else { continue };
             let id = segment_file(partition, name);
             let indexed = lens.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64;
             let mut segment = if is_active {
@@ -177,22 +178,50 @@ fn remove_replaced(
     found: BTreeMap<SegmentId, SegmentFiles>,
     log_end: Offset,
 ) -> io::Result<Vec<(SegmentId, SegmentFiles)>> {
+    let present = found.iter().filter(|(_, lens)| lens.segment.is_some());
+    let bases: HashSet<Offset> = present.map(|(id, _)| id.base).collect();
     let mut found = Vec::from_iter(found);
     // A segment then comes before all that it replaces.
     found.sort_by_key(|(id, _)| (id.base, Reverse(id.rewrite)));
     let (mut kept, mut replaced_to) = (Vec::new(), Offset::MIN);
-    for (id, lens) in found {
+    let mut found = found.into_iter().peekable();
+    while let Some((id, lens)) = found.next() {
+        if let Some(rewrite) = id.rewrite.filter(|_| lens.segment.is_some() && id.base >= replaced_to) {
+            let file = segment_file(partition, id);
+            let replaces = found.peek().is_some_and(|(next, _)| next.base < rewrite.end);
+            if replaces && !is_complete(files, file, lens) {
+                tracing::warn!(
+                    name = file.name(),
+                    "a damaged file is ignored in favour of the segments that it replaces"
+                );
+                continue;
+            }
+            if !replaces && (id.base + 1..rewrite.end).contains(&log_end) {
+                return Err(damaged(files, file, "it is newer than the checkpoint in meta.redb"));
+            }
+        }
+        // If nothing else has its records, a rewrite without its file was finished, and the file is lost.
         let is_unfinished = id
             .rewrite
-            .is_some_and(|rewrite| lens.segment.is_none() || rewrite.end > log_end);
+            .is_some_and(|rewrite| lens.segment.is_none() && bases.contains(&id.base) || rewrite.end > log_end);
         if is_unfinished || id.base < replaced_to {
             remove(files, partition, id, lens)?;
-        } else {
-            replaced_to = id.rewrite.map_or(replaced_to, |rewrite| rewrite.end);
-            kept.push((id, lens));
+            continue;
         }
+        if let (Some(rewrite), Some(_)) = (id.rewrite, lens.segment) {
+            replaced_to = rewrite.end;
+        }
+        kept.push((id, lens));
     }
     Ok(kept)
+}
+
+/// Whether a closed segment has its header, and the length that its index says.
+fn is_complete(files: &FileCache, id: FileId, lens: SegmentFiles) -> bool {
+    let entries = lens.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64;
+    let kind = FileKind::Index;
+    let last = index::entry(files, FileId { kind, ..id }, entries.saturating_sub(1));
+    files.open(id).is_ok() && last.is_ok_and(|last| Some(last.position) == lens.segment)
 }
 
 fn read_marks(files: &FileCache, id: FileId) -> io::Result<CompactionMarks> {

@@ -120,6 +120,32 @@ impl Repair {
         Ok(self.rest.clone())
     }
 
+    /// Whether compaction has removed records from a chunk that it has not looked at here. They may have been tombstones
+    /// for earlier records of this copy, if its files are outdated. So the chunk must not join those.
+    ///
+    /// # Errors
+    /// `InvalidData` if the chunk is malformed.
+    pub fn is_overtaken_by(&self, chunk: Bytes) -> io::Result<bool> {
+        let log = &self.log;
+        if !log.shared.compacted.load().contains(&log.id.topic) || self.rest.start <= log.log_start() {
+            return Ok(false);
+        }
+        let compacted_end = log.compacted_end();
+        for batch in decode_chunk(chunk)?.1 {
+            let batch = batch?;
+            if batch.last_offset >= compacted_end && batch.has_gaps() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Takes no own batches from now on. Returns the offset after the segment.
+    pub fn distrust_own(&mut self) -> Offset {
+        self.has_index = false;
+        self.rest.end
+    }
+
     /// Adds another member's [`PartitionLog::read_chunk`] of the offsets that the draft lacks. That member may have
     /// records that compaction had removed here, so the log counts as not compacted from these offsets on.
     ///
@@ -160,7 +186,9 @@ impl Repair {
             if lacking.is_empty() {
                 return Ok(skipped);
             }
-            self.rest.start = self.log.next_readable(lacking.start, lacking.end);
+            // Each offset is tried, so that no sound batch between damaged ones is lost.
+            let sound = lacking.clone().find(|offset| self.log.is_readable(*offset));
+            self.rest.start = sound.unwrap_or(lacking.end).max(lacking.start + 1);
             skipped.push(lacking.start..self.rest.start);
         }
     }

@@ -163,7 +163,13 @@ impl<'a> BatchScanner<'a> {
             }
             self.window.truncate(len as usize);
             self.window_at = position;
-            if let Err(error) = self.file.read_exact_at(&mut self.window, position) {
+            let mut read = self.file.read_exact_at(&mut self.window, position);
+            if read.is_err() && need < self.window.len() {
+                // The damage may lie in the bytes that were read ahead.
+                self.window.truncate(need);
+                read = self.file.read_exact_at(&mut self.window, position);
+            }
+            if let Err(error) = read {
                 self.window.clear();
                 let why = error.to_string();
                 return Err(Damage { position, why });

@@ -49,8 +49,8 @@ impl PartitionLog {
 
     /// The end of the damage at `damaged`: the next offset that can be read, or `end`. It may miss sound batches
     /// between two damaged places, if they are fewer than the damaged ones before them.
-    pub(super) fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
-        let is_sound = |offset| offset >= end || !matches!(self.read(offset, 0, true), Err(ReadError::Storage { .. }));
+    fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
+        let is_sound = |offset| offset >= end || self.is_readable(offset);
         let mut step = 1;
         while !is_sound(damaged + step) {
             (damaged, step) = (damaged + step, step * 2);
@@ -63,12 +63,16 @@ impl PartitionLog {
         sound
     }
 
+    /// Whether a read of this offset meets no damage. Blocks.
+    pub(super) fn is_readable(&self, offset: Offset) -> bool {
+        !matches!(self.read(offset, 0, true), Err(ReadError::Storage { .. }))
+    }
+
     /// Looks at known damage again, and forgets it if it is gone: the error was temporary, or the file was restored.
     /// Blocks.
     pub fn is_still_damaged(&self, offset: Offset) -> bool {
         let (segment, _) = self.segment_around(offset);
-        let is_unreadable = matches!(self.read(offset, 0, true), Err(ReadError::Storage { .. }));
-        let is_damaged = is_unreadable || segment.is_some_and(|id| self.verify_files(id).is_err());
+        let is_damaged = !self.is_readable(offset) || segment.is_some_and(|id| self.verify_files(id).is_err());
         if !is_damaged {
             let mut damaged = self.shared.damaged.lock();
             damaged.retain(|(id, _), at| (*id, *at) != (self.id, offset));

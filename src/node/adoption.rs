@@ -71,8 +71,7 @@ pub(super) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bo
 
 /// Empties a folder, so that its node can join `store`. No process may have the folder open.
 pub(super) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
-    let path = dir.join(CLUSTER);
-    fs::replace(files, &path, line(JOINING, store).as_bytes())?;
+    fs::replace(files, &dir.join(CLUSTER), line(JOINING, store).as_bytes())?;
     for folder in ["wal", "topics"] {
         empty(files, &dir.join(folder))?;
     }
@@ -81,8 +80,12 @@ pub(super) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::
         fs::remove_if_exists(files, &dir.join(name))?;
     }
     files.sync_dir(dir)?;
-    fs::replace(files, &path, line(JOINED, store).as_bytes())?;
-    Ok(())
+    Ok(record(files, dir, store)?)
+}
+
+/// Writes down that the folder belongs to `store`.
+pub(super) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Result<()> {
+    fs::replace(files, &dir.join(CLUSTER), line(JOINED, store).as_bytes())
 }
 
 /// Removes the content of a folder, durably. The folder stays, because it may be a mount point or a link to another
@@ -117,10 +120,7 @@ pub(super) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catal
             return;
         }
     };
-    let recorded = cluster::threads::blocking(move || {
-        let path = dir.join(CLUSTER);
-        fs::replace(&*files, &path, line(JOINED, store).as_bytes())
-    });
+    let recorded = cluster::threads::blocking(move || record(&*files, &dir, store));
     if let Err(error) = recorded.await.map_err(io::Error::other).flatten() {
         tracing::error!(%error, "can't write the store's id to the node's folder");
     }

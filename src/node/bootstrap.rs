@@ -24,7 +24,7 @@ use uuid::Uuid;
 const AGAIN: Duration = Duration::from_millis(500);
 /// How long a node without `--cluster-members` waits for calls from members. They retry a broken connection within 300
 /// ms, and abandon an attempt after 2 s.
-const LISTEN: Duration = Duration::from_millis(2500);
+pub(super) const LISTEN: Duration = Duration::from_millis(2500);
 
 /// Returns once the node may open its folder: empty for a new store, or prepared for the store that adopts the node.
 /// `claimed`: a store whose members already called this node, while it had an empty store of its own.

@@ -9,11 +9,13 @@
 //! copy of anything, the others do not adopt the node, and the folder stays as it is.
 
 use super::adoption;
+use super::bootstrap::LISTEN;
 use super::folder::{Folder, replace_node_id};
-use super::peering::{PeerPort, Peering};
+use super::peering::{PeerPort, Peering, named};
 use crate::config::Config;
 use crate::http::NotReadyReason;
 use cluster::ids::NodeId;
+use tokio::time::timeout;
 
 /// Returns once the store has adopted the node, and its folder is empty.
 ///
@@ -27,8 +29,15 @@ pub(super) async fn rejoin(
 ) -> anyhow::Result<()> {
     let folder = Folder::claim(config)?;
     let (files, dir) = (&*folder.files, &*folder.dir);
-    let Some(store) = adoption::adopted(files, dir)? else {
-        return Err(damage);
+    let id = NodeId::random();
+    let waiting = Peering::new(port.share()?, id, None).wait(id);
+    let store = match adoption::adopted(files, dir)? {
+        Some(store) => store,
+        // The file with the store's id may be damaged, too. Then the members that call this node know it.
+        None => match timeout(LISTEN, named(waiting.claimed.clone())).await {
+            Ok(store) => adoption::record(files, dir, store).map(|()| store)?,
+            Err(_) => return Err(damage),
+        },
     };
     let waits = format!(
         "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it from \
@@ -36,8 +45,6 @@ pub(super) async fn rejoin(
     );
     tracing::error!("{waits}");
     reason.set(waits);
-    let id = NodeId::random();
-    let waiting = Peering::new(port.share()?, id, None).wait(id);
     let mut wanted = waiting.membership.wanted();
     // Another store knows nothing of this folder's data.
     wanted.wait_for(|wanted| *wanted == Some(store)).await?;

@@ -1,11 +1,13 @@
 //! Opens the files of a node, and tells damage from other errors.
 
-use super::folder::metadata_store;
+use super::folder::{META, metadata_store};
 use super::ranges;
-use crate::broker::log_checkpoints;
+use crate::broker::{log_checkpoints, range_marker};
 use crate::log::{LogConfig, Logs};
+use cluster::catalog::CatalogMachine;
 use cluster::fs::FileSystem;
-use cluster::ids::NodeId;
+use cluster::ids::{NodeId, SYSTEM_RANGE};
+use cluster::machine::Machine;
 use cluster::meta::{MetaError, MetaStore};
 use cluster::peer::Peers;
 use cluster::raft::{HostConfig, HostError, RangeHost};
@@ -42,6 +44,7 @@ impl Storage {
         let rest = async {
             let meta = metadata_store(files.clone(), dir, &host, node)?;
             ranges::remove_rest(&host, &meta).await?;
+            check_is_current(&host, &meta, dir)?;
             let log_config = LogConfig {
                 extents: Some(host.extents()),
                 ..log_config
@@ -64,6 +67,24 @@ impl Storage {
         self.host.shutdown().await;
         self.logs.close();
     }
+}
+
+/// Fails if the checkpoint is older than the start of the write-ahead log. What is cut back to it could not be replayed.
+fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
+    for range in host.ranges_in_log() {
+        let marker = match range {
+            SYSTEM_RANGE => CatalogMachine::open(meta.clone())?.recovered(),
+            range => range_marker(meta, range)?,
+        };
+        if !host.continues(range, marker.as_deref())? {
+            return Err(damage(format!(
+                "{} is older than the write-ahead log",
+                dir.join(META).display()
+            ))
+            .into());
+        }
+    }
+    Ok(())
 }
 
 /// Marks an error of opening a folder whose files are damaged, missing or outdated.

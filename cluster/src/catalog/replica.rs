@@ -90,6 +90,8 @@ pub struct Member {
     pub broker: BrokerId,
     /// Its node id. `None` if the row does not name one and the node at `at` has not reported it yet.
     pub node: Option<NodeId>,
+    /// Whether that node was found at the row's address, rather than named by a statement.
+    pub was_found: bool,
     /// The row's name; `None` for the first node of a store before a row names it.
     pub name: Option<String>,
     /// Its peer address, `HOST:PORT`.

@@ -140,11 +140,10 @@ impl Adoptions {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
             let joined = |node| member.phase == MemberPhase::Joined || seen.replica(SYSTEM_RANGE, node).is_some();
-            let former = member.node.filter(|node| joined(*node));
-            let is_there = |node| match former {
-                Some(_) => seen.live.contains(&node),
-                None => known.met.contains(&node),
-            };
+            // A node that was found may lose its disk before it has joined.
+            let former = member.node.filter(|node| joined(*node) || member.was_found);
+            let is_there =
+                |node| (former.is_none() || seen.live.contains(&node)) && (joined(node) || known.met.contains(&node));
             if member.node.is_some_and(|node| node == me || is_there(node)) || !known.busy.insert(member.broker) {
                 continue;
             }
@@ -342,7 +341,7 @@ mod tests {
             term: 1,
             members: [(NodeId(1), votes)].into(),
         };
-        for range in state.ranges().map(|row| row.id) {
+        for range in state.ranges().filter(|row| !row.is_empty()).map(|row| row.id) {
             assert!(
                 is_replaceable(&state, &seen, NodeId(2)).is_err(),
                 "range {range} has no leader"

@@ -177,6 +177,17 @@ impl RangeHost {
         self.inner.log.wal.groups()
     }
 
+    /// Whether the log of a range has all entries behind the checkpoint with this marker.
+    ///
+    /// # Errors
+    /// The marker can't be read.
+    pub fn continues(&self, range: RangeId, marker: Option<&[u8]>) -> std::io::Result<bool> {
+        let checkpoint = marker.map(super::state_machine::decode_marker).transpose()?;
+        let covered = checkpoint.and_then(|checkpoint| checkpoint.last_log_id);
+        let purged = self.group(range).state().purged;
+        Ok(purged.map(|purged| purged.index) <= covered.map(|covered| covered.index))
+    }
+
     /// Whether entries were removed from the log because a checkpoint covers them. The node can't start without that
     /// checkpoint.
     pub fn needs_checkpoint(&self) -> bool {

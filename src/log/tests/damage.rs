@@ -136,6 +136,30 @@ fn retention_by_time_works_with_a_damaged_index() {
 }
 
 #[test]
+fn a_file_replaces_no_segment_by_its_name_alone() {
+    let memory = MemoryFs::new(3);
+    let (written, at) = stored(&memory, 40);
+    let stray = names(&memory, ".log")[0].replace(".log", "-80-1.log");
+    memory.create(&path(&stray)).unwrap();
+    let logs = open(&memory.for_process(), &config(DIR), &at);
+    for batch in &written {
+        assert!(fetched(&logs.partition(id(0)).read(batch.base_offset, 0, true).unwrap()) == content(batch));
+    }
+}
+
+#[test]
+fn the_index_of_a_missing_segment_is_kept() {
+    let memory = MemoryFs::new(3);
+    let (_, at) = stored(&memory, 40);
+    let indexes = names(&memory, ".index");
+    for segment in &names(&memory, ".log")[1..] {
+        memory.remove(&path(segment)).unwrap();
+    }
+    drop(open(&memory.for_process(), &config(DIR), &at));
+    assert_eq!(names(&memory, ".index"), indexes);
+}
+
+#[test]
 fn missing_durable_bytes_are_reported_and_their_offsets_are_not_used_again() {
     let memory = MemoryFs::new(3);
     let (written, at) = stored(&memory, 40);

@@ -107,6 +107,28 @@ fn a_flipped_bit_anywhere_is_found_and_repaired() {
 }
 
 #[test]
+fn a_file_that_is_cut_while_it_is_open_is_damaged_from_the_cut_on() {
+    let copy = Replica::new();
+    let segment = copy.memory.open(&copy.files(".log")[0]).unwrap();
+    segment.set_len(FILE_HEADER + 12 * 300 + 100).unwrap();
+    assert_eq!(copy.scrub(), [24]);
+    assert!(copy.log().is_still_damaged(24));
+}
+
+#[test]
+fn giving_up_keeps_the_sound_batches_between_damaged_ones() {
+    let copy = Replica::new();
+    for batch in [0, 1, 3, 7] {
+        let byte = FILE_HEADER + batch * 300 + 200;
+        copy.memory.flip_bit(&copy.files(".log")[0], byte * 8).unwrap();
+    }
+    let RepairStart::Begun(mut repair) = copy.log().begin_repair(0).unwrap() else {
+        panic!("a checkpoint covers everything");
+    };
+    assert_eq!(repair.skip_damaged().unwrap(), [0..4, 6..8, 14..16]);
+}
+
+#[test]
 fn lost_segments_are_fetched_again() {
     let source = Replica::new();
     let segments = source.files(".log");

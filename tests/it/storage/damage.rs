@@ -9,7 +9,7 @@ use crate::support::requests::{batches, create, fetch_from, produce, records};
 use crate::support::wire::Wire;
 use kafka_protocol::records::RecordBatchDecoder;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use store::{Store, check, files, flip};
 use tessaridb::record::{BatchBuilder, NewRecord};
@@ -54,6 +54,18 @@ fn a_member_that_lost_its_newest_log_file_does_not_help_to_cut_the_others() {
         "the others have no majority yet"
     );
     store.restart(0);
+    store.assert_whole(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_whose_files_are_all_damaged_is_copied_again() {
+    let mut store = Store::with_records(3).stopped(1);
+    for file in files(&store.nodes()[1].data(), "") {
+        let len = fs::metadata(&file).expect("a file").len();
+        fs::write(file, vec![0xaa; len as usize]).expect("written");
+    }
+    store.restart(1);
     store.assert_whole(1);
 }
 
@@ -183,6 +195,56 @@ fn an_operator_gives_up_the_damaged_end_of_the_last_log() {
     store.assert_whole(0);
 }
 
+/// Copies a folder to a place beside the node's, and returns that.
+fn back_up(folder: &Path) -> PathBuf {
+    let data = folder.ancestors().find(|folder| folder.ends_with("data"));
+    let backup = data.expect("a node's folder").with_file_name("backup");
+    let copied = Command::new("cp").arg("-a").args([folder, &backup]).status();
+    assert!(copied.expect("cp").success());
+    backup
+}
+
+fn restore(backup: &Path, folder: &Path) {
+    fs::remove_dir_all(folder).expect("removed");
+    fs::rename(backup, folder).expect("restored");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_old_checkpoint_with_its_anchor_cuts_nothing() {
+    let mut store = Store::with_records(1).stopped(0);
+    let folder = store.nodes()[0].data();
+    let paths = ["meta.redb", "meta.anchor"].map(|name| folder.join(name));
+    let swap = |contents: [Vec<u8>; 2]| {
+        let before = paths.clone().map(|path| fs::read(path).expect("a file"));
+        for (path, content) in paths.iter().zip(contents) {
+            fs::write(path, content).expect("written");
+        }
+        before
+    };
+    let old = paths.clone().map(|path| fs::read(path).expect("a file"));
+    store.restart(0);
+    store.append(260);
+    store.until_checkpoint(0);
+    let mut store = store.stopped(0);
+    let current = swap(old);
+    assert_eq!(check(&folder).0, Some(1));
+    assert!(store.refusal(0).contains("meta.redb is older than the write-ahead log"));
+    swap(current);
+    store.restart(0);
+    store.assert_whole(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_running_member_repairs_the_loss_of_all_its_segments() {
+    let mut store = Store::with_records(3);
+    fs::remove_dir_all(store.nodes()[1].data().join("topics")).expect("removed");
+    store.until_scrubbed(1);
+    store.until_in_sync();
+    store.assert_whole(1);
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_follower_whose_folder_went_back_in_time_gets_the_entries_again() {
@@ -190,22 +252,12 @@ fn a_follower_whose_folder_went_back_in_time_gets_the_entries_again() {
     let follower = (store.leader() + 1) % 3;
     let mut store = store.stopped(follower);
     let folder = store.nodes()[follower].data();
-    let backup = folder.with_file_name("backup");
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .args([&folder, &backup])
-            .status()
-            .expect("cp")
-            .success()
-    );
+    let backup = back_up(&folder);
     store.restart(follower);
     store.append(10);
     store.until_checkpoint(follower);
     store.kill(follower);
-    fs::remove_dir_all(&folder)
-        .and_then(|()| fs::rename(&backup, &folder))
-        .expect("restored");
+    restore(&backup, &folder);
     store.restart(follower);
     store.assert_whole(follower);
 }
@@ -290,4 +342,41 @@ fn a_tombstone_waits_for_a_member_that_left_the_range_with_its_copy() {
     until("the tombstone goes", || {
         versions(&store.nodes()[0], "deleted") == Some(Vec::new())
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn outdated_segments_bring_no_deleted_key_back() {
+    let mut store = Store::with_records(3);
+    create_table(&store.nodes()[0], "0");
+    let topics = store.nodes()[2].data().join("topics");
+    let is_stored = |text: &[u8]| {
+        let mut contents = files(&topics, ".log").into_iter().flat_map(fs::read);
+        contents.any(|bytes| bytes.windows(text.len()).any(|found| found == text))
+    };
+    put(&store.nodes()[0], "victim", Some("secret"));
+    until("its segment is closed", || {
+        put(&store.nodes()[0], "other", Some("value"));
+        !files(&topics, "-1.log").is_empty()
+    });
+    store = store.stopped(2);
+    let backup = back_up(&topics);
+    store.restart(2);
+    put(&store.nodes()[0], "victim", None);
+    until("the tombstone is gone everywhere", || {
+        put(&store.nodes()[0], "other", Some("value"));
+        let mut all = store
+            .nodes()
+            .iter()
+            .flat_map(|node| files(&node.data().join("topics"), ".log"));
+        all.all(|file| !String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains("victim"))
+    });
+    store.until_checkpoint(2);
+    store = store.stopped(2);
+    restore(&backup, &topics);
+    assert!(is_stored(b"secret"));
+    store.restart(2);
+    store.until_scrubbed(2);
+    store.until_in_sync();
+    until("the record is gone", || !is_stored(b"secret"));
 }

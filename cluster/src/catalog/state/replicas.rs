@@ -139,6 +139,7 @@ impl CatalogState {
         Member {
             broker,
             node,
+            was_found: false,
             name: None,
             at: None,
             clients_at: None,
@@ -227,7 +228,7 @@ impl CatalogState {
                     "the replica is already bound to node {other}"
                 )));
             }
-            None => member.node = Some(node),
+            None => (member.node, member.was_found) = (Some(node), true),
         }
         if let Some(unnamed) = self.unnamed_row(node)? {
             self.members.remove(&broker);

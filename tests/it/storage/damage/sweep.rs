@@ -212,14 +212,19 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
                 }
                 // The node rebuilds lists by itself.
                 if ![".list", "sums"].contains(&kind) {
-                    fs::write(path, &sound[path]).expect("restored");
+                    // A replay may have appended to a segment meanwhile.
+                    let grows = [".log", ".index"].contains(&kind);
+                    let file = File::options().write(true).create(true).truncate(!grows).open(path);
+                    file.and_then(|file| file.write_all_at(&sound[path], 0))
+                        .expect("restored");
                 }
                 if refuses { "refused" } else { "served" }
             }
             _ => "local",
         };
         store.restart(0);
-        if [".list", "sums"].contains(&kind) {
+        // The list of a missing file is deleted, and rebuilt when the file is back.
+        if [".list", "sums", ".data"].contains(&kind) {
             store.until_scrubbed(0);
         }
         store.assert_whole(0);

@@ -138,6 +138,7 @@ fn a_member_that_lost_its_disk_keeps_its_row_and_gets_another_node() {
     s.apply(joined(10)).unwrap();
     let after = Member {
         node: Some(NodeId(10)),
+        was_found: true,
         ..(*before).clone()
     };
     assert_eq!(**s.replica("two").unwrap(), after);
