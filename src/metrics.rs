@@ -395,6 +395,9 @@ mod tests {
         node.build_info.get_or_create(&[("version", "1")]).set(1);
         node.memory_used_bytes.get_or_create(&[("budget", "requests")]).set(1);
         node.memory_limit_bytes.get_or_create(&[("budget", "requests")]).set(2);
+        node.certificate_expiry_timestamp_seconds
+            .get_or_create(&[("for", "members")])
+            .set(1);
         let topic: Names = vec![("topic", "shop.orders.payments".into())];
         for counter in [
             &topics.topic_appended_records,
