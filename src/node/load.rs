@@ -33,7 +33,7 @@ pub struct LoadMeter {
     catalog: Catalog,
     scrub: Arc<ScrubProgress>,
     folder_damage: FolderDamage,
-    /// By whom they are for.
+    /// Each certificate, with the peers that it is shown to: clients or members.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     ports: Mutex<Vec<TrafficMeter>>,
     recent: Mutex<RecentAppends>,
@@ -107,7 +107,7 @@ impl LoadMeter {
         self.ports.lock().push(port);
     }
 
-    /// Sets the node's certificates, each with whom it is for.
+    /// Sets the node's certificates, each labelled with its peers: clients or members.
     pub fn set_certificates(&self, certificates: Vec<(&'static str, Expiry)>) {
         *self.certificates.lock() = certificates;
     }
