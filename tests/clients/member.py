@@ -144,10 +144,10 @@ def kafka_python(bootstrap, topic, group, assignor, stop):
             pending.drop([one.partition for one in lost])
             report(revoked=[one.partition for one in lost])
 
-    # Known before it joins. kafka-python 3.0.12 joins again by itself when it learns of the topic after it has shared out nothing,
-    # and where the time of a poll runs out just then, between join and sync, it forgets the join and waits for ever.
-    consumer.partitions_for_topic(topic)
     consumer.subscribe([topic], listener=Listener())
+    # kafka-python 3.0.12 joins a second time if its first metadata after subscribing arrives after its join. If a poll ends during
+    # that second join, it never takes the assignment. So the metadata comes first.
+    consumer.topics()
     while not stop.is_set():
         for batch in consumer.poll(timeout_ms=100, max_records=BATCH).values():
             for record in batch:

@@ -104,25 +104,15 @@ class KafkaPython:
 
     def consume(self, settings, topic, group):
         from kafka import KafkaConsumer
-        from kafka.errors import RebalanceInProgressError
 
         consumer = KafkaConsumer(**settings, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False)
         try:
-            # Known before it joins, or it may forget its join: see kafka_python in member.py.
-            consumer.partitions_for_topic(topic)
+            # So that it joins once: see kafka_python in member.py. For the same reason, no poll ends during the join.
             consumer.subscribe([topic])
-            end = time.monotonic() + TIMEOUT
-            value = None
-            while time.monotonic() < end:
-                for records in consumer.poll(timeout_ms=200).values():
-                    value = value or records[0].value.decode()
-                if value:
-                    try:
-                        consumer.commit()
-                        return value
-                    except RebalanceInProgressError:
-                        # It has begun to join again by itself. The next poll finishes that.
-                        pass
+            consumer.topics()
+            for records in consumer.poll(timeout_ms=TIMEOUT * 1000).values():
+                consumer.commit()
+                return records[0].value.decode()
             return "nothing"
         finally:
             consumer.close()
