@@ -66,7 +66,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use storage::{Storage, mark_damage};
+use storage::{Storage, mark_damage, while_writing};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -166,7 +166,7 @@ impl Node {
             config: settings::broker(config),
         });
         let mut links = peering.map(|peering| peering.serve(id, &host, &catalog, broker.routes(), broker.forward()));
-        let broker_id = join(&catalog, &system, id, adopted.is_some(), reason).await?;
+        let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
         raise_version_if_alone(&catalog).await;
         let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
@@ -188,7 +188,7 @@ impl Node {
                 )));
             }
             tokio::select! {
-                caught_up = catch_up(&catalog, id, reason) => caught_up?,
+                caught_up = while_writing(&host, catch_up(&catalog, id, reason)) => caught_up?,
                 // The catalog's leader does not answer a dropped node, but the other members report it.
                 () = links.dropped() => return Err(dropped(id)),
             }

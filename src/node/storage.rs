@@ -69,6 +69,21 @@ impl Storage {
     }
 }
 
+/// Runs a step of a node's start that waits for the other members.
+///
+/// # Errors
+/// Those of `step`. Or the node has stopped writing, because a sync failed: the step would then wait for ever.
+pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let mut fatal = host.fatal();
+    tokio::select! {
+        biased;
+        done = step => done,
+        Ok(why) = fatal.wait_for(Option::is_some) => {
+            anyhow::bail!("this node no longer writes: {}", why.as_deref().unwrap_or_default())
+        }
+    }
+}
+
 /// Fails if the checkpoint is older than the start of the write-ahead log. What is cut back to it could not be replayed.
 fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
     for range in host.ranges_in_log() {
@@ -121,5 +136,36 @@ pub(super) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
         error.context(Damaged)
     } else {
         error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster::catalog::CatalogCommand;
+    use cluster::fs::MemoryFs;
+    use cluster::machine::Payload;
+    use cluster::raft::Start;
+
+    /// Regression: a member whose sync failed while it joined waited for the catalog for ever, and was never restarted.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_start_ends_if_a_sync_fails() {
+        let disk = MemoryFs::new(1);
+        let (files, dir) = (disk.for_process(), Path::new("/data"));
+        files.create_dir(dir).unwrap();
+        let meta = Arc::new(MetaStore::open(files.clone(), &dir.join(META)).unwrap());
+        let host = RangeHost::open(files, &dir.join("wal"), NodeId(1), HostConfig::default()).await;
+        let (host, machine) = (host.unwrap(), Box::new(CatalogMachine::open(meta).unwrap()));
+        let system = host.start(SYSTEM_RANGE, machine, Start::Bootstrap).await.unwrap();
+        let step = async {
+            loop {
+                disk.fail_sync(0);
+                let command = serde_json::to_vec(&CatalogCommand::ReadBarrier).unwrap();
+                drop(system.propose(Payload::head(command)).await);
+                tokio::task::yield_now().await;
+            }
+        };
+        let error = while_writing::<()>(&host, step).await.unwrap_err();
+        assert!(error.to_string().contains("no longer writes"), "{error}");
     }
 }

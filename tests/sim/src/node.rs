@@ -21,7 +21,7 @@ use std::time::Duration;
 use tessaridb::broker::{Broker, BrokerConfig, BrokerParts, ScrubConfig, admit};
 use tessaridb::log::{LogConfig, Logs};
 use tessaridb::node::ranges;
-use tessaridb::node::storage::Storage;
+use tessaridb::node::storage::{Storage, while_writing};
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
@@ -118,7 +118,7 @@ impl Beginning {
         let server = forward.serve(membership.serve(host.serve(server)));
         self.net.open(&self.line, Handle::current(), server.simulated());
         tokio::spawn(identity.follow(catalog.clone(), peers.clone()));
-        join(&catalog, &system, id, self.first).await?;
+        while_writing(&host, join(&catalog, &system, id, self.first)).await?;
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
         let given = ranges::follow_catalog(host.clone(), broker.clone(), id, Some(membership.clone()));
         tokio::spawn(given);
