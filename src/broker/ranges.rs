@@ -96,7 +96,6 @@ impl Broker {
                 }
             }
         });
-        self.routes.follow(&range);
         let held = Arc::new(LocalRange {
             range,
             leadership,
@@ -107,6 +106,8 @@ impl Broker {
             ranges.insert(id, held.clone());
             ranges
         });
+        // Only now: a declaration is answered once the routes name a leader, and the range must serve by then.
+        self.routes.follow(&held.range);
         self.ranges.added.send_replace(());
     }
 
