@@ -312,7 +312,8 @@ fn refusal(wanted: &RequestedPartition, error: ResponseError) -> PartitionAnswer
 
 fn failed(topic: &Topic, index: u32, error: &AccessError) -> ResponseError {
     if let AccessError::Read(error @ ReadError::Storage { .. }) = error {
-        tracing::error!(topic = topic.full_name(), partition = index, %error, "can't read a partition");
+        // The log reports each damage once.
+        tracing::debug!(topic = topic.full_name(), partition = index, %error, "can't read a partition");
     }
     errors::access(error)
 }

@@ -164,7 +164,7 @@ fn found(
 
 fn lookup_error(error: &AccessError) -> ResponseError {
     if let AccessError::Read(error @ ReadError::Storage { .. }) = error {
-        tracing::error!(%error, "can't read a partition");
+        tracing::debug!(%error, "can't read a partition");
     }
     errors::access(error)
 }
