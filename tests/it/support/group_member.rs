@@ -213,7 +213,7 @@ fn leave(consumer: BaseConsumer<Events>, member: usize, ledger: &Ledger) {
 pub const STATIC: usize = 100;
 
 /// Waits until the condition holds. A group may have to wait for a session to end.
-pub fn until(what: &str, done: impl Fn() -> bool) {
+pub fn until(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
         assert!(start.elapsed() < 2 * TIMEOUT, "waited in vain: {what}");

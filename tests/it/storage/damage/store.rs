@@ -3,7 +3,7 @@
 use crate::support::cluster::Cluster;
 use crate::support::group_member::until;
 use crate::support::process::{Process, TIMEOUT, run};
-use crate::support::requests::{fetch_from, produce};
+use crate::support::requests::{fetch_from, large, produce, produce_one};
 use crate::support::wire::Wire;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::records::RecordBatchDecoder;
@@ -136,6 +136,29 @@ impl Store {
             self.script("CREATE shop.orders.events = { checkpoint: true }");
             until("a checkpoint", || anchor() != before);
         }
+    }
+
+    /// Writes until a member's log has released a file with large records. A log may span 512 MiB, so
+    /// the writes go to a topic that is dropped afterwards.
+    pub fn release_log_files(&mut self, member: usize) {
+        self.append(30);
+        self.script("DEFINE TOPIC IF NOT EXISTS shop.orders.filler");
+        let (mut wire, filler) = (Wire::connect(self.nodes()[member].kafka), large(1_000_000));
+        for _ in 0..600 {
+            until("a write", || {
+                produce_one(&mut wire, "shop.orders.filler", filler.clone()).0 == 0
+            });
+        }
+        self.script("DROP TOPIC shop.orders.filler");
+        let folder = self.nodes()[member].data();
+        until("only the topic's large records are left", || {
+            self.until_checkpoint(member);
+            (1..=8).contains(&files(&folder, ".data").len())
+        });
+        // The scrubber would pause for minutes after a round with so many bytes.
+        self.cluster.nodes[member].terminate();
+        self.restart(member);
+        self.until_in_sync();
     }
 
     /// No longer expects the record at an offset.

@@ -5,7 +5,8 @@
 //! TESSARIDB_DAMAGES=132 TESSARIDB_SEED=7 cargo test --test it -- --ignored --nocapture damage::sweep
 //! ```
 
-use super::store::{Store, check, files, flip};
+use super::store::{Store, TOPIC, check, files, flip};
+use crate::support::process::run;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
@@ -80,7 +81,7 @@ fn cases(default_count: u64) -> impl Iterator<Item = (Case, bool)> {
     let count = setting("TESSARIDB_DAMAGES", default_count) as usize;
     all.into_iter()
         .cycle()
-        .skip(setting("TESSARIDB_SEED", 1) as usize * count)
+        .skip(setting("TESSARIDB_SEED", 0) as usize * count)
         .take(count)
 }
 
@@ -118,16 +119,19 @@ fn damage(
     })
 }
 
-/// A store whose write-ahead log has released a file with large records.
+/// A store with more records than one file of the write-ahead log holds.
 fn filled(members: usize) -> (Store, StdRng) {
     let mut store = Store::with_records(members);
     store.append(260);
-    (store, StdRng::seed_from_u64(setting("TESSARIDB_SEED", 1)))
+    (store, StdRng::seed_from_u64(setting("TESSARIDB_SEED", 0)))
 }
 
 /// Appends records, and returns a member's files as they were before.
 fn age(store: &mut Store, member: usize, Case(kind, damage, _): Case) -> HashMap<PathBuf, Vec<u8>> {
     let folder = store.nodes()[member].data();
+    if kind == ".data" && files(&folder, kind).is_empty() {
+        store.release_log_files(member);
+    }
     let earlier = if matches!(damage, Damage::Stale) {
         contents(&folder, kind)
     } else {
@@ -171,6 +175,13 @@ fn three_members_heal_any_damage_to_one_file() {
         let role = if leads { "leader" } else { "follower" };
         println!("outcome: {kind} {how:?} runs={runs} {role} {outcome} {seconds} s");
     }
+}
+
+/// A node that starts without its newest index closes that segment. The restored index then lacks its last entry.
+fn rebuild_index(folder: &Path) {
+    let all = format!("give-up . --topic {TOPIC} --partition 0 --from 0 --to 1000000");
+    let (_, report, _) = run(&all.split(' ').collect::<Vec<_>>(), folder);
+    assert!(!report.contains("gave up"), "{report}");
 }
 
 /// The node serves all records, or its check finds the damage. In no case does it make the damage worse.
@@ -217,6 +228,9 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
                     let file = File::options().write(true).create(true).truncate(!grows).open(path);
                     file.and_then(|file| file.write_all_at(&sound[path], 0))
                         .expect("restored");
+                }
+                if kind == ".index" && !refuses && sound.keys().max() == Some(path) {
+                    rebuild_index(&folder);
                 }
                 if refuses { "refused" } else { "served" }
             }
