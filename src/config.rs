@@ -232,6 +232,25 @@ pub struct Kafka {
     #[arg(long, value_name = "NS.DB", env = "TESSARIDB_KAFKA_DATABASE", value_parser = database)]
     pub kafka_database: Option<(String, String)>,
 
+    /// Make that database look like a Kafka cluster: it has all names that Kafka allows, and others are hidden. Default
+    /// database: main.main.
+    #[arg(long, env = "TESSARIDB_KAFKA_PLAIN_NAMES")]
+    pub kafka_plain_names: bool,
+
+    /// Create a topic when a client that may create it first asks for it.
+    #[arg(long, env = "TESSARIDB_KAFKA_AUTO_CREATE")]
+    pub kafka_auto_create: bool,
+
+    /// Create no topic by its first use once the store has this many.
+    #[arg(long, value_name = "TOPICS", env = "TESSARIDB_KAFKA_AUTO_CREATE_LIMIT", default_value_t = 10_000,
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub kafka_auto_create_limit: u32,
+
+    /// Partitions of a topic that a client creates without a number.
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_KAFKA_PARTITIONS", default_value_t = 1,
+          value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub kafka_partitions: u32,
+
     /// Address that clients get for further connections. Default: the address they used.
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_KAFKA_ADVERTISE", value_parser = advertised)]
     pub kafka_advertise: Option<(String, u16)>,

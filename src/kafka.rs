@@ -23,6 +23,7 @@ mod forwarding;
 mod frame;
 mod guard;
 mod handlers;
+mod new_topics;
 mod partitions;
 mod plain;
 mod pool;

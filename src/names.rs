@@ -1,19 +1,28 @@
-//! Topic names of clients that select no database: `<namespace>.<database>.<topic>`, or `<topic>` alone if a default
-//! database is configured. Kafka clients use them as topics, RESP clients as keys.
+//! Topic names of clients that select no database. Kafka clients use them as topics, RESP clients as keys.
+//!
+//! | flags | valid names |
+//! |---|---|
+//! | none | `<namespace>.<database>.<topic>` |
+//! | `--kafka-database` | also `<topic>` alone, in that database |
+//! | `--kafka-plain-names` | every name that Kafka allows, in that database. RESP also takes full names |
 //!
 //! Errors don't reveal whether a topic exists to a user who may not describe it: the answer is the same in both cases.
 
 use crate::auth::{AccessRights, AccessTarget, Action};
-use cluster::catalog::{CatalogState, Database, MAX_NAME, Namespace, ObjectKind, Topic, check_name};
+use cluster::catalog::{CatalogState, Database, MAX_NAME, MAX_TOPIC_NAME, Namespace, ObjectKind, Topic, check_name};
 use std::sync::Arc;
+
+/// The database of plain names, unless `--kafka-database` names another.
+const DEFAULT_DATABASE: (&str, &str) = ("main", "main");
 
 /// Why a name does not identify a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// The name has neither form.
+    /// The name has no valid form.
     #[error(
         "a topic is named <namespace>.<database>.<topic>, each part 1 to {MAX_NAME} letters, digits, _ and -; \
-         <topic> alone is valid where the node has --kafka-database <namespace>.<database>"
+         <topic> alone is valid where the node has --kafka-database <namespace>.<database>; \
+         with --kafka-plain-names, a name is 1 to {MAX_TOPIC_NAME} letters, digits, ., _ and -"
     )]
     Invalid,
     /// The name is valid, but there is no such topic.
@@ -41,41 +50,122 @@ pub struct TopicPath<'a> {
     pub topic: &'a str,
 }
 
+/// Whether a text may be a part of a full name on a node without plain names.
+pub fn is_part(text: &str) -> bool {
+    check_name(ObjectKind::Database, text).is_ok()
+}
+
+/// Which names are valid.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum NameForm {
+    /// Three parts, or one.
+    #[default]
+    Parts,
+    /// Any name, in the default database.
+    Plain,
+    /// A full name if it has three parts and begins with a declared namespace. Otherwise a plain name. Only users with
+    /// rights on the whole store declare namespaces, so no tenant can change what a name means.
+    PlainOrFull,
+}
+
 /// Resolves topic names.
 #[derive(Clone, Debug, Default)]
 pub struct TopicNames {
-    bare: Option<(String, String)>,
+    /// Namespace and database of short names. Always set with plain names.
+    database: Option<(String, String)>,
+    form: NameForm,
 }
 
 impl TopicNames {
-    /// `bare`: namespace and database from `--kafka-database`.
-    pub fn new(bare: Option<(String, String)>) -> Self {
-        Self { bare }
+    /// Full names, and names of one part if there is a `database`.
+    pub fn new(database: Option<(String, String)>) -> Self {
+        Self {
+            database,
+            form: NameForm::Parts,
+        }
+    }
+
+    /// Plain names in `database`, or in the default one. Other databases can't be reached.
+    pub fn plain(database: Option<(String, String)>) -> Self {
+        let (namespace, name) = DEFAULT_DATABASE;
+        Self {
+            database: database.or_else(|| Some((namespace.to_owned(), name.to_owned()))),
+            form: NameForm::Plain,
+        }
+    }
+
+    /// The same, but full names reach all databases.
+    pub fn with_full_names(mut self) -> Self {
+        if self.form == NameForm::Plain {
+            self.form = NameForm::PlainOrFull;
+        }
+        self
+    }
+
+    /// Namespace and database of plain names; `None` without them.
+    pub fn plain_database(&self) -> Option<&(String, String)> {
+        self.database.as_ref().filter(|_| self.form != NameForm::Parts)
     }
 
     /// Splits a name into its parts.
-    pub fn parse<'a>(&'a self, name: &'a str) -> Result<TopicPath<'a>, NameError> {
+    pub fn parse<'a>(&'a self, state: &CatalogState, name: &'a str) -> Result<TopicPath<'a>, NameError> {
         let mut parts = name.splitn(3, '.');
-        let (namespace, database, topic) = match (parts.next(), parts.next(), parts.next(), &self.bare) {
-            (Some(namespace), Some(database), Some(topic), _) => (namespace, database, topic),
-            (Some(topic), None, _, Some((namespace, database))) => (&**namespace, &**database, topic),
-            _ => return Err(NameError::Invalid),
+        let full = match (self.form, parts.next(), parts.next(), parts.next()) {
+            (NameForm::Plain, ..) => None,
+            (NameForm::PlainOrFull, Some(namespace), ..) if state.namespace(namespace).is_none() => None,
+            (_, Some(namespace), Some(database), Some(topic)) => Some((namespace, database, topic)),
+            _ => None,
         };
-        // No part may contain a dot, so names with a fourth part are refused, too.
-        check_name(ObjectKind::Namespace, namespace)
-            .and_then(|()| check_name(ObjectKind::Database, database))
-            .and_then(|()| check_name(ObjectKind::Topic, topic))
-            .map_err(|_| NameError::Invalid)?;
-        Ok(TopicPath {
+        let short = || {
+            self.database
+                .as_ref()
+                .map(|(namespace, database)| (&**namespace, &**database, name))
+        };
+        let (namespace, database, topic) = full.or_else(short).ok_or(NameError::Invalid)?;
+        let is_valid = match self.form {
+            NameForm::Parts => [namespace, database, topic].into_iter().all(is_part),
+            NameForm::Plain | NameForm::PlainOrFull => check_name(ObjectKind::Topic, topic).is_ok(),
+        };
+        let path = TopicPath {
             namespace,
             database,
             topic,
-        })
+        };
+        is_valid.then_some(path).ok_or(NameError::Invalid)
+    }
+
+    /// Whether a valid name of a Kafka client lacks the database.
+    pub fn is_short(&self, name: &str) -> bool {
+        self.form == NameForm::Plain || !name.contains('.')
+    }
+
+    /// The topic's name without its database, if that is valid here.
+    pub fn short_name<'t>(&self, topic: &'t Topic) -> Option<&'t str> {
+        let (namespace, database) = self.database.as_ref()?;
+        let is_inside = topic.namespace_name == *namespace && topic.database_name == *database;
+        (is_inside && (self.form == NameForm::Plain || is_part(&topic.name))).then_some(&topic.name)
+    }
+
+    /// The topic's name in lists; `None` if no name reaches it.
+    pub fn listed_name(&self, topic: &Topic) -> Option<String> {
+        match self.form {
+            NameForm::Plain => self.short_name(topic).map(str::to_owned),
+            NameForm::Parts | NameForm::PlainOrFull => self.reaches(topic).then(|| topic.full_name()),
+        }
+    }
+
+    /// Whether the topic has a valid name.
+    pub fn reaches(&self, topic: &Topic) -> bool {
+        match self.form {
+            NameForm::Parts => is_part(&topic.name),
+            NameForm::Plain => self.short_name(topic).is_some(),
+            NameForm::PlainOrFull => true,
+        }
     }
 
     /// The topic with this name.
     pub fn topic<'s>(&self, state: &'s CatalogState, name: &str) -> Result<&'s Arc<Topic>, NameError> {
-        let parts = self.parse(name)?;
+        let parts = self.parse(state, name)?;
         state
             .topic(parts.namespace, parts.database, parts.topic)
             .ok_or(NameError::Unknown)
@@ -114,7 +204,7 @@ impl TopicNames {
             Action::Describe => Action::Read,
             action => action,
         };
-        let Ok(parts) = self.parse(name) else {
+        let Ok(parts) = self.parse(state, name) else {
             return false;
         };
         let on = match state.namespace(parts.namespace) {
@@ -127,9 +217,9 @@ impl TopicNames {
         access_rights.is_some_and(|s| s.may(action, on))
     }
 
-    /// Namespace and database for bare names, if configured and declared.
+    /// Namespace and database of short names, if configured and declared.
     pub fn bare<'s>(&self, state: &'s CatalogState) -> Option<(&'s Arc<Namespace>, &'s Arc<Database>)> {
-        let (namespace, database) = self.bare.as_ref()?;
+        let (namespace, database) = self.database.as_ref()?;
         Some((state.namespace(namespace)?, state.database(namespace, database)?))
     }
 }
@@ -137,29 +227,67 @@ impl TopicNames {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster::catalog::{Acknowledge, CatalogCommand};
+    use cluster::ids::NodeId;
+
+    fn shop() -> Option<(String, String)> {
+        Some(("shop".into(), "orders".into()))
+    }
+
+    /// The path of a name in a store with the database `bank.accounts`.
+    fn path(names: &TopicNames, name: &str) -> Option<String> {
+        let namespace = CatalogCommand::DefineNamespace {
+            name: "bank".into(),
+            if_not_exists: false,
+            replication: None,
+            acknowledge: Acknowledge::Majority,
+        };
+        let database = CatalogCommand::DefineDatabase {
+            namespace: "bank".into(),
+            name: "accounts".into(),
+            if_not_exists: false,
+        };
+        let mut state = CatalogState::default();
+        for command in [CatalogCommand::JoinNode { node: NodeId(1) }, namespace, database] {
+            state.apply(command).unwrap();
+        }
+        let path = names.parse(&state, name).ok()?;
+        Some(format!("{}/{}/{}", path.namespace, path.database, path.topic))
+    }
 
     #[test]
     fn three_names_or_one() {
-        let plain = TopicNames::default();
-        let bare = TopicNames::new(Some(("shop".into(), "orders".into())));
-        let parts = |n, d, t| {
-            Ok(TopicPath {
-                namespace: n,
-                database: d,
-                topic: t,
-            })
-        };
-        assert_eq!(plain.parse("a.b.c"), parts("a", "b", "c"));
-        assert_eq!(bare.parse("a.b.c"), parts("a", "b", "c"));
-        assert_eq!(bare.parse("_x9"), parts("shop", "orders", "_x9"));
-        assert_eq!(bare.parse("payment-events"), parts("shop", "orders", "payment-events"));
-        assert_eq!(plain.parse("my-shop.eu-1.2026"), parts("my-shop", "eu-1", "2026"));
-        assert_eq!(plain.parse("orders"), Err(NameError::Invalid));
+        let (full, short) = (TopicNames::default(), TopicNames::new(shop()));
+        assert_eq!(path(&full, "my-shop.eu-1.2026").unwrap(), "my-shop/eu-1/2026");
+        assert_eq!(path(&full, "orders"), None);
+        assert_eq!(path(&short, "a.b.c").unwrap(), "a/b/c");
+        assert_eq!(path(&short, "payment-events").unwrap(), "shop/orders/payment-events");
+        let long = "x".repeat(201);
         for wrong in [
-            "", ".", "..", "a.b", "a.b.", "a..c", ".b.c", "a.b.c.d", "a b", "a.b.c d", "a/b", "é",
+            "", ".", "..", "a.b", "a.b.", "a..c", ".b.c", "a.b.c.d", "a b", "a.b.c d", "a/b", "é", &long,
         ] {
-            assert_eq!(bare.parse(wrong), Err(NameError::Invalid), "{wrong:?}");
+            assert_eq!(path(&short, wrong), None, "{wrong:?}");
         }
-        assert_eq!(bare.parse(&"x".repeat(201)), Err(NameError::Invalid));
+    }
+
+    #[test]
+    fn plain_names_are_kafkas_and_stay_in_one_database() {
+        let plain = TopicNames::plain(shop());
+        for name in ["a", "a.b", "bank.accounts.c", "...", ".a.", &"x".repeat(249)] {
+            assert_eq!(path(&plain, name), Some(format!("shop/orders/{name}")));
+        }
+        for wrong in ["", ".", "..", "a b", "a/b", "é", &"x".repeat(250)] {
+            assert_eq!(path(&plain, wrong), None, "{wrong:?}");
+        }
+        assert_eq!(path(&TopicNames::plain(None), "a").unwrap(), "main/main/a");
+    }
+
+    #[test]
+    fn only_namespaces_decide_between_a_full_and_a_plain_name() {
+        let both = TopicNames::plain(shop()).with_full_names();
+        assert_eq!(path(&both, "bank.accounts.c.d").unwrap(), "bank/accounts/c.d");
+        assert_eq!(path(&both, "bank.accounts").unwrap(), "shop/orders/bank.accounts");
+        assert_eq!(path(&both, "bank.loans.c").unwrap(), "bank/loans/c");
+        assert_eq!(path(&both, "db1.loans.c").unwrap(), "shop/orders/db1.loans.c");
     }
 }

@@ -197,7 +197,7 @@ impl Node {
         let settings = Settings {
             node: id,
             max_message_bytes: config.kafka.max_message_bytes,
-            kafka_database: config.kafka.kafka_database.clone(),
+            kafka_names: settings::names(config),
         };
         let (report, folder_damage) = watch::channel(None);
         let scrubber = FolderScrubber {
@@ -209,7 +209,14 @@ impl Node {
             rounds: broker.metrics().folder_scrub_rounds.clone(),
         };
         let scrubber = tokio::spawn(scrubber.run(report));
-        let load = LoadMeter::start(host.clone(), &logs, clock, &broker, folder_damage.clone());
+        let load = LoadMeter::start(
+            host.clone(),
+            &logs,
+            clock,
+            &broker,
+            folder_damage.clone(),
+            settings::kafka_flags(config),
+        );
         if let Some(membership) = &membership {
             membership.report_load(load.source());
         }

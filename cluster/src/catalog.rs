@@ -31,7 +31,7 @@ pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Topic, User,
     WrongPasswords,
 };
-pub use names::{MAX_NAME, check_name};
+pub use names::{MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use replica::{
     KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles,
 };

@@ -12,7 +12,7 @@
 //!                       4 SetGroup: group              5 SetGroupIf: seen generation i32 | group
 //!                       6 DeleteGroup                  7 ChargeTo: user u64 | is_for_groups u8
 //!     group             generation i32 | active_ms i64 | protocol_type str
-//!     position          offset i64 | leader_epoch i32 | commit_ms i64 | metadata str
+//!     position          offset i64 | leader_epoch i32 | commit_ms i64 | metadata str | has_short_name u8 (2: unset)
 //!   4 DropTopic         topic u64
 //!
 //!   answer    0 kind u8 (of the command, or 255: not understood) | fields

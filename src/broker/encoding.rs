@@ -76,7 +76,7 @@ structs! {
     NamespaceId { 0: u32 }
     TopicId { 0: u64 }
     PartitionId { topic: TopicId, index: u32 }
-    Position { offset: i64, leader_epoch: i32, commit_ms: i64, metadata: String }
+    Position { offset: i64, leader_epoch: i32, commit_ms: i64, metadata: String, has_short_name: Option<bool> }
 }
 
 macro_rules! lists {
@@ -143,6 +143,25 @@ impl BinaryValue for bool {
             0 => Ok(false),
             1 => Ok(true),
             _ => Err(Malformed("a flag that is neither 0 nor 1")),
+        }
+    }
+}
+
+/// `None` is 2.
+impl BinaryValue for Option<bool> {
+    const MIN_LEN: usize = 1;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.map_or(2, u8::from));
+    }
+
+    fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
+        match input.strip_prefix(&[2]) {
+            Some(rest) => {
+                *input = rest;
+                Ok(None)
+            }
+            None => bool::get(input).map(Some),
         }
     }
 }

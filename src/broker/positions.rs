@@ -68,6 +68,19 @@ impl Reader {
         self.positions.is_empty() && self.group.is_none()
     }
 
+    /// Sets a position. All positions in a topic have one form of its name: the last that a change has given.
+    fn set(&mut self, partition: PartitionId, mut position: Position) {
+        let topic = partition.topic;
+        let in_topic = PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX };
+        let mut others = self.positions.range_mut(in_topic).map(|(_, other)| other).peekable();
+        let before = others.peek().and_then(|other| other.has_short_name);
+        position.has_short_name = position.has_short_name.or(before);
+        if position.has_short_name != before {
+            others.for_each(|other| other.has_short_name = position.has_short_name);
+        }
+        self.positions.insert(partition, position);
+    }
+
     /// The time of its last commit or, if later, [`GroupMetadata::active_ms`].
     pub fn active_ms(&self) -> i64 {
         let commits = self.positions.values().map(|position| position.commit_ms);
@@ -173,7 +186,7 @@ impl Positions {
             match change {
                 PositionChange::Set(partition, position) | PositionChange::SetIf(partition, _, position) => {
                     if !dropped(partition.topic) {
-                        reader.positions.insert(partition, position);
+                        reader.set(partition, position);
                     }
                 }
                 PositionChange::Delete(partition) => drop(reader.positions.remove(&partition)),
@@ -319,6 +332,7 @@ mod tests {
             leader_epoch: 3,
             metadata: metadata.to_owned(),
             commit_ms: 1,
+            has_short_name: None,
         };
         PositionChange::Set(partition(topic, index), position)
     }

@@ -24,6 +24,8 @@ pub struct PartitionCommit {
     pub leader_epoch: i32,
     /// Arbitrary text from the client.
     pub metadata: String,
+    /// Whether the client named the topic without its database.
+    pub has_short_name: bool,
 }
 
 /// The topics that a group's members read.
@@ -88,6 +90,7 @@ impl Coordinator {
                     leader_epoch: c.leader_epoch,
                     metadata: c.metadata,
                     commit_ms: now,
+                    has_short_name: Some(c.has_short_name),
                 },
             ),
         });

@@ -18,9 +18,11 @@ use super::call::KafkaCall;
 use super::errors;
 use crate::auth::{self, AccessRights, AccessTarget, Action};
 use crate::names::{NameError, TopicAccessError, TopicPath};
-use cluster::catalog::{CatalogState, MAX_NAME, Scope, Topic};
+use cluster::catalog::{CatalogState, MAX_TOPIC_NAME, Requester, Scope, Topic};
 use cluster::ids::NamespaceId;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{ApiKey, TopicName};
+use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -93,15 +95,29 @@ impl<'s> Access<'s> {
                 if error == NameError::Invalid {
                     self.invalid(name);
                 }
-                errors::name(error)
+                errors::name(if self.reports_invalid() {
+                    error
+                } else {
+                    NameError::Unknown
+                })
             }
             TopicAccessError::Forbidden => self.refused(action, name, ResponseError::TopicAuthorizationFailed),
         })
     }
 
+    /// Whether an invalid name gets an error of its own. With plain names, only where Kafka validates names.
+    fn reports_invalid(&self) -> bool {
+        use ApiKey::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, Metadata};
+        let is_validated = matches!(
+            self.call.api.key,
+            Metadata | DescribeConfigs | AlterConfigs | IncrementalAlterConfigs
+        );
+        is_validated || self.call.shared.names.plain_database().is_none()
+    }
+
     /// Parses a topic name. The topic need not exist.
     pub(crate) fn parse<'n>(&'n self, name: &'n str) -> Result<TopicPath<'n>, NameError> {
-        let parsed = self.call.shared.names.parse(name);
+        let parsed = self.call.shared.names.parse(self.state, name);
         if parsed.is_err() {
             self.invalid(name);
         }
@@ -109,10 +125,10 @@ impl<'s> Access<'s> {
     }
 
     /// Logs an invalid topic name, because most clients show only an error code.
-    fn invalid(&self, name: &str) {
+    pub(crate) fn invalid(&self, name: &str) {
         let call = self.call;
         call.shared.invalid_names_log.log_limited(|more| {
-            let name: String = name.chars().take(MAX_NAME).collect();
+            let name: String = name.chars().take(MAX_TOPIC_NAME).collect();
             let client = call.client_id.as_deref().unwrap_or_default();
             tracing::warn!(
                 ?name,
@@ -135,11 +151,24 @@ impl<'s> Access<'s> {
     /// Finds a topic by id and checks the right to `action`. A client that knows the id knows that the topic
     /// exists, so the error may confirm it, as in Kafka.
     pub(crate) fn topic_by_id(&self, action: Action, id: Uuid) -> Result<&'s Arc<Topic>, ResponseError> {
-        let topic = self.state.topic_by_uuid(id).ok_or(ResponseError::UnknownTopicId)?;
+        let topic = self.state.topic_by_uuid(id);
+        let topic = topic.filter(|topic| self.call.shared.names.reaches(topic));
+        let topic = topic.ok_or(ResponseError::UnknownTopicId)?;
         match self.may(action, AccessTarget::Topic(topic)) {
             true => Ok(topic),
             false => Err(self.refused(action, &topic.full_name(), ResponseError::TopicAuthorizationFailed)),
         }
+    }
+
+    /// The name of a topic that the request does not name; `None` if the topic is hidden on this port.
+    pub(crate) fn listed_name(&self, topic: &Topic) -> Option<TopicName> {
+        let name = self.call.shared.names.listed_name(topic)?;
+        Some(TopicName(StrBytes::from_string(name)))
+    }
+
+    /// The caller, for a command that must fail if its rights change meanwhile.
+    pub(crate) fn requester(&self) -> Requester {
+        Requester::from(self.access_rights.as_ref().and_then(AccessRights::user))
     }
 
     /// Finds a topic of a produce or a fetch. From version 13 on, these name topics by id.

@@ -36,6 +36,8 @@ pub(crate) struct KafkaContext {
     pub names: TopicNames,
     /// Rate-limited log of invalid topic names.
     pub invalid_names_log: RateLimitedLog,
+    /// Rate-limited log of topics that were not created by their first use.
+    pub missing_topics_log: RateLimitedLog,
     pub node: NodeId,
     pub broker: Arc<Broker>,
     pub groups: Arc<Coordinator>,

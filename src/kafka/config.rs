@@ -1,6 +1,7 @@
 //! Configuration of the Kafka port.
 
 use crate::connections::PortLimits;
+use crate::names::TopicNames;
 use std::time::Duration;
 
 /// Configuration of the Kafka port.
@@ -8,8 +9,12 @@ use std::time::Duration;
 pub struct KafkaConfig {
     /// Advertised host and port (`--kafka-advertise`); `None`: the address that the client connected to.
     pub advertise: Option<(String, u16)>,
-    /// Namespace and database of topic names without a prefix (`--kafka-database`).
-    pub database: Option<(String, String)>,
+    /// Resolves topic names.
+    pub names: TopicNames,
+    /// Topics are created by their first use until the store has this many. Default `None`: never.
+    pub auto_create_limit: Option<u32>,
+    /// Partitions of a topic that is created without a number (`num.partitions`). Default 1.
+    pub partitions: u32,
     /// Cluster id reported to clients.
     pub cluster_id: String,
     /// Validate each record before accepting a batch (`--kafka-validate`); otherwise only the batch header.
@@ -46,7 +51,9 @@ impl KafkaConfig {
     pub fn new(cluster_id: String) -> Self {
         Self {
             advertise: None,
-            database: None,
+            names: TopicNames::default(),
+            auto_create_limit: None,
+            partitions: 1,
             cluster_id,
             walk_records: true,
             max_message_bytes: 1_048_588,

@@ -121,6 +121,7 @@ fn refused(error: &CatalogError) -> ResponseError {
         | CatalogError::OutsideScope { .. } => ResponseError::InvalidRequest,
         CatalogError::BadName { .. } => ResponseError::InvalidTopicException,
         CatalogError::InvalidPartitions { .. } => ResponseError::InvalidPartitions,
+        CatalogError::TooManyTopics { .. } => ResponseError::PolicyViolation,
         CatalogError::InvalidValue(_) => ResponseError::InvalidConfig,
         // Kafka requests don't change members.
         CatalogError::NodeTombstoned { .. } => ResponseError::InvalidRequest,

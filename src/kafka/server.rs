@@ -13,7 +13,6 @@ use crate::broker::Broker;
 use crate::connections::{CloseReason, ConnectionActivity, Port, Protocol};
 use crate::groups::Coordinator;
 use crate::metrics::{Collector, KafkaMetrics};
-use crate::names::TopicNames;
 use crate::rate_limited_log::RateLimitedLog;
 use crate::tls::{Acceptor, ClientStream};
 use cluster::ids::NodeId;
@@ -45,7 +44,8 @@ impl KafkaServer {
     ) -> Self {
         let limits = config.port.clone();
         let shared = Arc::new(KafkaContext {
-            names: TopicNames::new(config.database.clone()),
+            names: config.names.clone(),
+            missing_topics_log: RateLimitedLog::every(INVALID_NAMES),
             invalid_names_log: RateLimitedLog::every(INVALID_NAMES),
             buffers: Pool::new(BUFFERS.min(limits.budget.arriving.budget())),
             arriving: limits.budget.arriving.clone(),

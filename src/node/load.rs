@@ -33,6 +33,7 @@ pub struct LoadMeter {
     catalog: Catalog,
     scrub: Arc<ScrubProgress>,
     folder_damage: FolderDamage,
+    kafka_flags: Option<String>,
     /// Each certificate, with the peers that it is shown to: clients or members.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     ports: Mutex<Vec<TrafficMeter>>,
@@ -74,6 +75,7 @@ impl LoadMeter {
         clock: Arc<Clock>,
         broker: &Broker,
         folder_damage: FolderDamage,
+        kafka_flags: Option<String>,
     ) -> Arc<Self> {
         let started = Instant::now();
         let meter = Arc::new(Self {
@@ -86,6 +88,7 @@ impl LoadMeter {
             catalog: broker.catalog().clone(),
             scrub: broker.scrub_progress(),
             folder_damage,
+            kafka_flags,
             certificates: Mutex::default(),
             ports: Mutex::default(),
             recent: Mutex::new(RecentAppends::new(started)),
@@ -160,6 +163,7 @@ impl LoadMeter {
             scrub_done_bytes,
             scrub_total_bytes,
             disk_slow: self.host.is_disk_slow(),
+            kafka_flags: self.kafka_flags.clone(),
             catalog_lags: self.catalog.lags(),
             certificate_expiry: self
                 .certificates
@@ -193,6 +197,7 @@ mod tests {
             Arc::default(),
             &store.broker,
             tokio::sync::watch::channel(None).1,
+            None,
         );
         // As if another member had forwarded them.
         store.broker.metrics().appended_records.inc_by(7);

@@ -15,6 +15,7 @@ pub(super) async fn warn(settings: Kafka, catalog: Arc<CatalogState>) {
 async fn problems(settings: &Kafka, catalog: &CatalogState) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some((namespace, database)) = &settings.kafka_database
+        && !settings.kafka_plain_names
         && catalog.database(namespace, database).is_none()
     {
         problems.push(format!(

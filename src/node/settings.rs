@@ -7,6 +7,7 @@ use crate::connections::{MemoryBudget, PortLimits};
 use crate::groups::GroupConfig;
 use crate::kafka::KafkaConfig;
 use crate::log::LogConfig;
+use crate::names::TopicNames;
 use crate::resp::{CommandLimits, RespConfig};
 use cluster::raft::HostConfig;
 use cluster::wal::WalConfig;
@@ -79,12 +80,38 @@ pub fn groups(config: &Config) -> GroupConfig {
     }
 }
 
+/// The topic names of Kafka clients.
+pub fn names(config: &Config) -> TopicNames {
+    let database = config.kafka.kafka_database.clone();
+    match config.kafka.kafka_plain_names {
+        true => TopicNames::plain(database),
+        false => TopicNames::new(database),
+    }
+}
+
+/// The flags in which all members with a Kafka port must agree; `None` without that port.
+pub fn kafka_flags(config: &Config) -> Option<String> {
+    let names = names(config);
+    let plain = names.plain_database();
+    let plain = plain.map(|(namespace, database)| format!("--kafka-plain-names for {namespace}.{database}"));
+    let creates = config.kafka.kafka_auto_create.then(|| "--kafka-auto-create".to_owned());
+    let partitions = Some(config.kafka.kafka_partitions).filter(|count| *count != 1);
+    let partitions = partitions.map(|count| format!("--kafka-partitions {count}"));
+    let flags: Vec<String> = plain.into_iter().chain(creates).chain(partitions).collect();
+    config.listen.kafka.as_ref().map(|_| flags.join(" and "))
+}
+
 pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig {
     let cluster_id = node.broker.catalog().view().store().unwrap_or_default();
     let limits = &config.limits;
     KafkaConfig {
         advertise: config.kafka.kafka_advertise.clone(),
-        database: config.kafka.kafka_database.clone(),
+        names: names(config),
+        auto_create_limit: config
+            .kafka
+            .kafka_auto_create
+            .then_some(config.kafka.kafka_auto_create_limit),
+        partitions: config.kafka.kafka_partitions,
         walk_records: config.kafka.kafka_validate == Validate::Records,
         max_message_bytes: config.kafka.max_message_bytes,
         segment_bytes: config.storage.segment_bytes,
@@ -107,7 +134,7 @@ pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig
 pub fn resp(config: &Config, budget: &MemoryBudget) -> RespConfig {
     let (limits, defaults) = (&config.limits, RespConfig::default());
     RespConfig {
-        database: config.kafka.kafka_database.clone(),
+        names: names(config).with_full_names(),
         limits: CommandLimits {
             bytes: limits.max_request_bytes as usize,
             ..defaults.limits

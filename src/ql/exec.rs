@@ -38,6 +38,7 @@ use super::parser::{MAX_WAIT, Parameters, parse_bytes};
 use crate::auth::{Action, Auth, Caller, Subject, access_rights};
 use crate::broker::Broker;
 use crate::groups::Coordinator;
+use crate::names::TopicNames;
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogState, Requester, Scope, User};
 use cluster::ids::NodeId;
@@ -76,8 +77,8 @@ pub struct Settings {
     pub node: NodeId,
     /// Default for the maximum size of a message in bytes.
     pub max_message_bytes: u32,
-    /// Namespace and database of the topics that Kafka clients name without them.
-    pub kafka_database: Option<(String, String)>,
+    /// How Kafka clients name topics.
+    pub kafka_names: TopicNames,
 }
 
 /// Runs scripts for the ports and the shell.
@@ -275,7 +276,7 @@ impl ScriptRun<'_> {
             }
             Statement::Declare(declaration) => {
                 engine.check_stored_keys(&declaration, &rights).boxed().await?;
-                let command = rights.declare(declaration)?;
+                let command = rights.declare(declaration, &engine.settings.kafka_names)?;
                 engine.check_writable()?;
                 match &mut self.group {
                     Some(group) => group.add(command)?,

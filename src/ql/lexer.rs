@@ -45,7 +45,10 @@ impl<'s> Lexer<'s> {
     /// The longest valid name of this kind that begins at `start`. A comment ends it.
     pub(super) fn name_at(&self, start: usize, kind: ObjectKind) -> &'s str {
         let text = &self.source[start..];
-        let end = text.find(|c| !kind.allows(c)).unwrap_or(text.len());
+        // Outside of backticks, a dot separates the parts of a topic's full name.
+        let end = text
+            .find(|c| !kind.allows(c) || c == '.' && kind == ObjectKind::Topic)
+            .unwrap_or(text.len());
         text[..end].split("--").next().unwrap_or_default()
     }
 

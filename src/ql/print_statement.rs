@@ -170,7 +170,11 @@ impl Display for Declaration {
                     TopicChange::MaxBytes(to) => clause_or_none(f, "MAX BYTES", *to),
                     TopicChange::Cleanup(change) => cleanup_clause(f, *change),
                     // Only Kafka clients make these changes.
-                    TopicChange::LogAppendTime(_) | TopicChange::MaxAheadMs(_) | TopicChange::MinInSync(_) => Ok(()),
+                    TopicChange::LogAppendTime(_)
+                    | TopicChange::MaxAheadMs(_)
+                    | TopicChange::MaxBehindMs(_)
+                    | TopicChange::MinInSync(_)
+                    | TopicChange::KafkaConfig(..) => Ok(()),
                 }
             }
             Self::DropTopic(name) => write!(f, "DROP TOPIC {name}"),

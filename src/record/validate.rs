@@ -16,6 +16,8 @@ const LENGTH_END: usize = 12;
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
 const LEAST_LENGTH: i32 = 14;
+/// The timestamp of a record that has none.
+const NO_TIMESTAMP: i64 = -1;
 /// An error names at most this many records, so that a small compressed batch cannot cause a large response.
 const MOST_NAMED: usize = 1000;
 
@@ -65,6 +67,8 @@ pub struct Validated {
     /// header. If it differs, re-stamp the batch before storing it ([`super::restamp_time`]), as Kafka does. If records
     /// are not validated: the header's.
     pub max_timestamp: i64,
+    /// Smallest timestamp of a record that has one; `i64::MAX` if none has. If records are not validated: the first.
+    pub min_timestamp: i64,
 }
 
 /// Why a produced batch is refused. Class `Invalid`: nothing was stored, and a retry won't help.
@@ -180,9 +184,12 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         return Err(RecordBatchError::SeveralBatches);
     }
     let compression = check_header(&header)?;
-    let mut without_key = Vec::new();
-    let note = |index| {
-        if limits.needs_keys && without_key.len() < MOST_NAMED {
+    let (mut without_key, mut min_timestamp) = (Vec::new(), i64::MAX);
+    let mut note = |index, timestamp, has_key: bool| {
+        if timestamp != NO_TIMESTAMP {
+            min_timestamp = min_timestamp.min(timestamp);
+        }
+        if !has_key && limits.needs_keys && without_key.len() < MOST_NAMED {
             without_key.push(index);
         }
     };
@@ -190,6 +197,7 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         walk(batch, &header, limits.max_decompressed_bytes, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
     } else {
+        note(0, header.base_timestamp, true);
         header.max_timestamp
     };
     if !without_key.is_empty() {
@@ -200,6 +208,7 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         compression,
         len: batch.len(),
         max_timestamp,
+        min_timestamp,
     })
 }
 

@@ -12,12 +12,13 @@ use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::varint;
 
 /// Validates the records of `batch`. The header gives their number and codec. Returns their largest timestamp; an error
-/// includes the index of the invalid record. `without_key` gets the index of each record whose key is null.
+/// includes the index of the invalid record. `each` gets the index and the timestamp of each record, and whether it has
+/// a key.
 pub(super) fn walk(
     batch: &[u8],
     header: &BatchHeader,
     cap: u64,
-    mut without_key: impl FnMut(i32),
+    mut each: impl FnMut(i32, i64, bool),
 ) -> Result<i64, (i32, RecordFault)> {
     let mut plain = batch.get(HEADER_LEN..).unwrap_or_default();
     let mut packed = match header.compression() {
@@ -33,9 +34,7 @@ pub(super) fn walk(
         };
         let (timestamp, has_key) = checked.map_err(|fault| (expected, fault))?;
         max_timestamp = max_timestamp.max(timestamp);
-        if !has_key {
-            without_key(expected);
-        }
+        each(expected, timestamp, has_key);
     }
     let last = header.record_count - 1;
     let rest = match &mut packed {

@@ -2,12 +2,13 @@
 
 use super::decode::CommandLimits;
 use crate::connections::PortLimits;
+use crate::names::TopicNames;
 
 /// Configuration of the RESP port.
 #[derive(Clone)]
 pub struct RespConfig {
-    /// Namespace and database of topic names without a prefix (`--kafka-database`).
-    pub database: Option<(String, String)>,
+    /// Resolves keys to topics.
+    pub names: TopicNames,
     /// Size limits of a command. Default 100 MiB and 65,536 arguments.
     pub limits: CommandLimits,
     /// The same before sign-in, if the store has users. Default 16 KiB and 32 arguments.
@@ -25,7 +26,7 @@ pub struct RespConfig {
 impl Default for RespConfig {
     fn default() -> Self {
         Self {
-            database: None,
+            names: TopicNames::default(),
             limits: CommandLimits {
                 bytes: 100 << 20,
                 arguments: 65_536,

@@ -9,7 +9,6 @@ use crate::auth::Auth;
 use crate::broker::Broker;
 use crate::connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream};
 use crate::metrics::{Collector, RespMetrics};
-use crate::names::TopicNames;
 use crate::ql::exec::Engine;
 use crate::tls::{Acceptor, ClientStream};
 use std::net::SocketAddr;
@@ -33,7 +32,7 @@ impl RespServer {
     ) -> Self {
         let limits = config.port.clone();
         let shared = Arc::new(RespContext {
-            names: TopicNames::new(config.database.clone()),
+            names: config.names.clone(),
             broker,
             engine,
             auth,

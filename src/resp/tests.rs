@@ -28,7 +28,7 @@ async fn open(trio: &SpreadCluster, config: RespConfig) -> RespServer {
     let settings = Settings {
         node: NodeId(1),
         max_message_bytes: 1 << 20,
-        kafka_database: None,
+        kafka_names: crate::names::TopicNames::new(None),
     };
     let engine = Arc::new(Engine::new(broker.clone(), auth.clone(), groups, settings));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -42,7 +42,12 @@ impl Names {
 
     /// Topics of the selected database and all namespaces, or what is in the namespace or database before the last dot.
     fn topics(&self, typed: &str) -> Vec<String> {
-        let parts: Vec<&str> = typed.split('.').map(|part| part.trim_matches('`')).collect();
+        let mut is_quoted = false;
+        let parts = typed.split(|character| {
+            is_quoted ^= character == '`';
+            character == '.' && !is_quoted
+        });
+        let parts: Vec<&str> = parts.map(|part| part.trim_matches('`')).collect();
         let within = |before: String, names: Vec<String>, after: &str| {
             let names = quoted(names).into_iter();
             names.map(|name| format!("{before}{name}{after}")).collect::<Vec<_>>()

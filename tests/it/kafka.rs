@@ -3,6 +3,7 @@
 mod differential;
 mod groups;
 mod names;
+mod plain_names;
 mod protocol;
 mod store_recreated;
 mod topic_recreated;

@@ -14,7 +14,7 @@ type Table = &'static [(&'static str, &'static str)];
 const SRC: Table = &[
     (
         "node",
-        "auth broker config connections descriptors groups http kafka log metrics ql resp shell tls",
+        "auth broker config connections descriptors groups http kafka log metrics names ql resp shell tls",
     ),
     // The configuration validates names and passwords before a store exists.
     ("config", "auth identifier"),
@@ -27,7 +27,7 @@ const SRC: Table = &[
     ("http", "auth connections identifier metrics ql tls"),
     ("shell", "auth identifier ql tls"),
     ("connections", "metrics rate_limited_log tls"),
-    ("ql", "auth broker groups identifier log record"),
+    ("ql", "auth broker groups identifier log names record"),
     ("names", "auth"),
     ("groups", "broker log"),
     ("auth", "identifier metrics"),

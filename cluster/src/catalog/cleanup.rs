@@ -15,6 +15,8 @@ pub enum CleanupPolicy {
     Compact,
     /// Both.
     CompactDelete,
+    /// Neither: Kafka's empty policy (KIP-1161).
+    Keep,
 }
 
 impl CleanupPolicy {
@@ -29,12 +31,12 @@ impl CleanupPolicy {
 
     /// Whether the topic is compacted. Its records must have keys.
     pub fn compacts(self) -> bool {
-        self != Self::Delete
+        matches!(self, Self::Compact | Self::CompactDelete)
     }
 
     /// Whether the topic's retention applies.
     pub fn deletes(self) -> bool {
-        self != Self::Compact
+        matches!(self, Self::Delete | Self::CompactDelete)
     }
 }
 

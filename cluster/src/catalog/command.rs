@@ -12,6 +12,7 @@ use super::version::check_supported;
 use crate::ids::{BrokerId, NamespaceId, NodeId, TopicId, UserId};
 use crate::machine::NewerVersion;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -34,10 +35,14 @@ pub struct TopicSpec {
     pub log_append_time: bool,
     /// See [`Topic::max_ahead_ms`].
     pub max_ahead_ms: Option<u64>,
+    /// See [`Topic::max_behind_ms`].
+    pub max_behind_ms: Option<u64>,
     /// See [`Topic::min_in_sync`].
     pub min_in_sync: Option<u8>,
     /// See [`Topic::cleanup`].
     pub cleanup: Cleanup,
+    /// See [`Topic::kafka_configs`].
+    pub kafka_configs: BTreeMap<String, String>,
 }
 
 /// One change of a topic.
@@ -56,10 +61,14 @@ pub enum TopicChange {
     LogAppendTime(bool),
     /// Milliseconds, or `None` for the default.
     MaxAheadMs(Option<u64>),
+    /// Milliseconds, or `None` for no limit.
+    MaxBehindMs(Option<u64>),
     /// Replicas, or `None`.
     MinInSync(Option<u8>),
     /// The cleanup policy, or a setting of compaction.
     Cleanup(CleanupChange),
+    /// Sets or removes an entry of [`Topic::kafka_configs`].
+    KafkaConfig(String, Option<String>),
 }
 
 /// The scope of a user's role, by name.
@@ -197,6 +206,8 @@ pub enum CatalogCommand {
         members: Vec<NodeId>,
         command: Box<CatalogCommand>,
     },
+    /// A command that is refused if it adds topics, and the store then has more than `max`.
+    WithTopicLimit { max: u32, command: Box<CatalogCommand> },
     /// Allocates a block of producer ids. No id is allocated twice.
     AllocateProducerIds { count: u32 },
     /// Declares a user. The first user closes the store to anonymous clients.

@@ -56,6 +56,9 @@ pub enum CatalogError {
     /// The partition count is out of bounds or would shrink.
     #[error("{requested} partitions: {why}")]
     InvalidPartitions { requested: u32, why: String },
+    /// The command would add a topic beyond its limit.
+    #[error("the store may have at most {max} topics")]
+    TooManyTopics { max: u32 },
     /// The revocation would remove the user's last grant.
     #[error("this is the last grant of {name}")]
     LastGrant { name: String },

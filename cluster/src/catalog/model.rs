@@ -4,6 +4,7 @@ use super::cleanup::Cleanup;
 use crate::ids::{DatabaseId, NamespaceId, NodeId, RangeId, TopicId, UserId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -76,10 +77,15 @@ pub struct Topic {
     pub log_append_time: bool,
     /// How far the timestamps of records may lie ahead of a member's clock, in milliseconds; `None` is the default.
     pub max_ahead_ms: Option<u64>,
+    /// How far they may lie behind it; `None`: any time.
+    pub max_behind_ms: Option<u64>,
     /// `min.insync.replicas` as set by the client. For display only: every acknowledged record is on a majority anyway.
     pub min_in_sync: Option<u8>,
     /// Whether the topic is compacted, and how.
     pub cleanup: Cleanup,
+    /// The settings that Kafka clients have made, under Kafka's names, so that they read back as set. For display only:
+    /// the fields above are in effect.
+    pub kafka_configs: BTreeMap<String, String>,
     /// Time of its declaration, milliseconds since the epoch.
     pub created_ms: i64,
     /// The dropped topic of this name that clients continue from; `None` if none is remembered.
@@ -96,7 +102,7 @@ pub struct PreviousTopic {
 }
 
 impl Topic {
-    /// `<namespace>.<database>.<topic>`: the name Kafka clients use.
+    /// `<namespace>.<database>.<topic>`. It is unique, because only the last part may contain dots.
     pub fn full_name(&self) -> String {
         format!("{}.{}.{}", self.namespace_name, self.database_name, self.name)
     }

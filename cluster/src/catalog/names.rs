@@ -4,26 +4,34 @@ use super::error::{CatalogError, ObjectKind};
 
 /// Most bytes in a name.
 pub const MAX_NAME: usize = 200;
+/// Most bytes in a topic's name, as in Kafka.
+pub const MAX_TOPIC_NAME: usize = 249;
 
 impl ObjectKind {
-    /// Whether names of this kind may contain the character. Separators are excluded: `.` in topics, `/` and `:` after
-    /// names.
+    /// Whether names of this kind may contain the character. Separators are excluded: `.` before a topic's name, `/`
+    /// and `:` after names.
     pub fn allows(self, character: char) -> bool {
         match character {
             '_' | '-' => true,
             // Service accounts are often called `team.service`, and people by their mail address.
-            '.' | '@' => self == Self::User,
+            '.' => matches!(self, Self::User | Self::Topic),
+            '@' => self == Self::User,
             other => other.is_ascii_alphanumeric(),
         }
     }
 }
 
-/// Checks a name that is to be declared or looked up: 1 to [`MAX_NAME`] bytes, all allowed for its kind.
+/// Checks a name that is to be declared or looked up: 1 to [`MAX_NAME`] bytes, all allowed for its kind. A topic may
+/// have every name that Kafka allows.
 ///
 /// # Errors
 /// [`CatalogError::BadName`], with the name.
 pub fn check_name(kind: ObjectKind, name: &str) -> Result<(), CatalogError> {
-    if (1..=MAX_NAME).contains(&name.len()) && name.chars().all(|character| kind.allows(character)) {
+    let fits = match kind {
+        ObjectKind::Topic => name.len() <= MAX_TOPIC_NAME && !matches!(name, "." | ".."),
+        _ => name.len() <= MAX_NAME,
+    };
+    if fits && !name.is_empty() && name.chars().all(|character| kind.allows(character)) {
         return Ok(());
     }
     Err(CatalogError::BadName {
@@ -49,7 +57,7 @@ mod tests {
                 assert_eq!(check_name(kind, name), Ok(()), "{kind} {name}");
             }
         }
-        let longer = "x".repeat(MAX_NAME + 1);
+        let longer = "x".repeat(MAX_TOPIC_NAME + 1);
         for name in ["", "a b", "a/b", "a:b", "a`b", "a\0", "\u{e4}", "a\n", &longer] {
             for kind in [ObjectKind::Topic, ObjectKind::User] {
                 assert!(check_name(kind, name).is_err(), "{kind} {name:?}");
@@ -61,6 +69,16 @@ mod tests {
     fn names_of_users_also_have_dots_and_at_signs() {
         for name in ["team.service", "ada@example.com"] {
             assert_eq!(check_name(ObjectKind::User, name), Ok(()), "{name}");
+            assert!(check_name(ObjectKind::Database, name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn topics_have_the_names_that_kafka_allows() {
+        for name in ["orders.v1", "...", &"x".repeat(MAX_TOPIC_NAME)] {
+            assert_eq!(check_name(ObjectKind::Topic, name), Ok(()), "{name}");
+        }
+        for name in [".", "..", "a@b"] {
             assert!(check_name(ObjectKind::Topic, name).is_err(), "{name}");
         }
     }

@@ -396,6 +396,14 @@ impl CatalogState {
                 self.avoided.clear();
                 return reply;
             }
+            CatalogCommand::WithTopicLimit { max, command } => {
+                let allowed = self.topic_count().max(max as usize);
+                let reply = self.apply_command(*command)?;
+                return match self.topic_count() <= allowed {
+                    true => Ok(reply),
+                    false => Err(CatalogError::TooManyTopics { max }),
+                };
+            }
             CatalogCommand::AllocateProducerIds { count } => {
                 let first = self.next.producer_id;
                 self.next.producer_id = first

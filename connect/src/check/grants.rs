@@ -114,8 +114,12 @@ fn tessaridb(user: &str, needs: &Needs) -> Vec<String> {
                 Operation::Write => "write",
             })
             .collect();
-        let topic: Vec<String> = name.split('.').map(|part| format!("`{part}`")).collect();
-        format!("GRANT {} ON {} TO `{user}`;", names.join(", "), topic.join("."))
+        // Any other number of dots is part of a plain name.
+        let topic = match name.matches('.').count() {
+            2 => name.replace('.', "`.`"),
+            _ => name.to_string(),
+        };
+        format!("GRANT {} ON `{topic}` TO `{user}`;", names.join(", "))
     });
     grants.collect()
 }
@@ -153,6 +157,13 @@ mod tests {
                 format!("{begin} --operation Read --group 'tessel orders'"),
             ]
         );
+    }
+
+    #[test]
+    fn a_plain_name_keeps_its_dot() {
+        let mut needs = Needs::default();
+        needs.reads("orders.v1");
+        assert_eq!(tessaridb("tessel", &needs), ["GRANT read ON `orders.v1` TO `tessel`;"]);
     }
 
     #[test]

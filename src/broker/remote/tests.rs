@@ -281,6 +281,7 @@ async fn positions_are_the_same_from_every_member() {
         leader_epoch: 2,
         metadata: "as sent".into(),
         commit_ms: 77,
+        has_short_name: None,
     };
     let id = PartitionId {
         topic: topic.id,

@@ -315,6 +315,7 @@ fn position(offset: i64) -> Position {
         leader_epoch: 1,
         metadata: "m".into(),
         commit_ms: 5,
+        has_short_name: None,
     }
 }
 

@@ -21,6 +21,7 @@ fn position() -> impl Strategy<Value = Position> {
             leader_epoch,
             metadata,
             commit_ms,
+            has_short_name: None,
         }
     })
 }

@@ -233,6 +233,7 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
                 leader_epoch: 1,
                 metadata: String::new(),
                 commit_ms: 1,
+                has_short_name: None,
             },
         )],
     }

@@ -21,6 +21,7 @@ fn position(offset: i64) -> Position {
         leader_epoch: 3,
         metadata: "m".into(),
         commit_ms: 1,
+        has_short_name: None,
     }
 }
 

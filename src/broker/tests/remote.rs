@@ -230,6 +230,7 @@ async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_
         leader_epoch: -1,
         metadata: String::new(),
         commit_ms: 0,
+        has_short_name: None,
     };
     let partition = PartitionId {
         topic: topic.id,

@@ -70,6 +70,7 @@ fn commit(topic: &Topic, index: u32, offset: i64) -> Vec<PartitionCommit> {
         offset,
         leader_epoch: 3,
         metadata: "where I was".into(),
+        has_short_name: false,
     }]
 }
 

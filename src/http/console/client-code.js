@@ -24,7 +24,8 @@ const EXAMPLE = { key: text("c-17"), value: text("120.00"), headers: [] };
 
 /** `topic`: `{ namespace, database, name }`. `record`: one to produce again. */
 export function clientCode(topic, record) {
-  const name = fullName(topic);
+  const isPlain = api.last.node?.kafka_plain_names === `${topic.namespace}.${topic.database}`;
+  const name = isPlain ? topic.name : fullName(topic);
   let language = localStorage.getItem(CHOSEN), produces = true;
   if (!LANGUAGES[language]) language = "python";
   const choice = (label, chosen, act) => button(label, () => {

@@ -5,7 +5,9 @@ import { chart, sparkline } from "./chart.js";
 import { h } from "./dom.js";
 import { count, exact, plural } from "./format.js";
 import { groupState, lagged, oldestUnread } from "./groups.js";
-import { address, button, dim, facts, fullName, link, note, table, title, topicLabel, topicPath } from "./parts.js";
+import {
+  address, button, dim, facts, fullName, link, note, ownName, table, title, topicLabel, topicPath,
+} from "./parts.js";
 import { reset } from "./reset.js";
 import { mayTopic } from "./rights.js";
 import { Samples, sparkPoints } from "./series.js";
@@ -90,13 +92,13 @@ function partitions(view, topic, info, lags) {
 
 function members(view, all) {
   if (!all.length) return note("No consumer runs. If one should, compare its group.id.");
+  const shown = (topic) => (api.last.node?.kafka_plain_names ? topic : ownName(topic));
   const columns = [
     { title: "Member", by: (one) => one.client,
       cell: (one) => [one.client, one.instance && h("small", null, ` ${one.instance}`)] },
     { title: "Host", by: (one) => one.host, cell: (one) => one.host },
     { title: "Assigned", class: "names", cell: (one) =>
-      one.assigned.map(({ topic, partitions }) => `${topic.split(".").at(-1)} ${partitions.join(", ")}`).join("; ") ||
-        "nothing" },
+      one.assigned.map(({ topic, partitions }) => `${shown(topic)} ${partitions.join(", ")}`).join("; ") || "nothing" },
     { title: "Id", class: "wide names", cell: (one) => h("code", null, one.id) },
   ];
   return h("section", { "aria-label": "Members" }, h("h2", null, "Members"),

@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { h } from "./dom.js";
 import { ago, clock, count } from "./format.js";
-import { address, dim, empty, note, status, table, title } from "./parts.js";
+import { address, dim, empty, note, ownName, status, table, title } from "./parts.js";
 import { Samples, sparkPoints } from "./series.js";
 import { sparkline } from "./chart.js";
 import { filter } from "./topics.js";
@@ -30,7 +30,7 @@ export const groupLink = (group) =>
   h("a", { href: address(["groups", group.name], { in: group.namespace }) }, group.name);
 
 /** The topics of a group without their databases. */
-export const shortNames = (topics = []) => topics.map((name) => name.split(".").at(-1)).join(", ");
+export const shortNames = (topics = []) => topics.map(ownName).join(", ");
 
 export function groups(view) {
   view.every(4000, async () => {

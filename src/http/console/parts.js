@@ -24,7 +24,9 @@ export const dim = (...text) => h("span", { class: "dim" }, ...text);
 
 export const link = (path, ...inside) => h("a", { href: address(path) }, ...inside);
 export const topicPath = (topic, ...more) => ["topics", topic.namespace, topic.database, topic.name, ...more];
-/** A topic's name, as Kafka clients use it. */
+/** The topic's own name in a full name. It may contain dots. */
+export const ownName = (full) => full.split(".").slice(2).join(".") || full;
+/** A topic's name with its namespace and database. */
 export const fullName = (topic) => `${topic.namespace}.${topic.database}.${topic.name}`;
 /** The same, with what comes before it less prominent. */
 export const topicLabel = (topic) => [dim(`${topic.namespace}.${topic.database}.`), h("wbr"), topic.name];

@@ -1,5 +1,6 @@
 // Forms that declare, alter and drop a topic.
 
+import * as api from "./api.js";
 import { confirm, form } from "./dialog.js";
 import { milliseconds } from "./format.js";
 import { address, toast, topicPath } from "./parts.js";
@@ -22,8 +23,8 @@ export function declareTopic(known) {
     title: "New topic",
     submit: "Declare",
     fields: [
-      { name: "name", label: "Name", required: true, autofocus: true, pattern: "[A-Za-z0-9_\\-]{1,200}",
-        placeholder: "payments" },
+      { name: "name", label: "Name", required: true, autofocus: true, placeholder: "payments",
+        pattern: api.last.node?.kafka_plain_names ? "[A-Za-z0-9._\\-]{1,249}" : "[A-Za-z0-9_\\-]{1,200}" },
       { name: "database", label: "Database", required: true, value: inside, among: databases,
         pattern: "[A-Za-z0-9_\\-]+\\.[A-Za-z0-9_\\-]+",
         hint: "As namespace.database. What is missing is declared, too." },

@@ -9,6 +9,7 @@ use crate::kafka::access::operation::{self, *};
 use crate::kafka::access::{Access, target};
 use crate::kafka::call::KafkaCall;
 use crate::kafka::errors::AdminError;
+use crate::names::TopicNames;
 use cluster::catalog::{CatalogState, Role, Scope, User};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
@@ -90,7 +91,7 @@ pub(crate) async fn describe_acls(call: &KafkaCall, request: DescribeAclsRequest
         if !filter.takes_principal(&principal) {
             continue;
         }
-        for (resource, operation) in rules(&state, user) {
+        for (resource, operation) in rules(&state, &call.shared.names, user) {
             if filter.takes(&resource, operation) {
                 found.entry(resource).or_default().push(
                     AclDescription::default()
@@ -121,7 +122,7 @@ fn refused(error: AdminError) -> DescribeAclsResponse {
         .with_error_message(message)
 }
 
-fn rules(state: &CatalogState, user: &User) -> Rules {
+fn rules(state: &CatalogState, names: &TopicNames, user: &User) -> Rules {
     let mut rules = Rules::new();
     let mut allow = |resource: &Resource, operations: &[i8]| {
         rules.extend(operations.iter().map(|operation| (resource.clone(), *operation)));
@@ -134,8 +135,10 @@ fn rules(state: &CatalogState, user: &User) -> Rules {
         let (mut reads, mut writes) = (false, false);
         for (id, granted) in &user.grants {
             // A dropped topic may remain in the grants for a moment.
-            let Some(topic) = state.topic_by_id(*id) else { continue };
-            let resource = Resource::literal(TOPIC, &topic.full_name());
+            let Some(name) = state.topic_by_id(*id).and_then(|topic| names.listed_name(topic)) else {
+                continue;
+            };
+            let resource = Resource::literal(TOPIC, &name);
             allow(&resource, &[DESCRIBE, DESCRIBE_CONFIGS]);
             if granted.read {
                 allow(&resource, &[READ]);
@@ -162,6 +165,16 @@ fn rules(state: &CatalogState, user: &User) -> Rules {
             None => return rules,
         },
         _ => return rules,
+    };
+    let topics = match names.plain_database() {
+        None => topics,
+        // A scope that includes the database covers all topics of this port.
+        Some((namespace, database))
+            if topics.pattern == LITERAL || format!("{namespace}.{database}.").starts_with(&topics.name) =>
+        {
+            Resource::literal(TOPIC, ALL_NAMES)
+        }
+        Some(_) => return rules,
     };
     let whole = user.scope == Scope::Store;
     match user.role {

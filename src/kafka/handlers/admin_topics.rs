@@ -4,11 +4,14 @@ use crate::auth::Action;
 use crate::broker::DeclarationTarget;
 use crate::identifier::Identifier;
 use crate::kafka::access::Access;
-use crate::kafka::call::{KafkaCall, now_ms};
+use crate::kafka::call::KafkaCall;
 use crate::kafka::errors::{self, AdminError};
+use crate::kafka::new_topics::{self, IfExists};
 use crate::kafka::partitions;
 use crate::kafka::topic_configs::{TOPIC_KEYS, check, check_cleanup, replicas, set, topic_value};
-use cluster::catalog::{CatalogCommand, CatalogReply, CatalogState, MAX_PARTITIONS, Topic, TopicChange, TopicSpec};
+use cluster::catalog::{
+    CatalogCommand, CatalogReply, CatalogState, CleanupPolicy, MAX_PARTITIONS, Topic, TopicChange, TopicSpec,
+};
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -20,13 +23,12 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
+    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
-use uuid::Uuid;
 
 /// Counts how often each key occurs.
 pub(super) fn counted<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashMap<K, usize> {
@@ -92,29 +94,32 @@ async fn create(
         let error = ResponseError::TopicAuthorizationFailed;
         return Err(access.refused(Action::Declare, &requested.name, error).into());
     }
-    let Some(namespace) = state.namespace(parts.namespace) else {
-        let why = format!("namespace {} is not defined", parts.namespace);
-        return Err(AdminError::new(ResponseError::InvalidTopicException, why));
-    };
-    if state.database(parts.namespace, parts.database).is_none() {
-        let why = format!(
-            "database {} is not defined in namespace {}",
-            parts.database, parts.namespace
-        );
+    let namespace = state.namespace(parts.namespace);
+    if !new_topics::has_database(call, access, parts) {
+        access.invalid(&requested.name);
+        let missing = match namespace {
+            None => format!("namespace {} is not defined", parts.namespace),
+            Some(_) => format!(
+                "database {} is not defined in namespace {}",
+                parts.database, parts.namespace
+            ),
+        };
+        let why = format!("{missing}; with --kafka-plain-names, the dots would be part of the topic's own name");
         return Err(AdminError::new(ResponseError::InvalidTopicException, why));
     }
+    let replication = namespace.and_then(|namespace| namespace.replication);
     if state.topic(parts.namespace, parts.database, parts.topic).is_some() {
         let why = format!("topic {} already exists", &*requested.name);
         return Err(AdminError::new(ResponseError::TopicAlreadyExists, why));
     }
     let replicas = NamespaceReplicas {
         namespace: parts.namespace,
-        own: replicas(state, namespace.replication),
+        own: replicas(state, replication),
         most: replicas(state, None),
     };
     let mut spec = TopicSpec {
         partitions: match requested.assignments.is_empty() {
-            true => counts(requested, &replicas)?,
+            true => counts(requested, call.shared.config.partitions, &replicas)?,
             false => assigned(state, requested, &replicas)?,
         },
         ..TopicSpec::default()
@@ -124,10 +129,10 @@ async fn create(
             let why = format!("{} has no value", &*config.name);
             return Err(AdminError::new(ResponseError::InvalidConfig, why));
         };
-        set(&mut spec, &call.shared.config, &config.name, Some(value))?;
+        set(&mut spec, &config.name, Some(value))?;
     }
     check_cleanup(&spec)?;
-    check(&spec, state, namespace)?;
+    check(&spec, state, replication)?;
     let configs = TOPIC_KEYS.iter().map(|key| {
         let (value, source) = topic_value(&spec, &call.shared.config, key);
         CreatableTopicConfigs::default()
@@ -143,22 +148,15 @@ async fn create(
     if validate_only {
         return Ok((result, None));
     }
-    let command = CatalogCommand::DefineTopic {
-        namespace: parts.namespace.to_owned(),
-        database: parts.database.to_owned(),
-        name: parts.topic.to_owned(),
-        if_not_exists: false,
-        spec,
-        uuid: Uuid::new_v4(),
-        now_ms: now_ms(),
-    };
-    match call.broker().declare_local(command).await? {
-        (CatalogReply::Topic(topic), declared) => Ok((result.with_topic_id(topic.uuid), Some(declared))),
-        _ => {
-            let why = "the catalog returned no topic";
-            Err(AdminError::new(ResponseError::RequestTimedOut, why))
-        }
+    let command = new_topics::define(access, parts, spec, IfExists::Refuse);
+    let (reply, declared) = call.broker().declare_local(command).await?;
+    if let CatalogReply::Together(replies) = reply
+        && let Some(CatalogReply::Topic(topic)) = replies.last()
+    {
+        return Ok((result.with_topic_id(topic.uuid), Some(declared)));
     }
+    let why = "the catalog returned no topic";
+    Err(AdminError::new(ResponseError::RequestTimedOut, why))
 }
 
 /// The replicas of a new topic: those of its namespace, whatever the request says.
@@ -198,9 +196,9 @@ fn check_partitions(count: usize) -> Result<u32, AdminError> {
 }
 
 /// The partition count of a request that gives numbers. -1 stands for the defaults (KIP-464).
-fn counts(requested: &CreatableTopic, replicas: &NamespaceReplicas<'_>) -> Result<u32, AdminError> {
+fn counts(requested: &CreatableTopic, default: u32, replicas: &NamespaceReplicas<'_>) -> Result<u32, AdminError> {
     let partitions = match requested.num_partitions {
-        -1 => 1,
+        -1 => default,
         n @ 1.. => check_partitions(n as usize)?,
         n => {
             let why = format!("{n} partitions: at least 1, or -1 for the default");
@@ -276,8 +274,7 @@ pub(crate) async fn delete_topics(call: &KafkaCall, request: DeleteTopicsRequest
             .with_topic_id(requested.topic_id);
         let outcome = match found {
             Ok(topic) => {
-                let full_name = || TopicName(StrBytes::from_string(topic.full_name()));
-                result.name.get_or_insert_with(full_name);
+                result.name = result.name.or_else(|| access.listed_name(topic));
                 result.topic_id = topic.uuid;
                 let dropped = call.broker().drop_topic(topic.clone(), None).await;
                 dropped.map_err(AdminError::from)
@@ -386,7 +383,7 @@ async fn trim(
 ) -> Result<i64, ResponseError> {
     let topic = topic?;
     let index = partitions::index(topic, partition)?;
-    if !topic.cleanup.policy.deletes() {
+    if topic.cleanup.policy == CleanupPolicy::Compact {
         return Err(ResponseError::PolicyViolation);
     }
     let to = match offset {
@@ -424,7 +421,7 @@ mod tests {
     fn a_higher_replication_factor_than_the_namespaces_is_refused() {
         let requested = |factor: i16| {
             let topic = CreatableTopic::default().with_num_partitions(4);
-            code_and_value(counts(&topic.with_replication_factor(factor), &REPLICAS))
+            code_and_value(counts(&topic.with_replication_factor(factor), 1, &REPLICAS))
         };
         for factor in [-1, 1, 2] {
             assert_eq!(requested(factor), (0, "4".to_owned()), "{factor}");

@@ -92,7 +92,7 @@ pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirs
     let topics: Vec<DescribeLogDirsTopic> = match request.topics {
         None => state
             .topics()
-            .map(|t| describe(t, TopicName(StrBytes::from_string(t.full_name())), None))
+            .filter_map(|topic| Some(describe(topic, access.listed_name(topic)?, None)))
             .collect(),
         Some(requested) => requested
             .into_iter()

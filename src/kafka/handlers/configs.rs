@@ -6,8 +6,8 @@ use crate::kafka::access::Access;
 use crate::kafka::call::KafkaCall;
 use crate::kafka::errors::AdminError;
 use crate::kafka::topic_configs::{
-    BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, Type, broker_value, changes, check, check_cleanup,
-    effective_settings, find, node_value, replicas, set, settings, topic_value,
+    BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check, check_cleanup, effective_settings,
+    find, node_value, replicas, set, settings, topic_value,
 };
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
 use kafka_protocol::ResponseError;
@@ -158,7 +158,7 @@ fn describe(call: &KafkaCall, entry: ConfigEntry, synonyms: bool, docs: bool) ->
         .with_synonyms(synonyms.collect());
     match call.version {
         3.. => result
-            .with_config_type(entry.key.kind as i8)
+            .with_config_type(entry.key.values.type_code())
             .with_documentation(docs.then(|| StrBytes::from_static_str(entry.key.doc))),
         _ => result,
     }
@@ -268,7 +268,7 @@ async fn alter(
     if after.min_in_sync != before.min_in_sync
         && let Some(namespace) = state.namespace_by_id(topic.namespace)
     {
-        check(&after, &state, namespace)?;
+        check(&after, &state, namespace.replication)?;
     }
     let changes = changes(&before, &after);
     if !validate_only && !changes.is_empty() {
@@ -287,12 +287,12 @@ fn change(call: &KafkaCall, settings: &mut TopicSpec, change: &AlterableConfig) 
         value.ok_or_else(|| invalid_request(format!("{name} has no value")))
     };
     match change.config_operation {
-        SET => set(settings, config, name, Some(value()?)),
-        DELETE if find(name).is_ok() => set(settings, config, name, None),
+        SET => set(settings, name, Some(value()?)),
+        DELETE if find(name).is_ok() => set(settings, name, None),
         DELETE => Ok(()),
         operation @ (APPEND | SUBTRACT) => {
             let key = find(name)?;
-            if key.kind != Type::List {
+            if !key.values.is_list() {
                 let why = format!("{name} is not a list");
                 return Err(AdminError::new(ResponseError::InvalidConfig, why));
             }
@@ -305,7 +305,7 @@ fn change(call: &KafkaCall, settings: &mut TopicSpec, change: &AlterableConfig) 
                     _ => {}
                 }
             }
-            set(settings, config, name, Some(&items.join(",")))
+            set(settings, name, Some(&items.join(",")))
         }
         other => Err(invalid_request(format!("invalid operation {other} on {name}"))),
     }

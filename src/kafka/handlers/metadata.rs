@@ -3,6 +3,7 @@
 use crate::auth::{AccessTarget, Action};
 use crate::kafka::access::Access;
 use crate::kafka::call::KafkaCall;
+use crate::kafka::new_topics::{NotCreated, create_missing};
 use crate::kafka::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
 use cluster::catalog::Topic;
 use kafka_protocol::ResponseError;
@@ -14,11 +15,15 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashSet;
 
-/// Never creates topics, whatever `allow_auto_topic_creation` says.
 pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> MetadataResponse {
     if let Some(refused) = refused_whole(call, &request) {
         return refused;
     }
+    let named = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
+    let not_created = match request.allow_auto_topic_creation {
+        true => create_missing(call, named.filter_map(|topic| topic.name.as_ref()).collect()).await,
+        false => NotCreated::new(),
+    };
     let state = call.view();
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
@@ -37,6 +42,7 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
     let mut topics = Topics {
         access: &access,
         leaders,
+        not_created,
         operations: request.include_topic_authorized_operations,
     };
     let topics = match request.topics {
@@ -70,6 +76,7 @@ fn refused_whole(call: &KafkaCall, request: &MetadataRequest) -> Option<Metadata
 struct Topics<'a> {
     access: &'a Access<'a>,
     leaders: LeaderLookup<'a>,
+    not_created: NotCreated,
     operations: bool,
 }
 
@@ -78,7 +85,9 @@ impl Topics<'_> {
         let access = self.access;
         let topics = access.state().topics();
         let topics = topics.filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)));
-        topics.map(|topic| self.describe(topic, None)).collect()
+        topics
+            .filter_map(|topic| Some(self.describe(topic, Some(access.listed_name(topic)?))))
+            .collect()
     }
 
     fn requested(&mut self, requested: Vec<MetadataRequestTopic>) -> Vec<MetadataResponseTopic> {
@@ -92,7 +101,7 @@ impl Topics<'_> {
         if !requested.topic_id.is_nil() {
             // A topic that the caller may not describe is reported as unknown.
             return match self.access.topic_by_id(Action::Describe, requested.topic_id) {
-                Ok(topic) => self.describe(topic, None),
+                Ok(topic) => self.describe(topic, self.access.listed_name(topic)),
                 Err(_) => failed(None, ResponseError::UnknownTopicId).with_topic_id(requested.topic_id),
             };
         }
@@ -101,7 +110,10 @@ impl Topics<'_> {
         };
         match self.access.topic(Action::Describe, &name) {
             Ok(topic) => self.describe(topic, Some(name)),
-            Err(error) => failed(Some(name), error),
+            Err(error) => {
+                let error = self.not_created.get(&name).copied().unwrap_or(error);
+                failed(Some(name), error)
+            }
         }
     }
 
@@ -123,9 +135,8 @@ impl Topics<'_> {
                     .with_leader_epoch(NO_EPOCH),
             }
         });
-        let full_name = || TopicName(StrBytes::from_string(topic.full_name()));
         let response = MetadataResponseTopic::default()
-            .with_name(Some(name.unwrap_or_else(full_name)))
+            .with_name(name)
             .with_topic_id(topic.uuid)
             .with_partitions(partitions.collect());
         match self.operations {

@@ -402,6 +402,14 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<App
         );
         return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
     }
+    if let Some(max_behind_ms) = topic.max_behind_ms.filter(|_| !topic.log_append_time)
+        && valid.min_timestamp < now_ms().saturating_sub_unsigned(max_behind_ms)
+    {
+        let why = format!(
+            "a timestamp more than {max_behind_ms} ms behind this node's clock (message.timestamp.before.max.ms)"
+        );
+        return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
+    }
     if max_timestamp != header.max_timestamp && !topic.log_append_time {
         // As in Kafka, the header is corrected, because lookups by time rely on it.
         (bytes, header) = create_time(&bytes, max_timestamp)?;

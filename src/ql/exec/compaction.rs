@@ -49,9 +49,10 @@ pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
 pub(super) fn topic_changes(topic: &Topic, change: TopicChange) -> Vec<TopicChange> {
     let (mut ms, mut bytes) = retention(topic);
     let mut compacts = topic.cleanup.policy.compacts();
+    let is_usual = topic.cleanup.policy == CleanupPolicy::Delete;
     match change {
-        TopicChange::RetainMs(to) if compacts => ms = to,
-        TopicChange::RetainBytes(to) if compacts => bytes = to,
+        TopicChange::RetainMs(to) if !is_usual => ms = to,
+        TopicChange::RetainBytes(to) if !is_usual => bytes = to,
         TopicChange::Cleanup(CleanupChange::Policy(to)) => compacts = to.compacts(),
         other => return vec![other],
     }

@@ -6,6 +6,7 @@ use super::compaction::topic_changes;
 use super::rights::Rights;
 use super::{Engine, now_ms};
 use crate::auth::{AccessTarget, Action, parse_hash};
+use crate::names::{TopicNames, is_part};
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
 };
@@ -67,7 +68,7 @@ impl DeclarationGroup {
 
 impl Rights<'_> {
     /// The command of a declaration.
-    pub(super) fn declare(&self, declaration: Declaration) -> Result<CatalogCommand, ErrorKind> {
+    pub(super) fn declare(&self, declaration: Declaration, names: &TopicNames) -> Result<CatalogCommand, ErrorKind> {
         // The selected namespace, to declare a database in it.
         let namespace = |database: &str| {
             let namespace = self.selected_namespace()?;
@@ -116,6 +117,14 @@ impl Rights<'_> {
             } => {
                 let (namespace, database) = self.database_of(&name)?;
                 self.may(Action::Declare, AccessTarget::Database(database), &name.plain())?;
+                // No Kafka client could reach it. It is probably a full name in one pair of backticks.
+                if names.plain_database().is_none() && !is_part(&name.name) {
+                    return Err(ErrorKind::InvalidValue(format!(
+                        "`{}` has a dot or more than {} characters, which needs a node with --kafka-plain-names",
+                        name.name,
+                        catalog::MAX_NAME
+                    )));
+                }
                 CatalogCommand::DefineTopic {
                     namespace: namespace.name.clone(),
                     database: database.name.clone(),

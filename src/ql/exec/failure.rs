@@ -27,9 +27,10 @@ impl From<CatalogError> for ErrorKind {
             CatalogError::LastGrant { name } => Self::LastGrant(name),
             CatalogError::LastOwner { name } => Self::LastOwner(name),
             CatalogError::OutsideScope { name } => Self::OutsideScope(name),
-            CatalogError::BadName { .. } | CatalogError::InvalidPartitions { .. } | CatalogError::InvalidValue(_) => {
-                Self::InvalidValue(error.to_string())
-            }
+            CatalogError::BadName { .. }
+            | CatalogError::InvalidPartitions { .. }
+            | CatalogError::TooManyTopics { .. }
+            | CatalogError::InvalidValue(_) => Self::InvalidValue(error.to_string()),
             CatalogError::NodeTombstoned { node } => Self::NodeTombstoned(node.to_string()),
             CatalogError::RequesterChanged => Self::Retry(error.to_string()),
         }

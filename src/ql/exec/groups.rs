@@ -270,14 +270,9 @@ impl Engine {
         }
     }
 
-    /// Finds a topic by its name in a subscription: the full name, or the topic's own name in the default database.
+    /// Finds a topic by its name in a subscription.
     fn topic_called<'s>(&self, state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
-        let parts: Vec<&str> = name.splitn(3, '.').collect();
-        match (&parts[..], &self.settings.kafka_database) {
-            ([namespace, database, topic], _) => state.topic(namespace, database, topic),
-            ([topic], Some((namespace, database))) => state.topic(namespace, database, topic),
-            _ => None,
-        }
+        self.settings.kafka_names.topic(state, name).ok()
     }
 
     fn is_visible(&self, group: &GroupSummary, rights: &Rights<'_>) -> bool {

@@ -47,9 +47,10 @@ impl Engine {
     pub(super) async fn info_health(&self, rights: &Rights<'_>) -> Value {
         let no_majority = self.broker.routes().members().no_majority.clone();
         let mut problems = self.partition_problems(rights);
-        let members = self.observed_members(rights.state);
+        let observed = self.observed_members(rights.state);
         let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
-        let mut members: Vec<Problem> = members.iter().flat_map(problems_of).collect();
+        let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
+        members.extend(flag_problems(&observed));
         members.extend(observed_problems(rights.state, &self.broker.routes().members()));
         let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
             (Some(_), _) => "down",
@@ -195,6 +196,29 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     let load = load.iter().flat_map(|load| load_problems(name, load));
     let load = load.map(|(severity, what, advice)| problem(severity, what, advice));
     state.into_iter().chain(load).collect()
+}
+
+/// The members whose Kafka port has other flags than most. Clients would get answers that depend on the member.
+fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
+    let flags: Vec<(&str, &str)> = members
+        .iter()
+        .filter_map(|one| Some((one.member.name.as_deref()?, one.load.as_ref()?.kafka_flags.as_deref()?)))
+        .collect();
+    let count = |of: &str| flags.iter().filter(|(_, other)| *other == of).count();
+    let Some(&(example, usual)) = flags.iter().min_by_key(|(_, of)| Reverse(count(of))) else {
+        return Vec::new();
+    };
+    let shown = |flags: &str| match flags {
+        "" => "neither --kafka-plain-names nor --kafka-auto-create".to_owned(),
+        flags => flags.to_owned(),
+    };
+    let problem = |&(name, own): &(&str, &str)| Problem {
+        severity: WARNING,
+        subject: format!("member {name}"),
+        what: format!("{name} runs with {}, but {example} with {}", shown(own), shown(usual)),
+        advice: "Start all members with the same flags.",
+    };
+    flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
 /// What this node has noticed about the members.

@@ -50,8 +50,11 @@ impl Engine {
         let no_majority = self.broker.routes().members().no_majority.is_some();
         let members = members.iter().map(|member| describe(member, no_majority)).collect();
         let broker = view.member(self.settings.node).map(|member| i64::from(member.broker.0));
+        let plain = self.settings.kafka_names.plain_database();
+        let plain = plain.map(|(namespace, database)| format!("{namespace}.{database}"));
         Value::object([
             ("broker", broker.into()),
+            ("kafka_plain_names", plain.into()),
             ("members", Value::Array(members)),
             ("node", self.settings.node.to_string().into()),
             ("store_version", view.store_version().into()),

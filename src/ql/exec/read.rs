@@ -166,6 +166,7 @@ impl Engine {
                 leader_epoch: -1,
                 metadata: String::new(),
                 commit_ms,
+                has_short_name: None,
             };
             if start.is_some() {
                 changes.push(PositionChange::Set(id, position));

@@ -85,6 +85,7 @@ impl Engine {
                 leader_epoch: -1,
                 metadata: String::new(),
                 commit_ms,
+                has_short_name: None,
             };
             changes.push(PositionChange::Set(id, position));
         }

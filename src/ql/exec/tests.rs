@@ -114,7 +114,7 @@ impl Store {
         let settings = Settings {
             node: NODE,
             max_message_bytes: 1 << 20,
-            kafka_database: Some(("shop".to_owned(), "orders".to_owned())),
+            kafka_names: crate::names::TopicNames::new(Some(("shop".to_owned(), "orders".to_owned()))),
         };
         let store = Self {
             files,

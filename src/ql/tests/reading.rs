@@ -221,8 +221,8 @@ fn refusals_say_what_and_where() {
             "ada@example.com is a name only in backticks: `ada@example.com` (at 10..25)",
         ),
         (
-            "DROP TOPIC `a.b`",
-            "\"a.b\" is not a name: 1 to 200 letters, digits, _ and - (for users also . and @) (at 11..16)",
+            "DROP TOPIC `a b`",
+            "\"a b\" is not a name: 1 to 200 letters, digits, _ and - (for users also . and @) (at 11..16)",
         ),
         ("DROP TOPIC `a\n`", "the name has no closing backtick (at 11..13)"),
         ("DROP TOPIC 'a'", "expected a name, found a string (at 11..14)"),

@@ -36,6 +36,9 @@ pub struct Row {
     pub covers: Vec<Pattern>,
     /// Number of covered fields. Any change must be reviewed.
     pub differences: usize,
+    /// Whether `--kafka-plain-names` removes them.
+    #[serde(default)]
+    pub only_without_plain_names: bool,
 }
 
 /// Matches differences by their parts. `*` stands for any text; a missing part matches everything.
@@ -163,11 +166,13 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          | produce, fetch, idempotent producers, consumer groups, admin clients | yes |\n\
          | SASL | PLAIN |\n\
          | transactions, share groups, the consumer protocol of KIP-848 | no |\n\
-         | topics that are created by their first use | no: create them first |\n\
+         | topics that are created by their first use | with `--kafka-auto-create` |\n\
+         | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](compaction.md) | yes |\n\n\
          The list is complete for {exchanges} requests in {scenarios} scenarios. They cover each served request in each version, with good,\n\
          unusual and broken bodies. Both servers get the same bytes, and their answers are compared field by field. Not compared are\n\
-         generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\n\
+         generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\
+         The scenarios about names, lists, creation and settings run a second time with the two flags.\n\n\
          This page is generated from `tests/differential/differences.json`: `cargo run -p differential -- document`."
     )?;
     let headings = [

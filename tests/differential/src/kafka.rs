@@ -1,5 +1,6 @@
 //! Runs Apache Kafka: one KRaft node with a new folder. Needs Java 17 and, the first time, Maven.
 
+use crate::scenarios::Setup;
 use crate::session::quiet;
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, JoinGroupRequest, ProducerId};
@@ -26,14 +27,14 @@ pub fn free_port() -> Result<u16> {
 
 impl Kafka {
     /// Downloads Kafka's jars if they are missing, starts a node, and waits until it can answer all requests.
-    pub fn start() -> Result<Self> {
+    pub fn start(setup: Setup) -> Result<Self> {
         let libs = jars()?;
         let folder = tempfile::tempdir()?;
         let (port, controller) = (free_port()?, free_port()?);
         let properties = folder.path().join("server.properties");
         fs::write(
             &properties,
-            server_properties(port, controller, &folder.path().join("data")),
+            server_properties(setup, port, controller, &folder.path().join("data")),
         )?;
         let logging = folder.path().join("log4j2.xml");
         fs::write(&logging, LOGGING)?;
@@ -143,7 +144,7 @@ fn jars() -> Result<PathBuf> {
 }
 
 /// Kafka's default configuration, adapted to one small node, and without delays before rebalances and compaction.
-fn server_properties(port: u16, controller: u16, data: &Path) -> String {
+fn server_properties(setup: Setup, port: u16, controller: u16, data: &Path) -> String {
     format!(
         "process.roles=broker,controller\n\
          node.id=1\n\
@@ -162,8 +163,9 @@ fn server_properties(port: u16, controller: u16, data: &Path) -> String {
          share.coordinator.state.topic.min.isr=1\n\
          group.initial.rebalance.delay.ms=0\n\
          log.cleaner.backoff.ms=200\n\
-         auto.create.topics.enable=false\n",
-        data.display()
+         auto.create.topics.enable={}\n",
+        data.display(),
+        setup == Setup::Plain
     )
 }
 

@@ -10,8 +10,7 @@
 
 use anyhow::{Context, Result, bail};
 use differential::kafka::Kafka;
-use differential::scenarios::Scenario;
-use differential::tessari::Tessari;
+use differential::scenarios::{Scenario, Setup};
 use differential::{allowed, recording, run};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,9 +36,8 @@ fn modes() -> Result<bool> {
     let chosen = run::chosen(&filters);
     match mode.as_str() {
         "record" => {
-            let kafka = Kafka::start()?;
             let folder = recording::folder();
-            let runs = run::all(kafka.address, &chosen)?;
+            let runs = on_kafka(&chosen)?;
             for (scenario, exchanges) in &runs {
                 recording::write(&folder, scenario, exchanges)?;
             }
@@ -56,25 +54,15 @@ fn modes() -> Result<bool> {
             Ok(true)
         }
         "check" => {
-            let kafka = Kafka::start()?;
-            let found = run::differences(&run::recorded(&chosen)?, &run::all(kafka.address, &chosen)?)?;
+            let found = run::differences(&run::recorded(&chosen)?, &on_kafka(&chosen)?)?;
             for difference in &found {
                 println!("{difference}");
             }
             println!("{} differences between Kafka and its recording", found.len());
             Ok(found.is_empty())
         }
-        "compare" => {
-            let theirs = {
-                let kafka = Kafka::start()?;
-                run::all(kafka.address, &chosen)?
-            };
-            run::judge(&run::differences(&theirs, &ours(&chosen)?)?, filters.is_empty())
-        }
-        "replay" => run::judge(
-            &run::differences(&run::recorded(&chosen)?, &ours(&chosen)?)?,
-            filters.is_empty(),
-        ),
+        "compare" => replay(&on_kafka(&chosen)?),
+        "replay" => replay(&run::recorded(&chosen)?),
         "document" => {
             let recorded = run::recorded(&chosen)?;
             let exchanges = recorded.values().map(Vec::len).sum();
@@ -87,15 +75,22 @@ fn modes() -> Result<bool> {
     }
 }
 
-fn ours(chosen: &[Scenario]) -> Result<run::Runs> {
+fn on_kafka(chosen: &[Scenario]) -> Result<run::Runs> {
+    let mut runs = run::Runs::new();
+    for setup in [Setup::Declared, Setup::Plain] {
+        let own: Vec<Scenario> = chosen.iter().copied().filter(|one| one.setup() == setup).collect();
+        if !own.is_empty() {
+            let kafka = Kafka::start(setup)?;
+            runs.extend(run::all(kafka.address, &own)?);
+        }
+    }
+    Ok(runs)
+}
+
+fn replay(kafka: &run::Runs) -> Result<bool> {
     let binary = match std::env::var_os("TESSARIDB") {
         Some(binary) => PathBuf::from(binary),
         None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/debug/tessaridb"),
     };
-    let mut tessari = Tessari::start(&binary)?;
-    let runs = run::all(tessari.address, chosen)?;
-    if !tessari.alive() {
-        bail!("tessaridb ended: {}", tessari.log());
-    }
-    Ok(runs)
+    Ok(run::replay(&binary, Setup::Declared, kafka)? & run::replay(&binary, Setup::Plain, kafka)?)
 }

@@ -1,12 +1,14 @@
 //! Runs all scenarios against one server.
 
 use crate::recording;
-use crate::scenarios::{self, Scenario};
+use crate::scenarios::{self, Scenario, Setup};
 use crate::session::{Exchange, Session};
+use crate::tessari::Tessari;
 use crate::{allowed, compare};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Exchanges by scenario.
@@ -60,21 +62,37 @@ pub fn recorded(chosen: &[Scenario]) -> Result<Runs> {
         .collect()
 }
 
-/// All differences between two runs of the same scenarios.
+/// All differences in the scenarios of `ours`.
 pub fn differences(kafka: &Runs, ours: &Runs) -> Result<Vec<compare::Difference>> {
     let mut found = Vec::new();
-    for (scenario, theirs) in kafka {
-        let mine = ours.get(scenario).with_context(|| format!("{scenario} was not run"))?;
+    for (scenario, mine) in ours {
+        let theirs = kafka.get(scenario).with_context(|| format!("{scenario} was not run"))?;
         found.extend(compare::runs(scenario, theirs, mine));
     }
     Ok(found)
 }
 
-/// Prints unexplained differences; returns true if there are none. With a selection of scenarios (`whole` is false),
-/// rows may cover too little.
-pub fn judge(found: &[compare::Difference], whole: bool) -> Result<bool> {
-    let rows = allowed::rows()?;
-    let judged = allowed::judge(&rows, found);
+/// Runs those of Kafka's scenarios that hold for `setup` on `binary`, and prints unexplained differences. Returns true if
+/// there are none.
+pub fn replay(binary: &Path, setup: Setup, kafka: &Runs) -> Result<bool> {
+    let mut chosen = scenarios::all();
+    let is_complete = chosen.len() == kafka.len();
+    chosen.retain(|scenario| scenario.runs_in(setup) && kafka.contains_key(scenario.name));
+    let mut store = Tessari::start(binary, setup)?;
+    let ours = all(store.address, &chosen)?;
+    ensure!(store.alive(), "tessaridb ended: {}", store.log());
+    let mut rows = allowed::rows()?;
+    rows.retain(|row| setup == Setup::Declared || !row.only_without_plain_names);
+    Ok(judge(
+        &rows,
+        &differences(kafka, &ours)?,
+        is_complete && setup == Setup::Declared,
+    ))
+}
+
+/// With a selection of scenarios (`whole` is false), rows may cover too little.
+fn judge(rows: &[allowed::Row], found: &[compare::Difference], whole: bool) -> bool {
+    let judged = allowed::judge(rows, found);
     for difference in &judged.unexplained {
         println!("{difference}");
     }
@@ -95,5 +113,5 @@ pub fn judge(found: &[compare::Difference], whole: bool) -> Result<bool> {
         judged.stale.len(),
         judged.miscounted.len(),
     );
-    Ok(judged.unexplained.is_empty() && (!whole || judged.stale.is_empty() && judged.miscounted.is_empty()))
+    judged.unexplained.is_empty() && (!whole || judged.stale.is_empty() && judged.miscounted.is_empty())
 }

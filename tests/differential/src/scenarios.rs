@@ -3,6 +3,7 @@
 use crate::session::Session;
 use anyhow::Result;
 
+mod auto_create;
 mod batches;
 mod bodies;
 mod compaction;
@@ -16,7 +17,8 @@ mod positions;
 mod produce;
 mod producers;
 mod protocol;
-mod requests;
+pub mod requests;
+mod topic_settings;
 mod topics;
 
 /// A named function with the steps. The names of a scenario's topics and groups begin with its name, which is no prefix
@@ -27,6 +29,35 @@ pub struct Scenario {
     pub name: &'static str,
     /// Runs the steps.
     pub run: fn(&mut Session) -> Result<()>,
+}
+
+/// How the servers are set up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setup {
+    /// tessaridb without flags, and Kafka without `auto.create.topics.enable`.
+    Declared,
+    /// tessaridb with `--kafka-plain-names` and `--kafka-auto-create`, and Kafka with its default.
+    Plain,
+}
+
+/// The scenarios about names, lists, creation and settings, in which no Metadata request may create a topic.
+const IN_BOTH_SETUPS: &str = "alter_configs compaction_bounds compaction_changes create_partitions create_topics \
+    create_topics_configs create_topics_names delete_topics describe_configs fetch incremental_configs list_offsets \
+    log_dirs metadata_by_id offsets_fetched offsets_topic_gone produce topic_settings";
+
+impl Scenario {
+    /// The setup in which Kafka's responses are recorded.
+    pub fn setup(&self) -> Setup {
+        match auto_create::SCENARIOS.iter().any(|other| other.name == self.name) {
+            true => Setup::Plain,
+            false => Setup::Declared,
+        }
+    }
+
+    /// Whether the recorded responses hold for a setup.
+    pub fn runs_in(&self, setup: Setup) -> bool {
+        self.setup() == setup || IN_BOTH_SETUPS.split(' ').any(|name| name == self.name)
+    }
 }
 
 /// Every scenario.
@@ -41,11 +72,13 @@ pub fn all() -> Vec<Scenario> {
         positions::SCENARIOS,
         topics::SCENARIOS,
         configs::SCENARIOS,
+        topic_settings::SCENARIOS,
         groups::SCENARIOS,
         offsets::SCENARIOS,
         bodies::SCENARIOS,
         compaction_configs::SCENARIOS,
         compaction::SCENARIOS,
+        auto_create::SCENARIOS,
     ]
     .concat()
 }

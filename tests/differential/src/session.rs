@@ -388,7 +388,8 @@ impl Session {
 
     fn describe(&mut self, topic: &TopicName) -> Result<Option<(Uuid, usize)>> {
         let wanted = MetadataRequestTopic::default().with_name(Some(topic.clone()));
-        let answer = self.quiet(10, &MetadataRequest::default().with_topics(Some(vec![wanted])))?;
+        let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
+        let answer = self.quiet(10, &request.with_allow_auto_topic_creation(false))?;
         Ok(answer
             .topics
             .iter()

@@ -1,6 +1,7 @@
 //! Runs the tessaridb under test: a real process with a new folder.
 
 use crate::kafka::free_port;
+use crate::scenarios::Setup;
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
 use std::io::{Read, Write};
@@ -19,8 +20,8 @@ pub struct Tessari {
 }
 
 impl Tessari {
-    /// Starts `binary` and declares the namespace and database of the scenarios' topics.
-    pub fn start(binary: &Path) -> Result<Self> {
+    /// Starts `binary`. Without plain names, declares the namespace and database of the scenarios' topics.
+    pub fn start(binary: &Path, setup: Setup) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (http, kafka) = (free_port()?, free_port()?);
         let log = fs::File::create(folder.path().join("tessaridb.log"))?;
@@ -34,6 +35,10 @@ impl Tessari {
             ])
             // Compaction waits for both.
             .args(["--checkpoint-seconds", "1", "--retention-check-seconds", "1"])
+            .args(match setup {
+                Setup::Declared => &[][..],
+                Setup::Plain => &["--kafka-plain-names", "--kafka-auto-create"],
+            })
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -56,6 +61,9 @@ impl Tessari {
                 tessari.log()
             );
             std::thread::sleep(Duration::from_millis(20));
+        }
+        if setup == Setup::Plain {
+            return Ok(tessari);
         }
         let script = "DEFINE NAMESPACE d; USE NAMESPACE d; DEFINE DATABASE d";
         let answer = post(SocketAddr::from((Ipv4Addr::LOCALHOST, http)), script)?;

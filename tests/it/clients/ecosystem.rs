@@ -1,15 +1,19 @@
-//! Unmodified tools that keep their state in compacted topics, with the settings of docs/ecosystem.md.
+//! Unmodified tools on a store with plain names and auto-creation, with the settings of docs/ecosystem.md.
 //!
-//! * [`kafka_connect`], [`kafka_streams`], [`mirror_maker`], [`schema_registry`]: one scenario for each tool;
+//! * [`kafka_connect`], [`kafka_streams`], [`mirror_maker`], [`schema_registry`]: one scenario for each tool, with kills;
+//! * [`quickstart`], [`debezium`], [`with_kafka`]: tools with their own sample settings;
 //! * [`store`]: a store of one or three members; [`topics`]: creates, writes and reads its topics;
 //! * [`worker`]: runs a tool's process.
 
+mod debezium;
 mod kafka_connect;
 mod kafka_streams;
 mod mirror_maker;
+mod quickstart;
 mod schema_registry;
 mod store;
 mod topics;
+mod with_kafka;
 mod worker;
 
 use std::fmt::Debug;

@@ -2,8 +2,10 @@
 //! does a reason without a difference.
 
 use crate::support::paths;
-use differential::tessari::Tessari;
+use differential::scenarios::Setup;
 use differential::{allowed, recording, run};
+
+const ADVICE: &str = "see above: cargo run -p differential -- replay";
 
 #[test]
 fn answers_are_kafkas_or_differ_for_a_reason() {
@@ -18,13 +20,15 @@ fn answers_are_kafkas_or_differ_for_a_reason() {
     let exchanges: usize = kafka.values().map(Vec::len).sum();
     assert!(exchanges >= 500, "{exchanges} exchanges are recorded");
 
-    let mut store = Tessari::start(paths::broker()).unwrap();
-    let ours = run::all(store.address, &chosen).unwrap();
-    assert!(store.alive(), "{}", store.log());
-    let found = run::differences(&kafka, &ours).unwrap();
     assert!(
-        run::judge(&found, true).unwrap(),
-        "see above: cargo run -p differential -- replay"
+        run::replay(paths::broker(), Setup::Declared, &kafka).unwrap(),
+        "{ADVICE}"
     );
     allowed::check_document(&allowed::rows().unwrap(), chosen.len(), exchanges).unwrap();
+}
+
+#[test]
+fn with_plain_names_and_auto_create_all_names_are_kafkas() {
+    let kafka = run::recorded(&run::chosen(&[])).unwrap();
+    assert!(run::replay(paths::broker(), Setup::Plain, &kafka).unwrap(), "{ADVICE}");
 }

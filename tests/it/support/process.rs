@@ -102,6 +102,16 @@ impl Process {
         process
     }
 
+    /// Adds a flag without a value to the next start.
+    pub fn add_argument(&mut self, flag: &str) {
+        self.arguments.push(flag.to_owned());
+    }
+
+    /// Leaves a flag without a value out of the next start.
+    pub fn remove_argument(&mut self, flag: &str) {
+        self.arguments.retain(|argument| argument != flag);
+    }
+
     /// Changes the value of a flag for the next start.
     pub fn set_argument(&mut self, flag: &str, value: &str) {
         let at = self.arguments.iter().position(|argument| argument == flag);

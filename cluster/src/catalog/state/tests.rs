@@ -243,7 +243,7 @@ fn producer_id_blocks_never_overlap() {
 #[test]
 fn names_are_checked_when_applied() {
     let mut s = with_database();
-    for bad in ["", "a.b", "a b"] {
+    for bad in ["", "..", "a b"] {
         for command in [namespace(bad), database("shop", bad), topic(bad, 1)] {
             assert!(
                 matches!(s.apply(command.clone()), Err(CatalogError::BadName { .. })),

@@ -10,6 +10,11 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 impl CatalogState {
+    /// The number of topics in all databases.
+    pub fn topic_count(&self) -> usize {
+        self.topics.len()
+    }
+
     #[allow(clippy::too_many_arguments)]
     pub(super) fn define_topic(
         &mut self,
@@ -46,8 +51,10 @@ impl CatalogState {
             max_bytes: spec.max_bytes,
             log_append_time: spec.log_append_time,
             max_ahead_ms: spec.max_ahead_ms,
+            max_behind_ms: spec.max_behind_ms,
             min_in_sync: spec.min_in_sync,
             cleanup: spec.cleanup,
+            kafka_configs: spec.kafka_configs,
             created_ms: now_ms,
             previous: None,
         };
@@ -89,7 +96,10 @@ impl CatalogState {
                 TopicChange::MaxBytes(v) => topic.max_bytes = v,
                 TopicChange::LogAppendTime(v) => topic.log_append_time = v,
                 TopicChange::MaxAheadMs(v) => topic.max_ahead_ms = v,
+                TopicChange::MaxBehindMs(v) => topic.max_behind_ms = v,
                 TopicChange::MinInSync(v) => topic.min_in_sync = v,
+                TopicChange::KafkaConfig(name, Some(value)) => drop(topic.kafka_configs.insert(name, value)),
+                TopicChange::KafkaConfig(name, None) => drop(topic.kafka_configs.remove(&name)),
                 TopicChange::Cleanup(_) => {}
             }
         }

@@ -149,14 +149,16 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
     let Some(namespace) = coordinated(state, address).and_then(|id| state.namespace_by_id(id)) else {
         return Ok(());
     };
-    if access.may(Action::Declare, AccessTarget::Namespace(namespace)) {
+    // With plain names, the group may have positions in topics that the caller doesn't see.
+    let names = &call.shared.names;
+    if names.plain_database().is_none() && access.may(Action::Declare, AccessTarget::Namespace(namespace)) {
         return Ok(());
     }
     let positions = call.shared.groups.offsets(address).await.map_err(error)?;
     let all = positions
         .keys()
         .filter_map(|partition| state.topic_by_id(partition.topic))
-        .all(|topic| access.may(Action::Declare, AccessTarget::Topic(topic)));
+        .all(|topic| names.reaches(topic) && access.may(Action::Declare, AccessTarget::Topic(topic)));
     match all {
         true => Ok(()),
         false => Err(access.refused(Action::Declare, &address.group, ResponseError::GroupAuthorizationFailed)),

@@ -3,11 +3,10 @@
 use super::{address, error};
 use crate::auth::{AccessTarget, Action};
 use crate::broker::Position;
-use crate::groups::{GroupAddress, GroupError, GroupTopics, MemberClaim, PartitionCommit};
+use crate::groups::{GroupError, MemberClaim, PartitionCommit};
 use crate::kafka::access::Access;
 use crate::kafka::call::KafkaCall;
 use crate::kafka::partitions;
-use cluster::catalog::CatalogState;
 use cluster::ids::{PartitionId, TopicId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -17,7 +16,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Finds a partition and checks the right to read it. An invalid topic name is treated like an unknown one.
@@ -46,6 +45,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
     // The error of each partition; `None`: the coordinator decides.
     let mut verdicts: Vec<Option<ResponseError>> = Vec::new();
     for topic in &request.topics {
+        let has_short_name = call.shared.names.is_short(&topic.name);
         for p in &topic.partitions {
             let metadata = p.committed_metadata.as_deref().unwrap_or_default();
             verdicts.push(match partition(&access, &topic.name, p.partition_index) {
@@ -57,6 +57,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
                         offset: p.committed_offset,
                         leader_epoch: p.committed_leader_epoch,
                         metadata: metadata.to_owned(),
+                        has_short_name,
                     });
                     None
                 }
@@ -150,21 +151,7 @@ async fn fetch(
     let address = address(call, &access, Action::Read, group, names)?;
     let positions = call.shared.groups.offsets(&address).await.map_err(error)?;
     let Some(requested) = requested else {
-        let bare = bare_names(call, &state, &address).await;
-        let mut topics: BTreeMap<String, Vec<OffsetFetchResponsePartitions>> = BTreeMap::new();
-        for (id, position) in positions {
-            // A dropped topic has no name.
-            let (Some(topic), Ok(index)) = (state.topic_by_id(id.topic), i32::try_from(id.index)) else {
-                continue;
-            };
-            if access.may(Action::Read, AccessTarget::Topic(topic)) {
-                let name = bare.get(&topic.id).cloned().unwrap_or_else(|| topic.full_name());
-                topics.entry(name).or_default().push(offset(index, Ok(Some(position))));
-            }
-        }
-        let topics = topics.into_iter();
-        let topics = topics.map(|(name, partitions)| found(TopicName(StrBytes::from_string(name)), partitions));
-        return Ok(topics.collect());
+        return Ok(all_offsets(call, &access, positions));
     };
     let topics = requested.into_iter().map(|(name, indexes)| {
         let partitions = indexes.into_iter().map(|index| {
@@ -182,17 +169,30 @@ async fn fetch(
     Ok(topics.collect())
 }
 
-/// The topics that the group's members read only by a name without a prefix. Tools match
-/// committed offsets with assignments by name.
-async fn bare_names(call: &KafkaCall, state: &CatalogState, address: &GroupAddress) -> HashMap<TopicId, String> {
-    let Ok(GroupTopics::To(names)) = call.shared.groups.subscribed(address).await else {
-        return HashMap::new();
-    };
-    let topics = names.iter().filter_map(|name| {
-        let topic = call.shared.names.topic(state, name).ok()?;
-        (!names.contains(&topic.full_name())).then(|| (topic.id, name.clone()))
+/// The offsets in all topics that the caller may read. Tools match them by name, so each topic has the name of its
+/// latest commit.
+fn all_offsets(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    positions: BTreeMap<PartitionId, Position>,
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut by_topic: BTreeMap<TopicId, Vec<(i32, Position)>> = BTreeMap::new();
+    for (id, position) in positions {
+        by_topic.entry(id.topic).or_default().push((id.index as i32, position));
+    }
+    let topics = by_topic.into_iter().filter_map(|(id, positions)| {
+        let topic = access.state().topic_by_id(id);
+        let topic = topic.filter(|topic| access.may(Action::Read, AccessTarget::Topic(topic)))?;
+        let is_short = positions.first()?.1.has_short_name == Some(true);
+        let names = &call.shared.names;
+        let short = names.short_name(topic).filter(|_| is_short);
+        let name = short.map(str::to_owned).or_else(|| names.listed_name(topic))?;
+        let partitions = positions.into_iter().map(|(index, p)| offset(index, Ok(Some(p))));
+        Some(found(TopicName(StrBytes::from_string(name)), partitions))
     });
-    topics.collect()
+    let mut topics: Vec<_> = topics.collect();
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics
 }
 
 /// The position of a partition, if it has one.

@@ -38,7 +38,7 @@ impl Node {
         store.topic("orders", partitions(3)).await;
         let groups = Coordinator::new(store.broker.clone(), GroupConfig::default());
         let mut config = KafkaConfig::new("store".into());
-        config.database = database.map(|(n, d)| (n.to_owned(), d.to_owned()));
+        config.names = crate::names::TopicNames::new(database.map(|(n, d)| (n.to_owned(), d.to_owned())));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let broker = store.broker.clone();
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
@@ -661,13 +661,13 @@ async fn bare_names_and_full_names_are_one_position() {
 
 /// Tools match a group's offsets with its assignments by name.
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_use_the_topic_names_that_members_use() {
+async fn offsets_have_the_same_topic_names_with_and_without_members() {
     let node = Node::start(Some(("shop", "orders"))).await;
     let mut client = node.client().await;
     for (group, reads) in [("bare", "orders"), ("full", TOPIC)] {
-        client.call(8, &commit(group, "", -1, &[("orders", 0, 6)])).await;
+        client.call(8, &commit(group, "", -1, &[(reads, 0, 6)])).await;
         let without_members = client.call(7, &fetch(7, group, None)).await;
-        assert_eq!(fetched(7, &without_members)[0].0, TOPIC);
+        assert_eq!(fetched(7, &without_members)[0].0, reads);
         assert_eq!(client.call(3, &join_to_read(reads, group, "")).await.error_code, 0);
         let all = client.call(7, &fetch(7, group, None)).await;
         assert_eq!((&*fetched(7, &all)[0].0, fetched(7, &all)[0].2), (reads, 6));

@@ -62,6 +62,7 @@ async fn info_shows_a_groups_members_and_positions() {
         offset,
         leader_epoch: 1,
         metadata: String::new(),
+        has_short_name: false,
     };
     let commits = vec![commit(0, 0), commit(2, 1)];
     groups.commit(&address, &claim, commits).await.unwrap();
@@ -181,6 +182,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
         offset: 1,
         leader_epoch: 1,
         metadata: String::new(),
+        has_short_name: false,
     }];
     store.engine.groups.commit(&address, &claim, commits).await.unwrap();
     let position = async |store: &Store| {

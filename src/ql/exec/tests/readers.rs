@@ -62,6 +62,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
         leader_epoch: 1,
         metadata: "m".to_owned(),
         commit_ms: 5,
+        has_short_name: None,
     };
     let change = vec![PositionChange::Set(id, committed)];
     store
@@ -99,6 +100,7 @@ async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
             leader_epoch: 1,
             metadata: String::new(),
             commit_ms: 5,
+            has_short_name: None,
         };
         vec![PositionChange::Set(id, position)]
     };
@@ -271,6 +273,7 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
         leader_epoch: -1,
         metadata: String::new(),
         commit_ms: 5,
+        has_short_name: None,
     };
     let change = vec![PositionChange::Set(id, position)];
     store

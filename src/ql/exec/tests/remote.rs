@@ -14,7 +14,7 @@ fn engine(member: &TestMember) -> Arc<Engine> {
     let settings = Settings {
         node: member.id,
         max_message_bytes: 1 << 20,
-        kafka_database: None,
+        kafka_names: crate::names::TopicNames::new(None),
     };
     Arc::new(Engine::new(broker, auth, groups, settings))
 }

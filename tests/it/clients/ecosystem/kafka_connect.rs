@@ -1,7 +1,7 @@
 //! Distributed Kafka Connect copies a file into a topic, and the topic into another file.
 
 use super::store::TestStore;
-use super::worker::{FAST_CONNECT, Worker, documented};
+use super::worker::{FAST_CONNECT, Worker};
 use super::{run, until, until_ok};
 use crate::support::process::{free_port, http};
 use serde_json::{Value, json};
@@ -35,10 +35,7 @@ fn scenario(members: usize) {
         store.topic(topic).until_setting("cleanup.policy", "compact");
     }
 
-    let mut source: Value = serde_json::from_str(&documented(SECTION, "json")).expect("JSON");
-    source["connector.class"] = json!("FileStreamSource");
-    source["file"] = json!(input.path());
-    source["topic"] = json!("lines");
+    let source = json!({"connector.class": "FileStreamSource", "file": input.path(), "topic": "lines"});
     write(&input, "line", 0..100);
     workers[0].configure("source", &source);
     workers[0].until_committed(100);

@@ -7,11 +7,11 @@ use crate::support::install;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-const APPLICATION: &str = "order-history";
-const REPARTITION: &str = "order-history-customers-repartition";
+const APPLICATION: &str = "order.history";
+const REPARTITION: &str = "order.history-customers-repartition";
 const CHANGELOGS: [(&str, &str); 2] = [
-    ("order-history-all-changelog", "compact"),
-    ("order-history-windowed-changelog", "compact,delete"),
+    ("order.history-all-changelog", "compact"),
+    ("order.history-windowed-changelog", "compact,delete"),
 ];
 const OUTPUTS: [&str; 2] = ["history", "windowed-history"];
 const CUSTOMERS: usize = 10;

@@ -2,14 +2,12 @@
 
 use super::store::TestStore;
 use super::worker::{FAST_CONNECT, Worker};
-use super::{run, until, until_ok};
-use rdkafka::consumer::{CommitMode, Consumer};
-use rdkafka::{Offset, TopicPartitionList};
+use super::{run, until};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The group of MirrorMaker's workers, on the target.
-const WORKERS: &str = "main-mm2";
+const WORKERS: &str = "old-mm2";
 const GROUP: &str = "billing";
 
 /// With `offset.lag.max=0`, the end of a partition is translated exactly.
@@ -45,14 +43,14 @@ fn scenario(members: usize) {
     customers.set("cleanup.policy", "compact");
     customers.produce((0..50).map(|number| (format!("c-{}", number % 5), Some(number.to_string()))));
     customers.compact();
-    commit(&main, 0);
+    customers.commit(GROUP, 0);
 
     let mirror = start(&main, &backup);
     until_mirrored(&main, &backup, 100);
     backup.topic("customers").until_setting("cleanup.policy", "compact");
     until(
         "each partition has a stored offset",
-        || backup.topic("mm2-offsets").table(),
+        || backup.topic("mm2-offsets.old.internal").table(),
         |offsets| offsets.keys().filter(|key| key.contains("payments")).count() == 3,
     );
 
@@ -63,7 +61,7 @@ fn scenario(members: usize) {
     until_mirrored(&main, &backup, 300);
     main.restart_killed();
     backup.restart_killed();
-    let offsets = backup.topic("mm2-offsets");
+    let offsets = backup.topic("mm2-offsets.old.internal");
     let counts = || (offsets.records().len(), offsets.table().len());
     until("a stored offset is obsolete", counts, |(records, keys)| records > keys);
 
@@ -88,7 +86,7 @@ fn scenario(members: usize) {
     let expected = customers.table();
     assert_eq!(expected.len(), 4, "{expected:?}");
     until("the tombstone is copied", || copy.table(), |table| *table == expected);
-    commit(&main, 51);
+    customers.commit(GROUP, 51);
     let offsets = || {
         (
             copy.committed(GROUP),
@@ -100,13 +98,14 @@ fn scenario(members: usize) {
     });
 }
 
-fn start(main: &TestStore, backup: &TestStore) -> Worker {
-    let worker: String = FAST_CONNECT.lines().map(|line| format!("backup.{line}\n")).collect();
+/// Starts the documented recipe, with shorter intervals.
+pub fn start(main: &TestStore, backup: &TestStore) -> Worker {
+    let worker: String = FAST_CONNECT.lines().map(|line| format!("new.{line}\n")).collect();
     let (main, backup) = (main.bootstrap(), backup.bootstrap());
-    let overrides = format!("{OVERRIDES}{worker}main.bootstrap.servers={main}\nbackup.bootstrap.servers={backup}");
+    let overrides = format!("{OVERRIDES}{worker}old.bootstrap.servers={main}\nnew.bootstrap.servers={backup}");
     Worker::start(
         "org.apache.kafka.connect.mirror.MirrorMaker",
-        "MirrorMaker 2",
+        "Move from Kafka with MirrorMaker 2",
         &overrides,
     )
 }
@@ -114,16 +113,6 @@ fn start(main: &TestStore, backup: &TestStore) -> Worker {
 fn pay(store: &TestStore, payments: Range<usize>) {
     let record = |number| (format!("p-{number}"), Some(format!("{number}.00")));
     store.topic("payments").produce(payments.map(record));
-}
-
-/// Commits the group's offset in `customers`.
-fn commit(store: &TestStore, offset: i64) {
-    let mut offsets = TopicPartitionList::new();
-    offsets
-        .add_partition_offset("customers", 0, Offset::Offset(offset))
-        .expect("an offset");
-    let commit = || store.consumer(GROUP).commit(&offsets, CommitMode::Sync);
-    until_ok("the offset is committed", commit, |_| true);
 }
 
 /// Waits until both stores have the same payments in the same partitions and order, apart from duplicates.

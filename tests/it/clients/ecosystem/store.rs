@@ -1,17 +1,19 @@
-//! A store of one or three members that has a default database and compacts soon.
+//! A store of one or three members that looks like Kafka and compacts soon, or Apache Kafka itself.
 
 use super::until;
 use crate::support::cluster::Cluster;
 use crate::support::process::Process;
 use crate::support::wire::Wire;
+use differential::kafka::Kafka;
+use differential::scenarios::Setup;
 use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, FindCoordinatorResponse};
 
 const ARGUMENTS: &[&str] = &[
-    "--kafka-database=shop.orders",
+    "--kafka-plain-names",
+    "--kafka-auto-create",
     "--checkpoint-seconds=1",
     "--retention-check-seconds=1",
 ];
-const DATABASE: &str = "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders";
 
 pub struct TestStore {
     nodes: Vec<Process>,
@@ -19,6 +21,8 @@ pub struct TestStore {
     killed: Option<usize>,
     /// Keeps the members' certificates.
     _cluster: Option<Cluster>,
+    /// If it is set, there are no members.
+    kafka: Option<Kafka>,
 }
 
 impl TestStore {
@@ -28,32 +32,40 @@ impl TestStore {
             Some(cluster) => std::mem::take(&mut cluster.nodes),
             None => vec![Process::start(ARGUMENTS)],
         };
-        for node in &nodes {
-            until(
-                "the database exists",
-                || node.ask(DATABASE),
-                |answer| matches!(answer, Some((200, _))),
-            );
-        }
         Self {
             nodes,
             killed: None,
             _cluster: cluster,
+            kafka: None,
+        }
+    }
+
+    pub fn apache_kafka() -> Self {
+        Self {
+            nodes: Vec::new(),
+            killed: None,
+            _cluster: None,
+            kafka: Some(Kafka::start(Setup::Plain).expect("Kafka starts")),
         }
     }
 
     /// The Kafka addresses of all members.
     pub fn bootstrap(&self) -> String {
-        let addresses: Vec<String> = self.nodes.iter().map(Process::bootstrap).collect();
+        let kafka = self.kafka.iter().map(|kafka| kafka.address.to_string());
+        let addresses: Vec<String> = self.nodes.iter().map(Process::bootstrap).chain(kafka).collect();
         addresses.join(",")
     }
 
-    pub fn running_member(&self) -> &Process {
-        &self.nodes[usize::from(self.killed == Some(0))]
+    /// The Kafka port of a member that runs.
+    pub fn port(&self) -> u16 {
+        match &self.kafka {
+            Some(kafka) => kafka.address.port(),
+            None => self.nodes[usize::from(self.killed == Some(0))].kafka,
+        }
     }
 
     pub fn wire(&self) -> Wire {
-        Wire::connect(self.running_member().kafka)
+        Wire::connect(self.port())
     }
 
     /// Kills the member that clients use as the group's coordinator. A single node restarts at once. One of several

@@ -1,7 +1,7 @@
 //! Creates, configures, writes and reads the topics of a [`TestStore`]. Each call retries while leaders change.
 
 use super::store::TestStore;
-use super::{DEADLINE, until};
+use super::{DEADLINE, until, until_ok};
 use crate::support::process::TIMEOUT;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, TopicName,
 };
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
@@ -40,7 +40,7 @@ impl TestStore {
 
     fn client(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", self.running_member().bootstrap());
+        config.set("bootstrap.servers", format!("127.0.0.1:{}", self.port()));
         config
     }
 
@@ -171,6 +171,30 @@ impl TestTopic<'_> {
                 let keys: BTreeSet<_> = records.iter().map(|record| &record.key).collect();
                 let ends: BTreeMap<_, _> = records.iter().map(|r| (r.partition, r.offset as usize + 1)).collect();
                 keys.len() == records.len() && records.len() < ends.values().sum()
+            },
+        );
+    }
+
+    /// Commits the group's offset in partition 0.
+    pub fn commit(&self, group: &str, offset: i64) {
+        let mut offsets = TopicPartitionList::new();
+        offsets
+            .add_partition_offset(self.name, 0, Offset::Offset(offset))
+            .expect("an offset");
+        let commit = || self.store.consumer(group).commit(&offsets, CommitMode::Sync);
+        until_ok("the offset is committed", commit, |_| true);
+    }
+
+    /// Waits until the values contain these texts, one each and in order.
+    pub fn until_values(&self, texts: &[&str]) {
+        until(
+            &format!("{} has {texts:?}", self.name),
+            || self.records(),
+            |records| {
+                let has = |(record, text): (&TextRecord, &&str)| {
+                    record.value.as_ref().is_some_and(|value| value.contains(text))
+                };
+                records.len() == texts.len() && records.iter().zip(texts).all(has)
             },
         );
     }

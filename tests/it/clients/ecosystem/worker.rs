@@ -2,6 +2,7 @@
 
 use crate::support::docs::{code, page, sections};
 use crate::support::install;
+use crate::support::process::free_port;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
@@ -42,9 +43,32 @@ pub struct Worker {
 impl Worker {
     /// Starts a class or a source file. Its properties are those of the page's section, then `overrides`.
     pub fn start(main: impl AsRef<OsStr>, section: &str, overrides: &str) -> Self {
+        Self::with_files(main, &[&(documented(section, "properties") + overrides)])
+    }
+
+    /// Starts a standalone worker of Kafka Connect with the settings of Kafka's sample file, and these connectors.
+    pub fn standalone(bootstrap: &str, connectors: &[&str]) -> Self {
+        let worker = format!(
+            "bootstrap.servers={bootstrap}
+             key.converter=org.apache.kafka.connect.json.JsonConverter
+             value.converter=org.apache.kafka.connect.json.JsonConverter
+             offset.storage.file.filename=connect.offsets
+             plugin.discovery=service_load
+             listeners=http://127.0.0.1:{}",
+            free_port()
+        );
+        let files = [&[worker.as_str()], connectors].concat();
+        Self::with_files("org.apache.kafka.connect.cli.ConnectStandalone", &files)
+    }
+
+    /// Starts a class or a source file in a new folder. Its arguments are files with these properties.
+    pub fn with_files(main: impl AsRef<OsStr>, properties: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let properties = dir.path().join("worker.properties");
-        std::fs::write(&properties, documented(section, "properties") + overrides).expect("a file");
+        let files = properties.iter().enumerate().map(|(number, text)| {
+            let file = dir.path().join(format!("{number}.properties"));
+            std::fs::write(&file, text).expect("a file");
+            file
+        });
         let log = File::create(dir.path().join("worker.log")).expect("a file");
         let child = java()
             // Holds the state of Kafka Streams and unpacked native libraries.
@@ -53,7 +77,8 @@ impl Worker {
             .arg("-Dorg.slf4j.simpleLogger.log.org.apache.kafka.common.config=warn")
             .arg("-Dorg.slf4j.simpleLogger.log.org.apache.kafka.connect.runtime.rest=warn")
             .arg(main)
-            .arg(properties)
+            .args(files)
+            .current_dir(&dir)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a file"))
             .stderr(log)

@@ -335,8 +335,8 @@ fn configurations_are_described_and_changed() {
         (&[("retention.ms", 0, Some("1")), ("retention.ms", 0, Some("2"))], 42),
         (&[("retention.ms", 0, Some("1")), ("nope", 0, Some("2"))], 40),
         (&[("min.insync.replicas", 0, Some("1"))], 0),
-        // This node has no other members.
-        (&[("min.insync.replicas", 0, Some("2"))], 40),
+        // As in Kafka, it counts only up to the number of replicas.
+        (&[("min.insync.replicas", 0, Some("2"))], 0),
         (&[("message.timestamp.after.max.ms", 0, Some("5"))], 0),
     ] {
         assert_eq!(alter(&mut wire, changes), code, "{changes:?}");
@@ -348,7 +348,7 @@ fn configurations_are_described_and_changed() {
     );
     let reported = self::describe(&mut wire, 2, "t");
     assert_eq!(config(&reported, "message.timestamp.after.max.ms"), "5");
-    assert_eq!(config(&reported, "min.insync.replicas"), "1");
+    assert_eq!(config(&reported, "min.insync.replicas"), "2");
     let resource = alter_configs_request::AlterConfigsResource::default()
         .with_resource_type(2)
         .with_resource_name(text("t"));

@@ -29,6 +29,7 @@ pub async fn run(clients: Clients, group: u32) {
                 leader_epoch: -1,
                 metadata: String::new(),
                 commit_ms: 0,
+                has_short_name: None,
             };
             let change = PositionChange::SetIf(partition, seen, position);
             let reader = name.clone();

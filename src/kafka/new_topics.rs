@@ -1,0 +1,139 @@
+//! Declares topics for Kafka clients: on request, and by their first use (`--kafka-auto-create`).
+//!
+//! As in Kafka, only a Metadata request creates a topic by its use, and only if it allows that (KIP-361). Kafka answers
+//! that request before the topic exists. Here the answer has the topic, so that the first write succeeds.
+
+use super::access::Access;
+use super::call::{KafkaCall, now_ms};
+use crate::auth::Action;
+use crate::names::TopicPath;
+use cluster::catalog::{Acknowledge, CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::TopicName;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+/// Most topics that one request creates. The client asks again for the others.
+const PER_REQUEST: usize = 100;
+/// How long a Metadata request waits for the catalog.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Kafka keeps its own state in these topics. A tool that reads one must not find an empty topic instead.
+const INTERNAL: [&str; 4] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "__cluster_metadata",
+];
+
+/// What to do if a topic exists already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfExists {
+    Refuse,
+    Keep,
+}
+
+/// Why topics were not created, by name.
+pub(super) type NotCreated = HashMap<TopicName, ResponseError>;
+
+/// Whether a topic may be declared at this path: its database exists, or is the one of plain names.
+pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPath<'_>) -> bool {
+    call.shared.names.plain_database().is_some() || access.state().database(path.namespace, path.database).is_some()
+}
+
+/// The command that declares a topic, and before it the missing parts of its path. Its last reply is the topic.
+///
+/// The caller must have checked [`has_database`], and the right to declare at the existing part of the path.
+pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {
+    let (state, mut commands) = (access.state(), Vec::new());
+    if state.namespace(path.namespace).is_none() {
+        commands.push(CatalogCommand::DefineNamespace {
+            name: path.namespace.to_owned(),
+            if_not_exists: true,
+            replication: None,
+            acknowledge: Acknowledge::default(),
+        });
+    }
+    if state.database(path.namespace, path.database).is_none() {
+        commands.push(CatalogCommand::DefineDatabase {
+            namespace: path.namespace.to_owned(),
+            name: path.database.to_owned(),
+            if_not_exists: true,
+        });
+    }
+    commands.push(CatalogCommand::DefineTopic {
+        namespace: path.namespace.to_owned(),
+        database: path.database.to_owned(),
+        name: path.topic.to_owned(),
+        if_not_exists: if_exists == IfExists::Keep,
+        spec,
+        uuid: Uuid::new_v4(),
+        now_ms: now_ms(),
+    });
+    CatalogCommand::Batch(commands).on_behalf_of(Some(access.requester()))
+}
+
+/// Creates those of the topics that are missing, if the node and the caller's rights allow it.
+pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicName>) -> NotCreated {
+    let (state, config) = (call.view(), &call.shared.config);
+    let access = Access::new(call, &state);
+    let is_missing = |name: &str| access.topic(Action::Describe, name) == Err(ResponseError::UnknownTopicOrPartition);
+    names.retain(|name| !INTERNAL.contains(&name.as_str()) && is_missing(name));
+    let Some(max) = config.auto_create_limit else {
+        if let Some(name) = names.first() {
+            log(call, name, "create it, or start the node with --kafka-auto-create");
+        }
+        return NotCreated::new();
+    };
+    let too_many = format!("the store has {max} topics or more: drop some, or raise --kafka-auto-create-limit");
+    let (mut not_created, mut created, mut commands) = (NotCreated::new(), Vec::new(), Vec::new());
+    for name in names {
+        let path = access.parse(name).ok();
+        let Some(path) = path.filter(|path| has_database(call, &access, *path)) else {
+            log(
+                call,
+                name,
+                "declare its database, or start the node with --kafka-plain-names",
+            );
+            continue;
+        };
+        if !access.may_where(Action::Declare, name) {
+            let error = access.refused(Action::Declare, name, ResponseError::TopicAuthorizationFailed);
+            not_created.insert(name.clone(), error);
+        } else if state.topic_count() + created.len() >= max as usize {
+            log(call, name, &too_many);
+            not_created.insert(name.clone(), ResponseError::PolicyViolation);
+        } else if created.len() < PER_REQUEST {
+            let spec = TopicSpec {
+                partitions: config.partitions,
+                ..TopicSpec::default()
+            };
+            commands.push(define(&access, path, spec, IfExists::Keep));
+            created.push(name);
+        }
+    }
+    if created.is_empty() {
+        return not_created;
+    }
+    let command = Box::new(CatalogCommand::Batch(commands));
+    let declared = call.broker().declare(CatalogCommand::WithTopicLimit { max, command });
+    match timeout(CREATE_TIMEOUT, declared).await {
+        Ok(Ok(_)) => {
+            tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created by their first use")
+        }
+        // Other clients were faster. The next request sees how many topics still fit.
+        Ok(Err(CatalogFailure::Refused(CatalogError::TooManyTopics { .. }))) => {}
+        Ok(Err(error)) => log(call, created[0], &error.to_string()),
+        Err(_) => log(call, created[0], "the catalog does not answer"),
+    }
+    not_created
+}
+
+/// Logs why a topic was not created, because clients show only an error code.
+fn log(call: &KafkaCall, name: &str, why: &str) {
+    call.shared.missing_topics_log.log_limited(|more| {
+        let client = call.client_id.as_deref().unwrap_or_default();
+        tracing::info!(name, ?client, remote = %call.peer.remote, more, "a client asks for a missing topic: {why}");
+    });
+}

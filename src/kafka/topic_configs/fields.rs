@@ -1,0 +1,63 @@
+//! The topic keys that have an effect: fields of [`TopicSpec`] under Kafka's names.
+
+use super::keys::*;
+use super::values::ratio;
+use cluster::catalog::{CleanupPolicy, TopicSpec};
+
+/// Sets the field of a key, if it has one. `value` is normalised. A negative number means no limit.
+pub(super) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) {
+    let number = value.and_then(|value| value.parse::<u64>().ok());
+    let cleanup = &mut settings.cleanup;
+    match name {
+        RETAIN_MS => settings.retain_ms = number,
+        RETAIN_BYTES => settings.retain_bytes = number,
+        MAX_BYTES => settings.max_bytes = number.and_then(|bytes| bytes.try_into().ok()),
+        MAX_AHEAD => settings.max_ahead_ms = number,
+        MAX_BEHIND => settings.max_behind_ms = number,
+        MIN_IN_SYNC => settings.min_in_sync = number.map(|count| count.try_into().unwrap_or(u8::MAX)),
+        TIMESTAMP_TYPE => settings.log_append_time = value == Some("LogAppendTime"),
+        POLICY => {
+            cleanup.policy = match value.unwrap_or("delete") {
+                "" => CleanupPolicy::Keep,
+                list => CleanupPolicy::new(list.contains("compact"), list.contains("delete")),
+            };
+        }
+        DIRTY_RATIO => cleanup.min_dirty_ratio = value.and_then(|value| value.parse().ok()),
+        MIN_LAG => cleanup.min_lag_ms = number,
+        MAX_LAG => cleanup.max_lag_ms = number,
+        TOMBSTONE_MS => cleanup.tombstone_ms = number,
+        SEGMENT_MS => cleanup.segment_ms = number,
+        SEGMENT_BYTES => cleanup.segment_bytes = number,
+        _ => {}
+    }
+}
+
+/// The field of a key as text; `None` if it has its default, or if the key has no field.
+pub(super) fn get(settings: &TopicSpec, name: &str) -> Option<String> {
+    let cleanup = &settings.cleanup;
+    let number = match name {
+        RETAIN_MS => settings.retain_ms,
+        RETAIN_BYTES => settings.retain_bytes,
+        MAX_BYTES => settings.max_bytes.map(u64::from),
+        MAX_AHEAD => settings.max_ahead_ms,
+        MAX_BEHIND => settings.max_behind_ms,
+        MIN_IN_SYNC => settings.min_in_sync.map(u64::from),
+        TIMESTAMP_TYPE => return settings.log_append_time.then(|| "LogAppendTime".to_owned()),
+        POLICY => {
+            return match cleanup.policy {
+                CleanupPolicy::Delete => None,
+                CleanupPolicy::Compact => Some("compact".to_owned()),
+                CleanupPolicy::CompactDelete => Some("compact,delete".to_owned()),
+                CleanupPolicy::Keep => Some(String::new()),
+            };
+        }
+        DIRTY_RATIO => return cleanup.min_dirty_ratio.map(ratio),
+        MIN_LAG => cleanup.min_lag_ms,
+        MAX_LAG => cleanup.max_lag_ms,
+        TOMBSTONE_MS => cleanup.tombstone_ms,
+        SEGMENT_MS => cleanup.segment_ms,
+        SEGMENT_BYTES => cleanup.segment_bytes,
+        _ => None,
+    };
+    number.map(|number| number.to_string())
+}

@@ -1,0 +1,110 @@
+//! The configuration keys of Kafka 4.3, with its bounds.
+
+use super::values::Values::{self, Boolean, GzipLevel, Int, Long, OneOf, Policies, Ratio, Replicas};
+
+/// A key and its built-in value.
+pub(crate) struct ConfigKey {
+    pub name: &'static str,
+    pub values: Values,
+    pub default: &'static str,
+    /// The broker key with the default for all topics.
+    pub broker_key: Option<&'static str>,
+    pub doc: &'static str,
+}
+
+const fn key(
+    name: &'static str,
+    values: Values,
+    default: &'static str,
+    broker_key: Option<&'static str>,
+    doc: &'static str,
+) -> ConfigKey {
+    ConfigKey {
+        name,
+        values,
+        default,
+        broker_key,
+        doc,
+    }
+}
+
+const INT_MAX: i32 = i32::MAX;
+const LONG_MAX: &str = "9223372036854775807";
+
+pub(super) const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
+pub(super) const MAX_AHEAD: &str = "message.timestamp.after.max.ms";
+pub(super) const MAX_BEHIND: &str = "message.timestamp.before.max.ms";
+pub(super) const MAX_BYTES: &str = "max.message.bytes";
+pub(super) const MAX_LAG: &str = "max.compaction.lag.ms";
+pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub(super) const MIN_LAG: &str = "min.compaction.lag.ms";
+pub(super) const POLICY: &str = "cleanup.policy";
+pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
+pub(super) const RETAIN_BYTES: &str = "retention.bytes";
+pub(super) const RETAIN_MS: &str = "retention.ms";
+pub(super) const SEGMENT_BYTES: &str = "segment.bytes";
+pub(super) const SEGMENT_MS: &str = "segment.ms";
+pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+pub(super) const TOMBSTONE_MS: &str = "delete.retention.ms";
+
+const AS_SENT: &str = "No effect: batches are stored as the producer compressed them.";
+const NO_EFFECT: &str = "No effect.";
+const NO_TIERS: &str = "No effect: there is no tiered storage.";
+const SYNCED: &str = "No effect: every batch is on disk before it is acknowledged.";
+
+/// The topic keys, sorted by name.
+#[rustfmt::skip]
+pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
+    key(POLICY, Policies, "delete", Some("log.cleanup.policy"), "delete: retention deletes old messages. compact: the newest message of each key is kept."),
+    key("compression.gzip.level", GzipLevel, "-1", Some("compression.gzip.level"), AS_SENT),
+    key("compression.lz4.level", Int(1, 17), "9", Some("compression.lz4.level"), AS_SENT),
+    key("compression.type", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer", Some("compression.type"), AS_SENT),
+    key("compression.zstd.level", Int(-131_072, 22), "3", Some("compression.zstd.level"), AS_SENT),
+    key(TOMBSTONE_MS, Long(0), "86400000", Some("log.cleaner.delete.retention.ms"), "How long a tombstone stays after its first compaction."),
+    key("file.delete.delay.ms", Long(0), "60000", Some("log.segment.delete.delay.ms"), "No effect: files are deleted at once, and readers keep what they hold."),
+    key("flush.messages", Long(1), LONG_MAX, Some("log.flush.interval.messages"), SYNCED),
+    key("flush.ms", Long(0), LONG_MAX, None, SYNCED),
+    key("follower.replication.throttled.replicas", Replicas, "", None, NO_EFFECT),
+    key("index.interval.bytes", Int(0, INT_MAX), "4096", Some("log.index.interval.bytes"), NO_EFFECT),
+    key("leader.replication.throttled.replicas", Replicas, "", None, NO_EFFECT),
+    key("local.retention.bytes", Long(-2), "-2", Some("log.local.retention.bytes"), NO_TIERS),
+    key("local.retention.ms", Long(-2), "-2", Some("log.local.retention.ms"), NO_TIERS),
+    key(MAX_LAG, Long(1), LONG_MAX, Some("log.cleaner.max.compaction.lag.ms"), "Older messages are compacted whatever the dirty ratio is."),
+    key(MAX_BYTES, Int(0, INT_MAX), "1048588", Some("message.max.bytes"), "Largest batch accepted, in bytes as sent."),
+    key(MAX_AHEAD, Long(0), "3600000", Some("log.message.timestamp.after.max.ms"), "How far ahead of the node's clock a timestamp may be."),
+    key(MAX_BEHIND, Long(0), LONG_MAX, Some("log.message.timestamp.before.max.ms"), "How far behind the node's clock a timestamp may be."),
+    key(TIMESTAMP_TYPE, OneOf(&["CreateTime", "LogAppendTime"]), "CreateTime", Some("log.message.timestamp.type"), "Source of the timestamps: CreateTime or LogAppendTime."),
+    key(DIRTY_RATIO, Ratio, "0.5", Some("log.cleaner.min.cleanable.ratio"), "Compaction starts once this share of the closed segments is new."),
+    key(MIN_LAG, Long(0), "0", Some("log.cleaner.min.compaction.lag.ms"), "Younger messages are not compacted."),
+    key(MIN_IN_SYNC, Int(1, INT_MAX), "1", Some(MIN_IN_SYNC), "Replicas that must have a write before it is acknowledged, up to the majority that the store always waits for."),
+    key("preallocate", Boolean, "false", Some("log.preallocate"), NO_EFFECT),
+    key("remote.log.copy.disable", Boolean, "false", None, NO_TIERS),
+    key("remote.log.delete.on.disable", Boolean, "false", None, NO_TIERS),
+    key(REMOTE_STORAGE, Boolean, "false", None, "Always false: there is no tiered storage."),
+    key(RETAIN_BYTES, Long(i64::MIN), "-1", Some("log.retention.bytes"), "Size of a partition in bytes above which old messages are deleted; -1: unlimited."),
+    key(RETAIN_MS, Long(-1), "-1", Some("log.retention.ms"), "Milliseconds after which messages are deleted; -1: unlimited."),
+    key(SEGMENT_BYTES, Int(1 << 20, INT_MAX), "536870912", Some("log.segment.bytes"), "Bytes after which a segment is closed. A topic's own value applies if it is compacted, up to the node's."),
+    key("segment.index.bytes", Int(4, INT_MAX), "10485760", Some("log.index.size.max.bytes"), NO_EFFECT),
+    key("segment.jitter.ms", Long(0), "0", None, NO_EFFECT),
+    key(SEGMENT_MS, Long(1), "604800000", None, "Age at which the active segment of a compacted topic is closed."),
+    key("unclean.leader.election.enable", Boolean, "false", Some("unclean.leader.election.enable"), "No effect: a leader holds all that a majority has."),
+];
+
+/// The broker keys that are not defaults for topics.
+#[rustfmt::skip]
+pub(crate) const BROKER_KEYS: &[ConfigKey] = &[
+    key("auto.create.topics.enable", Boolean, "false", None, "Whether a topic is created by its first use."),
+    key("connections.max.idle.ms", Long(0), "600000", None, "Idle connections are closed after this time."),
+    key("default.replication.factor", Int(0, INT_MAX), "1", None, "Replicas of a topic whose namespace sets no number."),
+    key("delete.topic.enable", Boolean, "true", None, "Topics can be deleted."),
+    key("group.initial.rebalance.delay.ms", Int(0, INT_MAX), "0", None, "How long the first rebalance of a new group waits for more members."),
+    key("group.max.session.timeout.ms", Int(0, INT_MAX), "1800000", None, "Longest session timeout of a group member."),
+    key("group.min.session.timeout.ms", Int(0, INT_MAX), "6000", None, "Shortest session timeout of a group member."),
+    key("max.connections", Int(0, INT_MAX), "2147483647", None, "Maximum number of connections."),
+    key("max.incremental.fetch.session.cache.slots", Int(0, INT_MAX), "1000", None, "Fetch sessions kept."),
+    key("num.partitions", Int(0, INT_MAX), "1", None, "Partitions of a topic that is created without a number."),
+    key("offset.metadata.max.bytes", Int(0, INT_MAX), "4096", None, "Longest metadata of a committed offset."),
+    key("offsets.retention.minutes", Int(0, INT_MAX), "10080", None, "How long the offsets of a group without members are kept."),
+    key("socket.request.max.bytes", Int(0, INT_MAX), "104857600", None, "Largest request."),
+    key("transaction.max.timeout.ms", Int(0, INT_MAX), "900000", None, "Unused: transactions are refused."),
+];

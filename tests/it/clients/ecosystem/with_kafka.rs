@@ -1,0 +1,71 @@
+//! MirrorMaker 2 between Apache Kafka and a store.
+
+use super::store::TestStore;
+use super::worker::Worker;
+use super::{mirror_maker, run, until};
+
+/// The settings of Kafka's sample file, without the addresses.
+const SAMPLE: &str = "\
+clusters=A,B
+A->B.enabled=true
+A->B.topics=.*
+B->A.enabled=true
+B->A.topics=.*
+replication.factor=1
+checkpoints.topic.replication.factor=1
+heartbeats.topic.replication.factor=1
+offset-syncs.topic.replication.factor=1
+offset.storage.replication.factor=1
+status.storage.replication.factor=1
+config.storage.replication.factor=1
+";
+
+#[test]
+#[ignore = "needs Java"]
+fn kafkas_sample_file_mirrors_in_both_directions_on_one_node() {
+    run(scenario, 1);
+}
+
+#[test]
+#[ignore = "needs Java"]
+fn kafkas_sample_file_mirrors_in_both_directions_on_three_nodes() {
+    run(scenario, 3);
+}
+
+fn scenario(members: usize) {
+    let (kafka, store) = (TestStore::apache_kafka(), TestStore::start(members));
+    kafka.topic("orders.v1").produce([record("from Kafka")]);
+    store.topic("orders.v1").produce([record("from the store")]);
+    let (a, b) = (kafka.bootstrap(), store.bootstrap());
+    let properties = format!("{SAMPLE}A.bootstrap.servers={a}\nB.bootstrap.servers={b}\nplugin.discovery=service_load");
+    let _mirror = Worker::with_files("org.apache.kafka.connect.mirror.MirrorMaker", &[&properties]);
+    store.topic("A.orders.v1").until_values(&["from Kafka"]);
+    kafka.topic("B.orders.v1").until_values(&["from the store"]);
+}
+
+#[test]
+#[ignore = "needs Java"]
+fn a_move_from_kafka_keeps_names_settings_and_group_offsets() {
+    run(move_from_kafka, 1);
+}
+
+fn move_from_kafka(members: usize) {
+    let (kafka, store) = (TestStore::apache_kafka(), TestStore::start(members));
+    let (original, copy) = (kafka.topic("orders.v1"), store.topic("orders.v1"));
+    let values = ["first", "second", "third"];
+    original.produce(values.map(record));
+    original.set("compression.type", "lz4");
+    original.commit("billing", 1);
+    let _mirror = mirror_maker::start(&kafka, &store);
+    copy.until_values(&values);
+    copy.until_setting("compression.type", "lz4");
+    until(
+        "the group's offset is copied",
+        || copy.committed("billing"),
+        |offset| *offset == Some(1),
+    );
+}
+
+fn record(value: &str) -> (String, Option<String>) {
+    ("key".to_owned(), Some(value.to_owned()))
+}
