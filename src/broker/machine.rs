@@ -348,7 +348,8 @@ impl PartitionMachine {
     fn trim(&mut self, trims: &[(PartitionId, Offset)]) -> RangeAnswer {
         let trim = |(id, to): &(PartitionId, Offset)| match self.partitions.get(id) {
             Some(partition) => {
-                partition.log.trim(*to);
+                // During a replay the log may be ahead. Records that came after this command must stay.
+                partition.log.trim(partition.end.min(*to));
                 self.unsaved.partitions.entry(*id).or_default();
                 Some(partition.log.log_start())
             }

@@ -80,6 +80,17 @@ struct Pair {
 }
 
 impl Pair {
+    fn new(seed: u64) -> Self {
+        Self {
+            node: Some(Node::open(MemoryFs::new(seed))),
+            steady: node(),
+            entries: Vec::new(),
+            sequences: BTreeMap::new(),
+            term: 1,
+            now_ms: 1_000_000,
+        }
+    }
+
     fn node(&mut self) -> &mut Node {
         self.node.as_mut().unwrap()
     }
@@ -205,18 +216,22 @@ impl Pair {
     }
 }
 
+/// Regression: a trim beyond the end was limited by the log's end, which an interrupted fill had moved on.
+#[test]
+fn a_replayed_trim_keeps_later_records() {
+    for sync in 0..8 {
+        let mut pair = Pair::new(0);
+        pair.step(Step::Trim(1, 0, 1));
+        pair.step(Step::Append(vec![(1, 0, 0, 0, 1)]));
+        pair.step(Step::CrashInFill(sync));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
     #[test]
     fn replay_after_a_restart_gives_the_same_state(seed in any::<u64>(), steps in vec(step(), 1..40)) {
-        let mut pair = Pair {
-            node: Some(Node::open(MemoryFs::new(seed))),
-            steady: node(),
-            entries: Vec::new(),
-            sequences: BTreeMap::new(),
-            term: 1,
-            now_ms: 1_000_000,
-        };
+        let mut pair = Pair::new(seed);
         for step in steps {
             pair.step(step);
         }
