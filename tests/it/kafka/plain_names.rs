@@ -1,4 +1,4 @@
-//! `--kafka-plain-names` and `--kafka-auto-create`: what each flag allows, and for whom. The differential suite compares
+//! `--kafka-plain-names` and `--kafka-auto-create`: what each flag allows to which user. The differential suite compares
 //! the answers with Kafka's.
 
 use crate::support::cluster::Cluster;
