@@ -80,6 +80,7 @@ pub use positions::{GroupMetadata, Reader, StoredPosition};
 pub use quota::Account;
 pub use ranges::admit;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
+pub use repair::read_chunk;
 pub use scrub::{ScrubConfig, ScrubProgress};
 pub use wakeups::Subscription;
 pub use warm::{ColdRead, DiskAccess, MAX_WARM_PASSES};

@@ -20,11 +20,13 @@
 
 mod forward_stream;
 mod requests;
+mod salvage;
 mod serve;
 #[cfg(test)]
 mod tests;
 
 pub use requests::{AnswerSender, AnswerStream, ForwardEndpoint, ForwardError, HandlerError};
+pub use salvage::{SalvageSource, serve_salvage};
 
 use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
@@ -133,6 +135,11 @@ impl Forward {
     /// Whether this node is connected to other members.
     pub fn reaches_others(&self) -> bool {
         self.inner.parts.peers.is_some()
+    }
+
+    fn peers(&self) -> Result<&Peers, ForwardError> {
+        let unconnected = || ForwardError::NotSent("this node has no connections to other members".into());
+        self.inner.parts.peers.as_ref().ok_or_else(unconnected)
     }
 
     /// Registers the service that receives forwarded commands and requests.

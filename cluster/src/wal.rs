@@ -40,7 +40,7 @@ mod writer;
 
 pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
-pub use recover::reset_anchor;
+pub use recover::{reset_anchor, salvage_extents};
 pub use segment::Space;
 
 use crate::anchor::{Anchor, AnchorPoint};

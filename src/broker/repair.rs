@@ -3,7 +3,7 @@
 use super::Broker;
 use super::ranges::LocalRange;
 use super::snapshot::CHUNK_BYTES;
-use crate::log::{Offset, PartitionLog, Repair, RepairStart};
+use crate::log::{Logs, Offset, PartitionLog, Repair, RepairStart};
 use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, TopicId};
 use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
@@ -132,9 +132,9 @@ async fn step<T: Send + 'static>(
     threads::blocking(move || step(&mut repair).map(|result| (repair, result))).await?
 }
 
-/// The answer of the first member that has the batches.
+/// The answer of the first member that has the batches. Members that can't open their folders are asked last.
 async fn fetch(broker: &Broker, sources: &BTreeSet<NodeId>, query: ChunkQuery) -> io::Result<Bytes> {
-    let mut refusals = Vec::new();
+    let (mut refusals, mut absent) = (Vec::new(), Vec::new());
     for node in sources {
         match broker
             .forward
@@ -144,7 +144,17 @@ async fn fetch(broker: &Broker, sources: &BTreeSet<NodeId>, query: ChunkQuery) -
             Ok(Part::Chunk(chunk)) if chunk.is_empty() => refusals.push(format!("node {node} can't read it either")),
             Ok(Part::Chunk(chunk)) => return Ok(chunk),
             Ok(_) => refusals.push(format!("node {node}: an unexpected answer")),
-            Err(error) => refusals.push(format!("node {node}: {error}")),
+            Err(error) => {
+                refusals.push(format!("node {node}: {error}"));
+                absent.push(*node);
+            }
+        }
+    }
+    let store = broker.catalog.view().store().unwrap_or_default();
+    for node in absent {
+        match broker.forward.salvage(store, node, query, CHUNK_TIMEOUT).await {
+            Ok(chunk) => return Ok(chunk),
+            Err(error) => tracing::debug!(%node, %error, "can't read from a damaged folder"),
         }
     }
     Err(io::Error::other(format!(
@@ -154,12 +164,13 @@ async fn fetch(broker: &Broker, sources: &BTreeSet<NodeId>, query: ChunkQuery) -
     )))
 }
 
-impl Broker {
-    /// Answers another member's [`ChunkQuery`].
-    pub(super) async fn read_chunk(&self, query: ChunkQuery) -> io::Result<Bytes> {
-        let (topic, index) = (TopicId(query.topic), query.index);
-        let log = self.logs.get(PartitionId { topic, index });
-        let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
-        threads::blocking(move || log.read_chunk(query.from, query.to, CHUNK_BYTES)).await?
-    }
+/// Answers another member's [`ChunkQuery`]. Blocks.
+///
+/// # Errors
+/// These logs don't have the batches, or can't read them.
+pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
+    let (topic, index) = (TopicId(query.topic), query.index);
+    let log = logs.get(PartitionId { topic, index });
+    let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
+    log.read_chunk(query.from, query.to, CHUNK_BYTES)
 }

@@ -1,6 +1,7 @@
 //! All partition logs of a node.
 
 use super::files::{FileCache, open_limit};
+use super::format::FileId;
 use super::partition::{ClientTraffic, PartitionLog, PartitionLogState};
 use super::recovery::Listing;
 use super::shared::{LogContext, LogHealth};
@@ -80,6 +81,25 @@ impl Logs {
             moved: Mutex::default(),
             threads: Mutex::new(Some(threads)),
         }))
+    }
+
+    /// Opens the directory without checkpoints, to read the batches that are still sound. The files have only committed
+    /// batches. The logs' bounds are unknown, so a read fails where the files end. Recovery writes: use an
+    /// [`Overlay`](cluster::fs::Overlay).
+    ///
+    /// # Errors
+    ///
+    /// The directory can't be read.
+    pub fn salvage(fs: Arc<dyn FileSystem>, config: LogConfig) -> io::Result<Arc<Self>> {
+        let files = fs.list(&config.dir)?.into_iter();
+        let partitions: HashSet<_> = files
+            .filter_map(|file| Some(FileId::parse(&file.name)?.partition))
+            .collect();
+        let unbounded = LogCheckpoint {
+            log_end: Offset::MAX,
+            ..LogCheckpoint::default()
+        };
+        Self::open(fs, config, partitions.into_iter().map(|id| (id, unbounded.clone())))
     }
 
     /// The log of a partition, created (in memory only) on first use.

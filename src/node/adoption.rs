@@ -93,6 +93,7 @@ pub(super) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Res
 fn empty(files: &dyn FileSystem, folder: &Path) -> io::Result<()> {
     let entries = match files.list(folder) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(e) if e.kind() == io::ErrorKind::NotADirectory => return files.remove(folder),
         entries => entries?,
     };
     for entry in entries.iter().filter(|entry| entry.name != "lost+found") {

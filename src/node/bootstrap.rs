@@ -40,7 +40,7 @@ pub(super) async fn settle(
         return Ok(());
     }
     let id = identify(files, dir, config.node_id)?;
-    let waiting = Peering::new(port.share()?, id, None).wait(id);
+    let waiting = Peering::new(port.share()?, id, None).wait(id, |server| server);
     let claim = async {
         match claimed {
             Some(store) => store,

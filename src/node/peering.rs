@@ -115,10 +115,10 @@ impl Peering {
         }
     }
 
-    /// Answers peers before the node has a store.
-    pub fn wait(self, node: NodeId) -> UnjoinedNode {
+    /// Answers peers before the node has a store. `more` adds further services.
+    pub fn wait(self, node: NodeId, more: impl FnOnce(PeerServer) -> PeerServer) -> UnjoinedNode {
         let server = PeerServer::new(node, self.identity.node_status(), LeadershipFeed::default());
-        let server = self.membership.serve(server);
+        let server = more(self.membership.serve(server));
         UnjoinedNode {
             claimed: server.claimed(),
             serving: server.serve(self.port.listener, &self.port.certificate.transport()),

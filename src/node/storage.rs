@@ -38,6 +38,7 @@ impl Storage {
         (host_config, log_config): (HostConfig, LogConfig),
         peers: Option<Peers>,
     ) -> anyhow::Result<Self> {
+        check_folders(&*files, dir).map_err(|error| mark_damage(error.into()))?;
         let wal = dir.join("wal");
         let host = RangeHost::open_with_peers(files.clone(), &wal, node, host_config, peers).await;
         let host = host.map_err(|error| mark_damage(error.into()))?;
@@ -82,6 +83,18 @@ pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyho
             anyhow::bail!("this node no longer writes: {}", why.as_deref().unwrap_or_default())
         }
     }
+}
+
+/// Fails if a file has taken the place of a folder.
+fn check_folders(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    for folder in ["wal", "wal/extents", "topics"].map(|name| dir.join(name)) {
+        // A path below it tells that without a listing, and follows links.
+        let below = files.open(&folder.join("absent"));
+        if below.is_err_and(|error| error.kind() == io::ErrorKind::NotADirectory) {
+            return Err(damage(format!("{} is not a folder", folder.display())));
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the checkpoint is older than the start of the write-ahead log. What is cut back to it could not be replayed.

@@ -90,6 +90,10 @@ impl ForwardError {
     pub fn unexpected_answer() -> Self {
         Self::Unknown("the answer can't be read".into())
     }
+
+    pub(super) fn late() -> Self {
+        Self::Unknown("no answer in time".into())
+    }
 }
 
 impl From<PeerError> for ForwardError {
@@ -129,15 +133,11 @@ impl AnswerStream {
     /// The next part, or `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Part>, ForwardError> {
         let answer = timeout_at(self.until, self.parts.message()).await;
-        match answer.map_err(|_| late())?.map_err(PeerError::from)? {
+        match answer.map_err(|_| ForwardError::late())?.map_err(PeerError::from)? {
             Some(PeerAnswer { part: None }) => Err(ForwardError::unexpected_answer()),
             answer => Ok(answer.and_then(|answer| answer.part)),
         }
     }
-}
-
-fn late() -> ForwardError {
-    ForwardError::Unknown("no answer in time".into())
 }
 
 impl Forward {
@@ -169,9 +169,7 @@ impl Forward {
         request: Request,
         within: Duration,
     ) -> Result<AnswerStream, ForwardError> {
-        let unconnected = || ForwardError::NotSent("this node has no connections to other members".into());
-        let peers = self.inner.parts.peers.as_ref().ok_or_else(unconnected)?;
-        let mut client = ForwardClient::new(peers.channel(to, Class::Forward)?)
+        let mut client = ForwardClient::new(self.peers()?.channel(to, Class::Forward)?)
             .max_encoding_message_size(MAX_MESSAGE)
             .max_decoding_message_size(MAX_MESSAGE);
         let until = Instant::now() + within;
@@ -186,7 +184,9 @@ impl Forward {
             number: awaited.as_ref().map_or(0, |awaited| awaited.number),
             request: Some(request),
         };
-        let parts = timeout_at(until, client.request(request)).await.map_err(|_| late())?;
+        let parts = timeout_at(until, client.request(request))
+            .await
+            .map_err(|_| ForwardError::late())?;
         Ok(AnswerStream {
             parts: parts.map_err(PeerError::from)?.into_inner(),
             until,

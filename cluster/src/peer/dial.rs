@@ -183,11 +183,14 @@ impl Peers {
         self.inner.addresses.borrow().keys().copied().collect()
     }
 
+    pub(crate) fn address(&self, node: NodeId) -> Result<String, PeerError> {
+        let address = self.inner.addresses.borrow().get(&node).cloned();
+        address.ok_or(PeerError::NoAddress(node))
+    }
+
     /// The connection to a peer. It is opened on first use and reopened after it broke.
     pub(crate) fn channel(&self, node: NodeId, class: Class) -> Result<PeerChannel, PeerError> {
-        let inner = &*self.inner;
-        let address = inner.addresses.borrow().get(&node).cloned();
-        let address = address.ok_or(PeerError::NoAddress(node))?;
+        let (inner, address) = (&*self.inner, self.address(node)?);
         let credentials = inner.transport.credentials();
         let is_current =
             |link: &Link| link.credentials.as_ref().map(Arc::as_ptr) == credentials.as_ref().map(Arc::as_ptr);
@@ -260,7 +263,7 @@ impl Peers {
     /// Whether connections to the peer's address are refused. Its machine is then reachable, but the peer's process has
     /// ended. Checks several times, because an ending process closes its sockets one by one.
     pub(crate) async fn has_ended(&self, node: NodeId) -> bool {
-        let Some(address) = self.inner.addresses.borrow().get(&node).cloned() else {
+        let Ok(address) = self.address(node) else {
             return false;
         };
         for pause in ENDING {

@@ -9,7 +9,7 @@ use super::format::{self, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, Sal
 use super::memory_log::{EntryRecord, MemoryLog};
 use super::segment::{self, Segments, WalSegment};
 use super::writer::WalTail;
-use super::{GroupLogState, LogId, OpenError, WalConfig};
+use super::{Extents, GroupLogState, LogId, OpenError, WalConfig};
 use crate::anchor::{Anchor, AnchorPoint};
 use crate::fs::FileSystem;
 use crate::ids::RangeId;
@@ -147,6 +147,23 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     };
     Anchor::create(files, dir, point)?;
     Ok(())
+}
+
+/// The extents in `dir`, from all files whose header is sound, whatever else is damaged. Nothing is verified, and recovery
+/// may write: use an [`Overlay`](crate::fs::Overlay).
+///
+/// # Errors
+/// The folders can't be read.
+pub fn salvage_extents(files: Arc<dyn FileSystem>, dir: &Path) -> io::Result<Extents> {
+    let open = |name: String| {
+        let (file, mut page) = (files.open(&dir.join(&name)).ok()?, [0; PAGE as usize]);
+        file.read_exact_at(&mut page, 0).ok()?;
+        Some((SegmentHeader::decode(&page).ok()??.seq, WalSegment::new(file, name)))
+    };
+    let names = files.list(dir)?.into_iter().map(|entry| entry.name);
+    let segments: Vec<_> = names.filter_map(open).collect();
+    let segments = segments.iter().map(|(seq, segment)| (*seq, &**segment));
+    Extents::recover(files, dir, usize::MAX, segments)
 }
 
 /// Opens all segments. Returns those with a header, and the others.

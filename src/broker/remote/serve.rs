@@ -6,7 +6,7 @@ use crate::broker::batch_run::BatchQuery;
 use crate::broker::declare::DeclarationTarget;
 use crate::broker::fetch::Fetched;
 use crate::broker::offset_query::PartitionQuery;
-use crate::broker::{AccessError, Broker, ColdRead, DiskAccess, MAX_WARM_PASSES};
+use crate::broker::{AccessError, Broker, ColdRead, DiskAccess, MAX_WARM_PASSES, read_chunk};
 use crate::log::Piece;
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::Topic;
@@ -88,8 +88,10 @@ impl Broker {
                 })
             }
             Request::Chunk(query) => {
+                let logs = self.logs.clone();
+                let read = cluster::threads::blocking(move || read_chunk(&logs, query)).await;
                 // An error would look like a fault of the network.
-                Part::Chunk(self.read_chunk(query).await.unwrap_or_default())
+                Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
             Request::Kafka(_) | Request::Group(_) | Request::Groups(_) => return Err(unknown()),
         };

@@ -69,6 +69,42 @@ fn a_member_whose_files_are_all_damaged_is_copied_again() {
     store.assert_whole(1);
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_member_with_a_file_in_place_of_a_folder_is_copied_again() {
+    let mut store = Store::with_records(3);
+    for name in ["topics", "wal"] {
+        store = store.stopped(1);
+        let folder = store.nodes()[1].data().join(name);
+        fs::remove_dir_all(&folder).expect("removed");
+        fs::write(folder, "a file").expect("written");
+        store.restart(1);
+        store.assert_whole(1);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_last_sound_batches_are_read_from_a_folder_that_does_not_open() {
+    let mut store = Store::with_records(3).stopped(2);
+    fs::remove_file(store.nodes()[2].data().join("meta.redb")).expect("the checkpoint");
+    for member in 0..2 {
+        // The first batch is in the segment. The third is large, so it is in the write-ahead log.
+        flip(&store.segment(member), 64 + 61 + 9);
+        let log = files(&store.nodes()[member].data().join("wal"), ".wal").remove(0);
+        let (bytes, third) = (fs::read(&log).expect("a log file"), 2_usize.to_be_bytes().repeat(100));
+        let at = bytes.windows(third.len()).position(|found| found == third);
+        flip(&log, at.expect("the third record") as u64);
+    }
+    for node in &store.nodes()[..2] {
+        until("both know of the damage on both", || {
+            node.script("INFO FOR HEALTH").matches("has damaged segments").count() == 2
+        });
+    }
+    store.nodes_mut()[2].begin();
+    store.assert_records(0);
+}
+
 /// Flips a bit in the last byte of a write-ahead log that has one file.
 fn flip_last_write(folder: &Path) {
     let anchor = fs::read(folder.join("wal.anchor")).expect("the anchor");

@@ -1,0 +1,68 @@
+//! Reads records from a member that can't open its folder. It may have the last sound copy of a batch.
+//!
+//! Such a member has given up its id and waits under a new one, so it is called by its address.
+
+use super::{Forward, ForwardError, MAX_MESSAGE};
+use crate::ids::NodeId;
+use crate::peer::proto::salvage_client::SalvageClient;
+use crate::peer::proto::salvage_server::{Salvage, SalvageServer};
+use crate::peer::proto::{ChunkQuery, SalvageReply, SalvageRequest};
+use crate::peer::{PeerError, PeerServer};
+use crate::threads;
+use bytes::Bytes;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Status};
+use uuid::Uuid;
+
+/// Reads a chunk from a damaged folder, for a member of the given store. It may block.
+pub type SalvageSource = Arc<dyn Fn(Uuid, ChunkQuery) -> io::Result<Bytes> + Send + Sync>;
+
+/// Registers the service that answers [`Forward::salvage`].
+pub fn serve_salvage(server: PeerServer, source: SalvageSource) -> PeerServer {
+    let service = SalvageServer::new(Service(source)).max_encoding_message_size(MAX_MESSAGE);
+    server.for_other_stores(|server| server.with(service))
+}
+
+struct Service(SalvageSource);
+
+#[tonic::async_trait]
+impl Salvage for Service {
+    async fn read(&self, request: Request<SalvageRequest>) -> Result<Response<SalvageReply>, Status> {
+        let SalvageRequest { store, query } = request.into_inner();
+        let (Ok(store), Some(query)) = (Uuid::from_slice(&store), query) else {
+            return Err(Status::invalid_argument("the request needs a store and a query"));
+        };
+        let source = self.0.clone();
+        let read = threads::blocking(move || source(store, query)).await;
+        let chunk = read.map_err(io::Error::other).flatten();
+        let chunk = chunk.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(SalvageReply { chunk }))
+    }
+}
+
+impl Forward {
+    /// Reads a chunk from the damaged folder at the address of `node`.
+    ///
+    /// # Errors
+    /// No node waits there with a folder of `store`, or its copy can't be read either.
+    pub async fn salvage(
+        &self,
+        store: Uuid,
+        node: NodeId,
+        query: ChunkQuery,
+        within: Duration,
+    ) -> Result<Bytes, ForwardError> {
+        let peers = self.peers()?;
+        let connection = peers.connection(&peers.address(node)?, None)?;
+        let mut client = SalvageClient::new(connection).max_decoding_message_size(MAX_MESSAGE);
+        let request = SalvageRequest {
+            store: Bytes::copy_from_slice(store.as_bytes()),
+            query: Some(query),
+        };
+        let reply = tokio::time::timeout(within, client.read(request)).await;
+        let reply = reply.map_err(|_| ForwardError::late())?;
+        Ok(reply.map_err(PeerError::from)?.into_inner().chunk)
+    }
+}
