@@ -1,6 +1,7 @@
 //! The limit on file descriptors. Connections, segments and indexes need one each, more than the usual soft limit of
 //! 1,024.
 
+use rustix::process::{Resource, getrlimit, setrlimit};
 use std::io;
 
 /// Raises the soft limit on open files as far as the system allows, and returns it.
@@ -8,26 +9,16 @@ use std::io;
 /// # Errors
 /// The kernel refuses. The limit is unchanged.
 pub fn raise() -> io::Result<u64> {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the kernel fills the struct it is given.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
+    let mut limit = getrlimit(Resource::Nofile);
     // macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
-    let highest = if cfg!(target_os = "macos") {
-        limit.rlim_max.min(10_240)
-    } else {
-        limit.rlim_max
-    };
-    if limit.rlim_cur < highest {
-        limit.rlim_cur = highest;
-        // SAFETY: reads the struct it is given.
-        if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+    let system = if cfg!(target_os = "macos") { 10_240 } else { u64::MAX };
+    let (now, highest) = (
+        limit.current.unwrap_or(u64::MAX),
+        limit.maximum.unwrap_or(system).min(system),
+    );
+    if now < highest {
+        limit.current = Some(highest);
+        setrlimit(Resource::Nofile, limit)?;
     }
-    Ok(limit.rlim_cur)
+    Ok(now.max(highest))
 }

@@ -159,8 +159,8 @@ pub trait File: Debug + Send + Sync + 'static {
         let _ = (offset, len);
     }
 
-    /// The file descriptor of a real file, for example for `sendfile`. Owned by this handle.
-    fn raw_fd(&self) -> Option<std::os::fd::RawFd> {
+    /// The file descriptor of a real file, for example for `sendfile`.
+    fn descriptor(&self) -> Option<std::os::fd::BorrowedFd<'_>> {
         None
     }
 

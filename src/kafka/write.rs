@@ -40,7 +40,7 @@ impl ResponseSink for tcp::WriteHalf<'_> {
 
     #[cfg(target_os = "linux")]
     async fn send_file(&self, file: &Arc<dyn File>, position: u64, len: usize) -> io::Result<Option<usize>> {
-        let Some(from) = file.raw_fd() else { return Ok(None) };
+        let Some(from) = file.descriptor() else { return Ok(None) };
         let len = len.min(SEND);
         // `sendfile` would wait for the disk on this thread and delay all its connections.
         if !file.is_cached(position, len as u64) {
@@ -49,18 +49,8 @@ impl ResponseSink for tcp::WriteHalf<'_> {
             tokio::task::spawn_blocking(warm).await.map_err(io::Error::other)?;
         }
         let stream: &TcpStream = self.as_ref();
-        let to = std::os::fd::AsRawFd::as_raw_fd(stream);
-        let sent = stream
-            .async_io(Interest::WRITABLE, || {
-                let mut offset = i64::try_from(position).map_err(io::Error::other)?;
-                // SAFETY: both descriptors are open for the call: `file` owns one and `stream` the other.
-                match unsafe { libc::sendfile(to, from, &mut offset, len) } {
-                    n if n >= 0 => Ok(n as usize),
-                    _ => Err(io::Error::last_os_error()),
-                }
-            })
-            .await?;
-        Ok(Some(sent))
+        let send = || Ok(rustix::fs::sendfile(stream, from, Some(&mut { position }), len)?);
+        stream.async_io(Interest::WRITABLE, send).await.map(Some)
     }
 }
 

@@ -159,13 +159,6 @@ impl FileCache {
 
 /// Number of files to keep open: a third of the process's limit.
 pub(super) fn open_limit() -> usize {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: a plain call that fills the struct it is given.
-    match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } {
-        0 => (limit.rlim_cur / 3).clamp(64, 16_384) as usize,
-        _ => 256,
-    }
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    (limit.unwrap_or(u64::MAX) / 3).clamp(64, 16_384) as usize
 }

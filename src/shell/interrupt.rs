@@ -1,42 +1,38 @@
 //! Waits that end early: because of Ctrl-C, or after some time.
 
+use signal_hook::consts::SIGINT;
+use signal_hook::flag;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
 /// How often a wait looks whether it should end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-static INTERRUPTED: AtomicBool = AtomicBool::new(false);
-
-extern "C" fn on_interrupt(_signal: libc::c_int) {
-    INTERRUPTED.store(true, Ordering::Relaxed);
-}
+/// Whether Ctrl-C was pressed, and whether it ends the process.
+static FLAGS: LazyLock<(Arc<AtomicBool>, Arc<AtomicBool>)> = LazyLock::new(|| {
+    let (pressed, ends_process) = <(Arc<_>, Arc<_>)>::default();
+    // If that fails, Ctrl-C ends the process.
+    let _ = flag::register_conditional_default(SIGINT, Arc::clone(&ends_process));
+    let _ = flag::register(SIGINT, Arc::clone(&pressed));
+    (pressed, ends_process)
+});
 
 /// While this exists, Ctrl-C ends waits and not the process. There is one at a time.
-pub(super) struct Interrupts {
-    former: libc::sigaction,
-}
+pub(super) struct Interrupts(());
 
 impl Interrupts {
     pub(super) fn catch() -> Self {
-        INTERRUPTED.store(false, Ordering::Relaxed);
-        // SAFETY: the structures are plain data for which zero is valid, and the handler only stores to an atomic.
-        unsafe {
-            let mut action: libc::sigaction = std::mem::zeroed();
-            action.sa_sigaction = on_interrupt as *const () as libc::sighandler_t;
-            // Reads and writes of other threads continue.
-            action.sa_flags = libc::SA_RESTART;
-            let mut former: libc::sigaction = std::mem::zeroed();
-            libc::sigaction(libc::SIGINT, &action, &mut former);
-            Self { former }
-        }
+        FLAGS.0.store(false, Ordering::Relaxed);
+        FLAGS.1.store(false, Ordering::Relaxed);
+        Self(())
     }
 
     /// Runs `work`, unless Ctrl-C was or is pressed. Then this returns `None`, and nobody waits for `work` any more.
     pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let interrupted = || INTERRUPTED.load(Ordering::Relaxed);
+        let interrupted = || FLAGS.0.load(Ordering::Relaxed);
         let result = match interrupted() {
             true => None,
             false => run_unless(interrupted, work),
@@ -51,8 +47,7 @@ impl Interrupts {
 
 impl Drop for Interrupts {
     fn drop(&mut self) {
-        // SAFETY: the former handler was valid when it was replaced.
-        unsafe { libc::sigaction(libc::SIGINT, &self.former, std::ptr::null_mut()) };
+        FLAGS.1.store(true, Ordering::Relaxed);
     }
 }
 
@@ -82,9 +77,8 @@ mod tests {
         let interrupts = Interrupts::catch();
         assert_eq!(interrupts.run(|| 7), Some(7));
         let (release, held) = channel::<()>();
-        // SAFETY: the handler above is installed for the whole process.
-        let stuck = interrupts.run(move || unsafe {
-            libc::raise(libc::SIGINT);
+        let stuck = interrupts.run(move || {
+            signal_hook::low_level::raise(SIGINT).unwrap();
             held.recv()
         });
         assert_eq!(stuck, None);

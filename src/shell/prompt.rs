@@ -1,9 +1,9 @@
 //! Questions on the terminal.
 
 use crate::auth::MAX_PASSWORD;
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
-use std::os::fd::{AsRawFd, RawFd};
 use zeroize::Zeroizing;
 
 /// Whether there is someone who can answer a question.
@@ -13,21 +13,29 @@ pub fn can_ask() -> bool {
 
 /// Asks for the password of a user, without showing it. `None` if there is no terminal, or after Ctrl-C.
 pub fn ask_password(user: &str) -> Option<Zeroizing<String>> {
-    ask(&format!("Password for {user}: "), false)
+    ask(&format!("Password for {user}: "), Echo::Off)
 }
 
 /// Asks for the name of a user.
 pub(super) fn ask_user() -> Option<String> {
-    let name = ask("User: ", true)?;
+    let name = ask("User: ", Echo::On)?;
     (!name.is_empty()).then(|| name.to_string())
 }
 
-fn ask(question: &str, echo: bool) -> Option<Zeroizing<String>> {
+/// Whether the terminal shows what is typed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Echo {
+    On,
+    Off,
+}
+
+/// Turns the echo off before it shows the question, so that not even a pasted password appears.
+fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
     if !can_ask() {
         return None;
     }
-    let mut terminal = File::options().read(true).write(true).open("/dev/tty").ok()?;
-    let _raw = RawTerminal::enter(&terminal)?;
+    let mut terminal = &File::options().read(true).write(true).open("/dev/tty").ok()?;
+    let _raw = RawTerminal::enter(terminal)?;
     terminal.write_all(question.as_bytes()).ok()?;
     // With this capacity, no copy of a password is left behind.
     let mut typed = Zeroizing::new(Vec::with_capacity(MAX_PASSWORD));
@@ -40,14 +48,14 @@ fn ask(question: &str, echo: bool) -> Option<Zeroizing<String>> {
             BACKSPACE | DELETE if !typed.is_empty() => {
                 // A character may have several bytes.
                 while typed.pop().is_some_and(|last| last & 0xc0 == 0x80) {}
-                if echo {
+                if echo == Echo::On {
                     terminal.write_all(b"\x08 \x08").ok()?;
                 }
             }
-            CTRL_U if !echo => typed.clear(),
+            CTRL_U if echo == Echo::Off => typed.clear(),
             b' '..=0x7e | 0x80..=0xff if typed.len() < MAX_PASSWORD => {
                 typed.push(byte[0]);
-                if echo {
+                if echo == Echo::On {
                     terminal.write_all(&byte).ok()?;
                 }
             }
@@ -66,32 +74,25 @@ const CTRL_U: u8 = 21;
 const DELETE: u8 = 127;
 
 /// A terminal that hands over each key and shows none. Dropping this restores it.
-struct RawTerminal {
-    terminal: RawFd,
-    former: libc::termios,
+struct RawTerminal<'t> {
+    terminal: &'t File,
+    former: Termios,
 }
 
-impl RawTerminal {
-    fn enter(terminal: &File) -> Option<Self> {
-        let terminal = terminal.as_raw_fd();
-        // SAFETY: the file is open, and the structure is plain data for which zero is valid.
-        unsafe {
-            let mut former: libc::termios = std::mem::zeroed();
-            if libc::tcgetattr(terminal, &mut former) != 0 {
-                return None;
-            }
-            let mut raw = former;
-            raw.c_lflag &= !(libc::ECHO | libc::ICANON | libc::ISIG | libc::IEXTEN);
-            raw.c_cc[libc::VMIN] = 1;
-            raw.c_cc[libc::VTIME] = 0;
-            (libc::tcsetattr(terminal, libc::TCSAFLUSH, &raw) == 0).then(|| Self { terminal, former })
-        }
+impl<'t> RawTerminal<'t> {
+    fn enter(terminal: &'t File) -> Option<Self> {
+        let former = tcgetattr(terminal).ok()?;
+        let mut raw = former.clone();
+        raw.local_modes -= LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG | LocalModes::IEXTEN;
+        raw.special_codes[SpecialCodeIndex::VMIN] = 1;
+        raw.special_codes[SpecialCodeIndex::VTIME] = 0;
+        tcsetattr(terminal, OptionalActions::Flush, &raw).ok()?;
+        Some(Self { terminal, former })
     }
 }
 
-impl Drop for RawTerminal {
+impl Drop for RawTerminal<'_> {
     fn drop(&mut self) {
-        // SAFETY: `ask` closes the file after this.
-        unsafe { libc::tcsetattr(self.terminal, libc::TCSANOW, &self.former) };
+        let _ = tcsetattr(self.terminal, OptionalActions::Now, &self.former);
     }
 }

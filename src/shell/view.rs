@@ -65,14 +65,5 @@ impl View {
 
 /// Width of the terminal at standard output, in columns.
 fn terminal_width() -> usize {
-    // SAFETY: the structure is plain data for which zero is valid, and the call only writes to it.
-    let columns = unsafe {
-        let mut size: libc::winsize = std::mem::zeroed();
-        libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &mut size);
-        size.ws_col
-    };
-    match columns {
-        0 => 80,
-        columns => columns.into(),
-    }
+    terminal_size::terminal_size_of(stdout()).map_or(80, |(width, _)| width.0.into())
 }

@@ -3,10 +3,12 @@
 use super::{DirEntry, File, FileSystem, Lock, VolumeSpace};
 #[cfg(target_os = "linux")]
 use super::{Pages, VolumeSync};
+use rustix::io::retry_on_intr;
 use std::fs;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
+#[cfg(target_os = "linux")]
+use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,6 +37,10 @@ impl DiskFile {
             #[cfg(target_os = "linux")]
             direct: OnceLock::new(),
         })
+    }
+
+    fn grow_to(&self, len: u64) -> io::Result<()> {
+        if len > self.len()? { self.set_len(len) } else { Ok(()) }
     }
 
     /// Opens the file for direct I/O on first use. Uses the open file, because its name may belong to another file by
@@ -140,21 +146,15 @@ impl FileSystem for Disk {
         }
         let dir = fs::File::open(dir)?;
         // Only ext4: it is known to flush the device as well, and was measured.
-        if statfs(&dir)?.f_type != libc::EXT4_SUPER_MAGIC {
+        if rustix::fs::fstatfs(&dir)?.f_type != libc::EXT4_SUPER_MAGIC {
             return Ok(None);
         }
-        // SAFETY: a plain call on a descriptor that the closure keeps open.
-        Ok(Some(Box::new(move || check(unsafe { libc::syncfs(dir.as_raw_fd()) }))))
+        Ok(Some(Box::new(move || Ok(rustix::fs::syncfs(&dir)?))))
     }
 
     fn volume_space(&self, dir: &Path) -> io::Result<VolumeSpace> {
-        let path = std::ffi::CString::new(dir.as_os_str().as_bytes())?;
-        // SAFETY: statvfs is plain data, for which zeros are a value.
-        let mut stat: libc::statvfs = unsafe { std::mem::zeroed() };
-        // SAFETY: the path is NUL-terminated and the struct outlives the call.
-        check(unsafe { libc::statvfs(path.as_ptr(), &mut stat) })?;
-        #[allow(clippy::unnecessary_cast)] // the widths differ between systems
-        let bytes = |blocks: libc::fsblkcnt_t| (blocks as u64).saturating_mul(stat.f_frsize as u64);
+        let stat = rustix::fs::statvfs(dir)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(VolumeSpace {
             free: bytes(stat.f_bavail),
             size: bytes(stat.f_blocks),
@@ -178,18 +178,7 @@ impl File for DiskFile {
 
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
         let bufs = &bufs[..bufs.len().min(MAX_SLICES)];
-        let offset = to_off(offset)?;
-        loop {
-            // SAFETY: IoSlice has the layout of iovec; the buffers are borrowed for the whole call.
-            let n = unsafe { libc::pwritev(self.file.as_raw_fd(), bufs.as_ptr().cast(), bufs.len() as i32, offset) };
-            if n >= 0 {
-                return Ok(n as usize);
-            }
-            let error = io::Error::last_os_error();
-            if error.kind() != io::ErrorKind::Interrupted {
-                return Err(error);
-            }
-        }
+        Ok(retry_on_intr(|| rustix::io::pwritev(&self.file, bufs, offset))?)
     }
 
     #[cfg(target_os = "linux")]
@@ -215,21 +204,17 @@ impl File for DiskFile {
 
     #[cfg(target_os = "linux")]
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        let (offset, len) = (to_off(offset)?, to_off(len)?);
-        loop {
-            // SAFETY: a plain call on an open descriptor.
-            match unsafe { libc::posix_fallocate(self.file.as_raw_fd(), offset, len) } {
-                0 => return Ok(()),
-                libc::EINTR => {}
-                code => return Err(io::Error::from_raw_os_error(code)),
-            }
+        let mode = rustix::fs::FallocateFlags::empty();
+        match retry_on_intr(|| rustix::fs::fallocate(&self.file, mode, offset, len)) {
+            // Without support, the space is taken when it is written.
+            Err(rustix::io::Errno::OPNOTSUPP) => self.grow_to(offset.saturating_add(len)),
+            allocated => Ok(allocated?),
         }
     }
 
     #[cfg(not(target_os = "linux"))]
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        let end = offset.saturating_add(len);
-        if end > self.len()? { self.set_len(end) } else { Ok(()) }
+        self.grow_to(offset.saturating_add(len))
     }
 
     fn allocated(&self) -> io::Result<u64> {
@@ -238,37 +223,33 @@ impl File for DiskFile {
 
     #[cfg(target_os = "linux")]
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
-        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        // SAFETY: a plain call on an open descriptor.
-        match check(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, to_off(offset)?, to_off(len)?) }) {
-            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
-            punched => punched,
+        let mode = rustix::fs::FallocateFlags::PUNCH_HOLE | rustix::fs::FallocateFlags::KEEP_SIZE;
+        match rustix::fs::fallocate(&self.file, mode, offset, len) {
+            Err(rustix::io::Errno::OPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
+            punched => Ok(punched?),
         }
     }
 
     #[cfg(target_os = "linux")]
     fn evict(&self) -> bool {
         // The files of tmpfs exist in the page cache only.
-        if statfs(&self.file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC) {
+        if rustix::fs::fstatfs(&self.file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC) {
             return true;
         }
-        let (fd, len) = (self.file.as_raw_fd(), self.len().unwrap_or(0) as usize);
-        let mut cached = vec![0u8; len.div_ceil(super::PAGE)];
-        // SAFETY: the mapping is new, never accessed, and removed again. `cached` has a byte for each of its pages.
-        unsafe {
-            libc::posix_fadvise(fd, 0, 0, libc::POSIX_FADV_DONTNEED);
-            let mapping = libc::mmap(std::ptr::null_mut(), len, libc::PROT_NONE, libc::MAP_SHARED, fd, 0);
-            if mapping != libc::MAP_FAILED {
-                libc::mincore(mapping, len, cached.as_mut_ptr());
-                libc::munmap(mapping, len);
-            }
-        }
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+        // SAFETY: the mapping is never accessed.
+        let Ok(mapping) = (unsafe { memmap2::Mmap::map(&self.file) }) else {
+            return true;
+        };
+        let mut cached = vec![0u8; mapping.len().div_ceil(super::PAGE)];
+        // SAFETY: `cached` has a byte for each page of the mapping.
+        unsafe { libc::mincore(mapping.as_ptr().cast_mut().cast(), mapping.len(), cached.as_mut_ptr()) };
         cached.iter().all(|page| page & 1 == 0)
     }
 
     fn write_back(&self, offset: u64, len: u64) {
         #[cfg(target_os = "linux")]
-        if let (Ok(offset), Ok(len)) = (to_off(offset), to_off(len)) {
+        if let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) {
             // SAFETY: a plain call on an open descriptor; an error only means that the hint was not taken.
             unsafe { libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
         }
@@ -278,35 +259,20 @@ impl File for DiskFile {
 
     #[cfg(target_os = "linux")]
     fn is_cached(&self, offset: u64, len: u64) -> bool {
-        let Ok(last) = to_off(offset.saturating_add(len.max(1)) - 1) else {
-            return true;
-        };
-        let mut byte = [0u8; 1];
-        let into = libc::iovec {
-            iov_base: byte.as_mut_ptr().cast(),
-            iov_len: 1,
-        };
-        // SAFETY: one vector of one byte that outlives the call. Called by number, because not every libc has a
-        // wrapper.
-        let n = unsafe {
-            let (low, high) = (last as libc::c_long, 0 as libc::c_long);
-            libc::syscall(
-                libc::SYS_preadv2,
-                self.file.as_raw_fd(),
-                &into,
-                1,
-                low,
-                high,
-                libc::RWF_NOWAIT,
-            )
-        };
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        let (last, byte) = (offset.saturating_add(len.max(1)) - 1, &mut [0]);
         // On any other error the file system can't tell.
-        n >= 0 || io::Error::last_os_error().raw_os_error() != Some(libc::EAGAIN)
+        preadv2(
+            &self.file,
+            &mut [io::IoSliceMut::new(byte)],
+            last,
+            ReadWriteFlags::NOWAIT,
+        ) != Err(Errno::AGAIN)
     }
 
     #[cfg(target_os = "linux")]
     fn preload(&self, offset: u64, len: u64) {
-        if let (Ok(at), Ok(size)) = (to_off(offset), usize::try_from(len)) {
+        if let (Ok(at), Ok(size)) = (offset.try_into(), len.try_into()) {
             // SAFETY: a plain call on an open descriptor; an error only means that the hint was not taken.
             unsafe { libc::readahead(self.file.as_raw_fd(), at, size) };
         }
@@ -314,29 +280,8 @@ impl File for DiskFile {
         let _ = self.read_at(&mut [0], offset.saturating_add(len.max(1)) - 1);
     }
 
-    fn raw_fd(&self) -> Option<RawFd> {
-        Some(self.file.as_raw_fd())
-    }
-}
-
-#[cfg(target_os = "linux")]
-fn statfs(file: &fs::File) -> io::Result<libc::statfs> {
-    // SAFETY: statfs is plain data, for which zeros are a value.
-    let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
-    // SAFETY: an open descriptor, and the struct outlives the call.
-    check(unsafe { libc::fstatfs(file.as_raw_fd(), &mut stat) })?;
-    Ok(stat)
-}
-
-fn to_off(n: u64) -> io::Result<libc::off_t> {
-    libc::off_t::try_from(n).map_err(|_| io::ErrorKind::InvalidInput.into())
-}
-
-fn check(code: libc::c_int) -> io::Result<()> {
-    if code == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.file.as_fd())
     }
 }
 

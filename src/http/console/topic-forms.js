@@ -73,7 +73,7 @@ export function alterTopic(topic, info, done) {
         pattern: DURATION },
       { name: "retain_bytes", label: "Keep at most, in bytes for each partition", type: "number", min: 1,
         value: String(info.retain_bytes ?? ""), placeholder: "no limit" },
-      { name: "max_bytes", label: "Largest message, in bytes", type: "number", min: 1,
+      { name: "max_bytes", label: "Message size limit, in bytes", type: "number", min: 1,
         value: String(info.max_bytes ?? "") },
     ],
     script({ partitions, compact, retain, retain_bytes: bytes, max_bytes: most }) {

@@ -63,7 +63,7 @@ function overall({ info, samples }) {
     ["Written", grown.some((one) => one !== undefined) ? `${rate(grown.reduce((a, b) => a + (b ?? 0), 0))}/s` : "–"],
     ["Size", bytes(sum((one) => one.bytes))], ["Partitions", info.partitions],
     ["Kept", [kept(info), info.retain_bytes && `, at most ${bytes(info.retain_bytes)} each`]],
-    ["Largest message", bytes(info.max_bytes)]);
+    ["Message size limit", bytes(info.max_bytes)]);
 }
 
 function partitions(view, which, { info, samples }) {
