@@ -10,10 +10,10 @@ mod tls;
 pub use limits::Limits;
 pub use tls::{Certs, Tls};
 
-use crate::auth::MAX_PASSWORD;
-use crate::identifier::is_word;
 use anyhow::{anyhow, bail, ensure};
+use auth::MAX_PASSWORD;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use cluster::catalog::identifier::is_word;
 use cluster::catalog::{ObjectKind, check_name};
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -12,24 +12,7 @@
 //!       log      cluster         partition logs | ranges, write-ahead log, catalog, file-system seam
 //! ```
 //!
-//! Only [`node`] connects the modules. docs/architecture.md has an overview.
+//! Each of these is a crate in a folder of `src`. Only [`node`] connects them. docs/architecture.md has an overview.
 
-pub mod auth;
-pub mod broker;
 pub mod config;
-pub mod connections;
-pub mod descriptors;
-pub mod groups;
-pub mod http;
-pub mod identifier;
-pub mod kafka;
-pub mod log;
-pub mod metrics;
-pub mod names;
 pub mod node;
-pub mod ql;
-pub mod rate_limited_log;
-pub mod record;
-pub mod resp;
-pub mod shell;
-pub mod tls;

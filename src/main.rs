@@ -2,13 +2,13 @@
 
 use anyhow::anyhow;
 use clap::error::ErrorKind;
+use shell::{Remote, ScriptTarget, Shell};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use tessaridb::config::{self, Config, Connect, LogFormat, Status, Task};
 use tessaridb::node;
-use tessaridb::shell::{self, Remote, ScriptTarget, Shell};
-use tessaridb::tls::issue;
+use tls::issue;
 use tracing_subscriber::EnvFilter;
 
 #[global_allocator]

@@ -19,6 +19,7 @@ mod bootstrap;
 mod check;
 mod cluster_metrics;
 mod collector;
+pub mod descriptors;
 mod folder;
 mod folder_scrub;
 mod give_up;
@@ -41,14 +42,10 @@ pub use give_up::give_up;
 pub use recover::recover;
 pub use script::shell;
 
-use crate::auth::{Auth, AuthConfig};
-use crate::broker::{Broker, BrokerParts, LiveMembers, admit};
 use crate::config::Config;
-use crate::groups::Coordinator;
-use crate::http;
-use crate::log::Logs;
-use crate::ql::exec::{Engine, Settings};
 use anyhow::Context;
+use auth::{Auth, AuthConfig};
+use broker::{Broker, BrokerParts, LiveMembers, admit};
 use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogMachine, CatalogReply};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs;
@@ -58,10 +55,13 @@ use cluster::meta::MetaStore;
 use cluster::peer::SUPPORTED_STORE_VERSION;
 use cluster::raft::{ProposeError, Range, RangeHost, Start};
 use cluster::routes::Routes;
+use consumer_groups::Coordinator;
 use folder::{Folder, identify};
 use folder_scrub::{FolderDamage, FolderScrubber};
 use load::LoadMeter;
+use partition_log::Logs;
 use peering::{ClusterLinks, PeerPort, Peering};
+use ql::exec::{Engine, Settings};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -109,14 +109,14 @@ struct Node {
 impl Node {
     /// Opens the store at `config.path` without any network port.
     async fn open(config: &Config) -> anyhow::Result<Self> {
-        Self::open_with_peers(config, None, &http::NotReadyReason::default()).await
+        Self::open_with_peers(config, None, &http_api::NotReadyReason::default()).await
     }
 
     /// Like [`Self::open`], but connects to the other members if `port` is given. `reason` says what it waits for.
     async fn open_with_peers(
         config: &Config,
         port: Option<PeerPort>,
-        reason: &http::NotReadyReason,
+        reason: &http_api::NotReadyReason,
     ) -> anyhow::Result<Self> {
         let Folder { files, dir, lock } = Folder::claim(config)?;
         // First finish an interrupted adoption.
@@ -275,7 +275,7 @@ fn runtime() -> io::Result<tokio::runtime::Runtime> {
 
 /// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
 /// get outdated topics, addresses and rights.
-async fn catch_up(catalog: &Catalog, id: NodeId, reason: &http::NotReadyReason) -> anyhow::Result<()> {
+async fn catch_up(catalog: &Catalog, id: NodeId, reason: &http_api::NotReadyReason) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {
         // Joining again changes nothing. Once this command is applied here, so is everything before it.
@@ -334,7 +334,7 @@ async fn join(
     system: &Range,
     id: NodeId,
     adopted: bool,
-    reason: &http::NotReadyReason,
+    reason: &http_api::NotReadyReason,
 ) -> anyhow::Result<BrokerId> {
     let mut changed = catalog.changed();
     let mut leadership = system.leadership();

@@ -11,6 +11,7 @@ mod cleanup;
 mod command;
 mod error;
 mod handle;
+pub mod identifier;
 mod lag;
 mod machine;
 mod model;

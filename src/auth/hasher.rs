@@ -126,7 +126,7 @@ pub(super) mod tests {
     use std::sync::mpsc;
 
     /// Occupies a thread until the result is dropped.
-    pub(in crate::auth) async fn occupy(hasher: &Hasher) -> mpsc::Sender<()> {
+    pub(crate) async fn occupy(hasher: &Hasher) -> mpsc::Sender<()> {
         let (held, released) = mpsc::channel();
         let (begun, has_begun) = oneshot::channel();
         let hold = move || {

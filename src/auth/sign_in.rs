@@ -8,12 +8,12 @@ use super::principal::{Caller, Origin, Principal, Subject, Surface};
 use super::queue::{ClientClass, SignInClient};
 use super::sessions::Sessions;
 use super::verified::VerifiedPasswords;
-use crate::identifier::Identifier;
-use crate::metrics::AuthMetrics;
+use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
     Catalog, CatalogCommand, CatalogFailure, CatalogLags, CatalogState, MAX_NAME, PasswordHash, Role, ScopeName, User,
 };
 use cluster::raft::ProposeError;
+use metrics::AuthMetrics;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use super::{AppendBatch, AppendError, Appended, Broker};
-use crate::metrics::{InProgress, Timer};
-use crate::record::{Restamped, TimestampType, restamp_time};
 use bytes::Bytes;
 use cluster::ids::RangeId;
 use cluster::machine::Payload;
 use cluster::raft::ProposeError;
+use metrics::{InProgress, Timer};
+use record::{Restamped, TimestampType, restamp_time};
 use smallvec::SmallVec;
 use std::future::Future;
 use std::sync::atomic::AtomicU64;

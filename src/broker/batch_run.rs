@@ -2,11 +2,11 @@
 
 use super::read::storage;
 use super::{AccessError, Broker, PartitionOffsets};
-use crate::log::{Offset, ReadError};
-use crate::record::{BatchHeader, TimestampType, split_batches};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
+use partition_log::{Offset, ReadError};
+use record::{BatchHeader, TimestampType, split_batches};
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -20,11 +20,11 @@ use super::command::RangeCommand;
 use super::encoding::{BinaryValue, Malformed, decode, get_bytes, put_bytes};
 use super::positions::{Positions, Reader};
 use super::producers::ProducerTable;
-use crate::log::{LogCheckpoint, Logs, Offset};
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::meta::{Change, MetaError, MetaStore};
 use cluster::raft::RangeHost;
+use partition_log::{LogCheckpoint, Logs, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use tokio_util::sync::CancellationToken;
@@ -156,7 +156,7 @@ pub fn forget_range(meta: &MetaStore, range: RangeId) -> Result<Vec<PartitionId>
     Ok(partitions)
 }
 
-/// The checkpoints of all partition logs of the node, for [`Logs::open`](crate::log::Logs::open). Read them before any
+/// The checkpoints of all partition logs of the node, for [`Logs::open`](partition_log::Logs::open). Read them before any
 /// machine is created.
 pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoint)>, MetaError> {
     let rows = meta.scan(LOGS, &[])?.into_iter();

@@ -31,9 +31,9 @@
 
 use super::PositionChange;
 use super::encoding::{BinaryValue, Malformed, finish, get_rest, structs};
-use crate::log::Offset;
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
+use partition_log::Offset;
 
 const APPEND: u8 = 1;
 const TRIM_LOG_START: u8 = 2;

@@ -57,15 +57,15 @@ numbers!(u8 i16 i32 u32 i64 u64);
 /// Implements [`BinaryValue`] for structs: the named fields, in this order.
 macro_rules! structs {
     ($($name:ty { $($field:tt: $kind:ty),* })*) => {$(
-        impl $crate::broker::encoding::BinaryValue for $name {
-            const MIN_LEN: usize = 0 $(+ <$kind as $crate::broker::encoding::BinaryValue>::MIN_LEN)*;
+        impl $crate::encoding::BinaryValue for $name {
+            const MIN_LEN: usize = 0 $(+ <$kind as $crate::encoding::BinaryValue>::MIN_LEN)*;
 
             fn put(&self, out: &mut Vec<u8>) {
                 $(self.$field.put(out);)*
             }
 
-            fn get(input: &mut &[u8]) -> Result<Self, $crate::broker::encoding::Malformed> {
-                Ok(Self { $($field: $crate::broker::encoding::BinaryValue::get(input)?),* })
+            fn get(input: &mut &[u8]) -> Result<Self, $crate::encoding::Malformed> {
+                Ok(Self { $($field: $crate::encoding::BinaryValue::get(input)?),* })
             }
         }
     )*};

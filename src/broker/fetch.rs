@@ -1,8 +1,8 @@
 //! Fetch: what a partition's leader answers to clients that follow its log.
 
 use super::{AccessError, Broker, DiskAccess, PartitionOffsets};
-use crate::log::{Offset, Slice};
 use cluster::catalog::Topic;
+use partition_log::{Offset, Slice};
 
 /// The parameters of a fetch from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

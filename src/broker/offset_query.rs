@@ -1,8 +1,8 @@
 //! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader.
 
 use super::{AccessError, Broker, PartitionOffsets};
-use crate::log::Offset;
 use cluster::catalog::Topic;
+use partition_log::Offset;
 use std::sync::Arc;
 
 /// What to find.

@@ -24,7 +24,7 @@
 //! table. The machine bounds the number of producers over all tables of its range, and evicts the least recent ones.
 
 use super::encoding::{BinaryValue, Malformed, structs};
-use crate::log::Offset;
+use partition_log::Offset;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
 

@@ -3,7 +3,6 @@
 use super::command::RangeCommand;
 use super::machine::{MachineParts, PartitionMachine, RangeView};
 use super::{Broker, checkpoint};
-use crate::log::{LogHealth, Logs};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, CatalogState, Topic};
@@ -14,6 +13,7 @@ use cluster::meta::MetaError;
 use cluster::raft::{Leadership, ProposeError, Range};
 use futures::TryFutureExt;
 use parking_lot::Mutex;
+use partition_log::{LogHealth, Logs};
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;

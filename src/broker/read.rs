@@ -1,12 +1,12 @@
 //! Reads stored bytes and a partition's offsets, and finds offsets by timestamp and epoch.
 
 use super::{AccessError, Broker, DiskAccess, PartitionOffsets};
-use crate::log::{Offset, PartitionLog, ReadError, Slice};
-use crate::record::{BatchHeader, BatchLimits, find_by_timestamp};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use cluster::planted::{self, Bug};
+use partition_log::{Offset, PartitionLog, ReadError, Slice};
+use record::{BatchHeader, BatchLimits, find_by_timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -3,13 +3,13 @@
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::{GroupMetadata, Positions, Reader};
 use super::{Broker, Position, PositionChange, PositionError, StoredPosition};
-use crate::log::Offset;
 use cluster::catalog::Topic;
 use cluster::ids::{NamespaceId, PartitionId, RangeId, TopicId};
 use cluster::machine::Payload;
 use cluster::peer::proto::{PositionQuery, PositionRow};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
+use partition_log::Offset;
 use std::collections::BTreeSet;
 
 impl Broker {

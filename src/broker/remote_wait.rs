@@ -1,10 +1,10 @@
 //! Waits for records in partitions that other members lead. [`Broker::subscribe`] does the same for those led here.
 
 use super::{Broker, FetchFrom, RemoteFetchPart, RemoteFetchRequest};
-use crate::log::Offset;
 use cluster::catalog::Topic;
 use cluster::ids::{NodeId, PartitionId};
 use futures::future::{BoxFuture, FutureExt, select_all};
+use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,12 +3,12 @@
 use super::Broker;
 use super::ranges::LocalRange;
 use super::snapshot::CHUNK_BYTES;
-use crate::log::{Logs, Offset, PartitionLog, Repair, RepairStart};
 use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, TopicId};
 use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
 use cluster::planted::{self, Bug};
 use cluster::threads;
+use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart};
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 
 use super::Broker;
 use super::ranges::partitions_of;
-use crate::log::{Logs, Offset, PartitionLog};
 use cluster::catalog::CatalogState;
 use cluster::ids::{PartitionId, RangeId};
+use partition_log::{Logs, Offset, PartitionLog};
 use std::sync::{Arc, Weak};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;

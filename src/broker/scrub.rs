@@ -2,10 +2,10 @@
 //! can still repair it.
 
 use super::Broker;
-use crate::log::{Logs, PartitionLog};
-use crate::metrics::BrokerMetrics;
 use cluster::planted::{self, Bug};
 use cluster::threads;
+use metrics::BrokerMetrics;
+use partition_log::{Logs, PartitionLog};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -11,10 +11,10 @@
 use super::checkpoint::save_fetched_logs;
 use super::encoding::{BinaryValue, Malformed, decode};
 use super::machine::{MachineParts, RangeView};
-use crate::log::{LogCheckpoint, Logs, Offset, PartitionLog};
 use bytes::Bytes;
 use cluster::ids::PartitionId;
 use cluster::machine::{BulkFetcher, BulkSource};
+use partition_log::{LogCheckpoint, Logs, Offset, PartitionLog};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

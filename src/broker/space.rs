@@ -5,7 +5,7 @@
 //! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
 
 use super::{Broker, OffsetQuery, PartitionQuery};
-use crate::log::Offset;
+use partition_log::Offset;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 

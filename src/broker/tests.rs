@@ -3,13 +3,11 @@
 mod broker;
 mod commands;
 mod machine;
-pub(crate) mod member;
 mod members;
 mod positions;
 mod producer_bound;
 mod producers;
 mod remote;
-pub(crate) mod replicated;
-pub(crate) mod spread;
 mod stalled;
-pub(crate) mod store;
+
+use crate::testing::{member, replicated, store};

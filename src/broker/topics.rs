@@ -2,10 +2,10 @@
 
 use super::command::{RangeAnswer, RangeCommand};
 use super::{AccessError, Broker, DeleteError, OffsetQuery};
-use crate::log::Offset;
 use cluster::catalog::{CatalogCommand, CatalogFailure, CatalogReply, Requester, Topic};
 use cluster::ids::{PartitionId, RangeId, TopicId};
 use cluster::raft::ProposeError;
+use partition_log::Offset;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -97,7 +97,6 @@ impl Wakeups {
         done
     }
 
-    #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }

@@ -9,8 +9,8 @@
 //! Consumers near the end of the log read from memory and stay on their worker.
 
 use super::Broker;
-use crate::log::Offset;
 use cluster::ids::PartitionId;
+use partition_log::Offset;
 
 /// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
 pub(super) const MAX_COLD_READS: usize = 32;

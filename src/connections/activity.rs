@@ -3,13 +3,13 @@
 
 use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
 use super::memory::MemoryPressure;
-use crate::metrics::CloseReason;
+use metrics::CloseReason;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Times are milliseconds since the connection was accepted, plus one; 0 means that nothing is pending.
-pub(crate) struct ConnectionActivity {
+pub struct ConnectionActivity {
     made: Instant,
     admitted: AtomicBool,
     frame: AtomicU64,
@@ -30,7 +30,7 @@ pub(crate) struct ConnectionActivity {
 
 impl ConnectionActivity {
     /// `admitted`: the client need not sign in.
-    pub(crate) fn new(admitted: bool) -> Self {
+    pub fn new(admitted: bool) -> Self {
         Self {
             made: Instant::now(),
             admitted: AtomicBool::new(admitted),
@@ -61,16 +61,17 @@ impl ConnectionActivity {
     }
 
     /// The client has completed the TLS handshake and the sign-in, if the port wants them.
-    pub(crate) fn admit(&self) {
+    pub fn admit(&self) {
         self.admitted.store(true, Relaxed);
     }
 
-    pub(crate) fn is_admitted(&self) -> bool {
+    /// Whether the client has signed in, or need not.
+    pub fn is_admitted(&self) -> bool {
         self.admitted.load(Relaxed)
     }
 
     /// A frame has begun or goes on: the stall timeout starts again.
-    pub(crate) fn frame_progress(&self) {
+    pub fn frame_progress(&self) {
         let now = self.now();
         if self.frame.load(Relaxed) == 0 {
             self.arriving.store(now, Relaxed);
@@ -79,7 +80,8 @@ impl ConnectionActivity {
         self.frame.store(now, Relaxed);
     }
 
-    pub(crate) fn received(&self, bytes: usize) {
+    /// Counts bytes that have arrived.
+    pub fn received(&self, bytes: usize) {
         // Only one task writes these counters.
         let add = |counter: &AtomicU64| counter.store(counter.load(Relaxed) + bytes as u64, Relaxed);
         add(&self.arrived);
@@ -87,70 +89,73 @@ impl ConnectionActivity {
     }
 
     /// The incomplete frame has this length and takes shared memory; 0: no frame does.
-    pub(crate) fn set_frame_length(&self, bytes: usize) {
+    pub fn set_frame_length(&self, bytes: usize) {
         self.frame_length_since.store(self.now(), Relaxed);
         self.frame_length.store(bytes as u64, Relaxed);
     }
 
     /// Length and age of the incomplete frame; length 0 if none takes shared memory.
-    pub(crate) fn frame_length(&self) -> (u64, Duration) {
+    pub fn frame_length(&self) -> (u64, Duration) {
         (self.frame_length.load(Relaxed), self.since(&self.frame_length_since))
     }
 
     /// Between two frames, or waiting for memory. The client is not at fault, so no timeout runs.
-    pub(crate) fn frame_paused(&self) {
+    pub fn frame_paused(&self) {
         self.frame.store(0, Relaxed);
     }
 
     /// The next write holds this many bytes of the shared response memory.
-    pub(crate) fn set_write_memory(&self, bytes: usize) {
+    pub fn set_write_memory(&self, bytes: usize) {
         self.write_memory.store(bytes, Relaxed);
     }
 
     /// A write has begun or goes on: the stall timeout starts again.
-    pub(crate) fn write_progress(&self) {
+    pub fn write_progress(&self) {
         self.write.store(self.now(), Relaxed);
     }
 
     /// The socket takes nothing now: the stall timeout goes on.
-    pub(crate) fn write_blocked(&self) {
+    pub fn write_blocked(&self) {
         if self.write.load(Relaxed) == 0 {
             self.write_progress();
         }
     }
 
-    pub(crate) fn sent(&self, bytes: usize) {
+    /// Counts bytes that were written.
+    pub fn sent(&self, bytes: usize) {
         self.bytes_out
             .store(self.bytes_out.load(Relaxed) + bytes as u64, Relaxed);
     }
 
-    pub(crate) fn write_done(&self) {
+    /// Reports that a response is written completely.
+    pub fn write_done(&self) {
         self.write.store(0, Relaxed);
         self.write_memory.store(0, Relaxed);
     }
 
     /// A request has arrived.
-    pub(crate) fn opened(&self) {
+    pub fn opened(&self) {
         self.open.fetch_add(1, Relaxed);
     }
 
     /// A request has been answered.
-    pub(crate) fn closed(&self) {
+    pub fn closed(&self) {
         self.open.fetch_sub(1, Relaxed);
         self.request.store(self.now(), Relaxed);
     }
 
     /// Number of unanswered requests.
-    pub(crate) fn open(&self) -> usize {
+    pub fn open(&self) -> usize {
         self.open.load(Relaxed)
     }
 
-    pub(crate) fn bytes(&self) -> (u64, u64) {
+    /// The bytes received and sent so far.
+    pub fn bytes(&self) -> (u64, u64) {
         (self.bytes_in.load(Relaxed), self.bytes_out.load(Relaxed))
     }
 
     /// The timeout that the connection has exceeded, if any.
-    pub(crate) fn expired_timeout(&self, limits: &PortLimits, pressure: MemoryPressure) -> Option<CloseReason> {
+    pub fn expired_timeout(&self, limits: &PortLimits, pressure: MemoryPressure) -> Option<CloseReason> {
         let is_idle = self.open() == 0;
         let read_time = match pressure.responses && self.write_memory.load(Relaxed) > 0 {
             true => READ_PERIOD.min(limits.stall),

@@ -9,13 +9,13 @@ const MOST: usize = 256;
 
 /// The denials logged for one connection.
 #[derive(Debug, Default)]
-pub(crate) struct DenialLog {
+pub struct DenialLog {
     logged: Mutex<HashSet<(i16, String)>>,
 }
 
 impl DenialLog {
     /// Calls `log` if the denial of `request` (a request type of the port) on `what` is new.
-    pub(crate) fn log_once(&self, request: i16, what: &str, log: impl FnOnce()) {
+    pub fn log_once(&self, request: i16, what: &str, log: impl FnOnce()) {
         {
             let mut known = self.logged.lock();
             if known.len() >= MOST || !known.insert((request, what.to_owned())) {

@@ -4,7 +4,7 @@ use super::memory::MemoryBudget;
 use std::time::Duration;
 
 /// While requests wait for memory, an incomplete one must arrive at `MIN_RATE` bytes a second after this time.
-pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(2);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(2);
 pub(super) const MIN_RATE: u64 = 32 << 10;
 /// While responses wait for memory, a client must read something of its response in each such period.
 pub(super) const READ_PERIOD: Duration = Duration::from_secs(5);

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 #[derive(Clone)]
 pub struct MemoryBudget {
     /// For incomplete requests.
-    pub(crate) arriving: Arc<BytePool>,
+    pub arriving: Arc<BytePool>,
     /// For complete requests.
-    pub(crate) memory: Arc<BytePool>,
+    pub memory: Arc<BytePool>,
     /// For responses, as far as their records are in memory.
-    pub(crate) answers: Arc<ResponseMemory>,
+    pub answers: Arc<ResponseMemory>,
 }
 
 impl MemoryBudget {
@@ -54,7 +54,7 @@ impl MemoryBudget {
 
 /// Whether incomplete requests or responses wait for memory. Slow clients that hold some are then closed sooner.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct MemoryPressure {
+pub struct MemoryPressure {
     pub requests: bool,
     pub responses: bool,
 }
@@ -67,7 +67,7 @@ pub(crate) struct MemoryPressure {
 /// ```text
 ///   bytes held <= budget + largest frame
 /// ```
-pub(crate) struct BytePool {
+pub struct BytePool {
     budget: usize,
     free: Arc<Semaphore>,
     beyond: Arc<Semaphore>,
@@ -84,7 +84,7 @@ struct Waiters {
 
 /// Permits for bytes. Dropping it returns them.
 #[derive(Default)]
-pub(crate) struct BytePermit {
+pub struct BytePermit {
     bytes: usize,
     permits: Option<OwnedSemaphorePermit>,
     /// Held by the one that exceeds the budget. `permits` has fewer than `bytes` then.
@@ -92,7 +92,8 @@ pub(crate) struct BytePermit {
 }
 
 impl BytePool {
-    pub(crate) fn new(budget: usize) -> Self {
+    /// A pool of `budget` bytes.
+    pub fn new(budget: usize) -> Self {
         Self {
             budget,
             free: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
@@ -101,7 +102,8 @@ impl BytePool {
         }
     }
 
-    pub(crate) fn budget(&self) -> usize {
+    /// The size of the pool, in bytes.
+    pub fn budget(&self) -> usize {
         self.budget
     }
 
@@ -111,17 +113,18 @@ impl BytePool {
     }
 
     /// True if at least half of it is free.
-    pub(crate) fn is_half_free(&self) -> bool {
+    pub fn is_half_free(&self) -> bool {
         self.free.available_permits() >= self.budget / 2
     }
 
-    pub(crate) fn longest_wait(&self) -> Option<Duration> {
+    /// How long the oldest request has waited; `None` if none waits.
+    pub fn longest_wait(&self) -> Option<Duration> {
         let waiting = self.waiting.lock();
         waiting.since.first_key_value().map(|(_, since)| since.elapsed())
     }
 
     /// Takes `bytes` if they are free now.
-    pub(crate) fn try_take(&self, bytes: usize) -> Option<BytePermit> {
+    pub fn try_take(&self, bytes: usize) -> Option<BytePermit> {
         let count = u32::try_from(bytes).ok()?;
         let Ok(permits) = self.free.clone().try_acquire_many_owned(count) else {
             self.waiting.lock().refused = Some(Instant::now());
@@ -135,18 +138,18 @@ impl BytePool {
     }
 
     /// True if a task waits for bytes, or `try_take` failed within the grace period.
-    pub(crate) fn is_contended(&self) -> bool {
+    pub fn is_contended(&self) -> bool {
         let waiting = self.waiting.lock();
         !waiting.since.is_empty() || waiting.refused.is_some_and(|at| at.elapsed() < GRACE_PERIOD)
     }
 
-    #[cfg(test)]
-    pub(crate) fn free(&self) -> usize {
+    /// The bytes that no permit holds.
+    pub fn free(&self) -> usize {
         self.free.available_permits()
     }
 
     /// Adds `bytes` to `held`. Waits while too many are in use.
-    pub(crate) async fn grow(&self, held: &mut BytePermit, bytes: usize) {
+    pub async fn grow(&self, held: &mut BytePermit, bytes: usize) {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
         if held.beyond.is_some() {
             // It needs no more permits.
@@ -187,7 +190,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl BytePermit {
-    pub(crate) fn absorb(mut self, other: Self) -> Self {
+    /// Combines two permits of one pool.
+    pub fn absorb(mut self, other: Self) -> Self {
         if let Some(more) = other.permits {
             self.add(more);
         }
@@ -196,12 +200,13 @@ impl BytePermit {
         self
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    /// The bytes that it holds.
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns what exceeds `bytes`.
-    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+    pub fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
         let within = self.permits.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         if within >= bytes {

@@ -4,8 +4,7 @@ use super::activity::ConnectionActivity;
 use super::limits::PortLimits;
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
-use crate::metrics::{CloseReason, Collector, PortMetrics};
-use crate::tls::{self, AcceptError, Acceptor, ClientStream};
+use metrics::{CloseReason, Collector, PortMetrics};
 use prometheus_client::registry::Registry;
 use socket2::{SockRef, TcpKeepalive};
 use std::fmt::Display;
@@ -14,6 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tls::{AcceptError, Acceptor, ClientStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -25,10 +25,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns bytes received and sent.
-pub(crate) type TrafficMeter = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
+pub type TrafficMeter = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
 
 /// The protocol of a port and the state that its connections share.
-pub(crate) trait Protocol: Send + Sync + 'static {
+pub trait Protocol: Send + Sync + 'static {
     /// Name of a connection in the log.
     const CONNECTION: &'static str;
     /// Response to a connection beyond a limit; empty if the protocol has none.
@@ -36,6 +36,7 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     /// Response to a client without TLS on a port with TLS; empty if the protocol has none.
     const NEEDS_TLS: &'static [u8] = b"";
 
+    /// Why a connection has ended.
     type ConnectionEnd: Display + Send;
 
     /// True if clients need not sign in.
@@ -58,12 +59,12 @@ pub(crate) trait Protocol: Send + Sync + 'static {
 }
 
 /// A running port. Dropping it closes the port and its connections.
-pub(crate) struct Port<P: Protocol> {
-    pub(crate) shared: Arc<P>,
+pub struct Port<P: Protocol> {
+    /// The state that all its connections share.
+    pub shared: Arc<P>,
     listener: Arc<Listener<P>>,
     accepting: JoinHandle<()>,
-    #[cfg(test)]
-    address: SocketAddr,
+    address: Option<SocketAddr>,
 }
 
 struct Listener<P> {
@@ -76,7 +77,7 @@ struct Listener<P> {
 
 impl<P: Protocol> Port<P> {
     /// Serves the connections that `listener` accepts and `acceptor` opens. Needs a tokio runtime.
-    pub(crate) fn open(listener: TcpListener, acceptor: Acceptor, shared: Arc<P>, limits: PortLimits) -> Self {
+    pub fn open(listener: TcpListener, acceptor: Acceptor, shared: Arc<P>, limits: PortLimits) -> Self {
         let state = Arc::new(Listener {
             protocol: shared.clone(),
             acceptor,
@@ -86,31 +87,33 @@ impl<P: Protocol> Port<P> {
         });
         Self {
             shared,
-            #[cfg(test)]
-            address: listener.local_addr().unwrap(),
+            address: listener.local_addr().ok(),
             accepting: tokio::spawn(state.clone().accept_all(listener)),
             listener: state,
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn local_addr(&self) -> SocketAddr {
-        self.address
+    /// The address at which it listens.
+    ///
+    /// # Panics
+    /// If the system could not tell it.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.address.expect("a listener has an address")
     }
 
-    #[cfg(test)]
-    pub(crate) fn connections(&self) -> usize {
+    /// The number of open connections.
+    pub fn connections(&self) -> usize {
         self.listener.registry.metrics().connections.get() as usize
     }
 
     /// A function that returns the port's metrics with their present values.
-    pub(crate) fn metrics(&self) -> impl Fn() -> PortMetrics + Send + Sync + 'static + use<P> {
+    pub fn metrics(&self) -> impl Fn() -> PortMetrics + Send + Sync + 'static + use<P> {
         let connections = self.listener.registry.clone();
         move || connections.metrics().clone()
     }
 
     /// Registers the connection metrics and those that `register` adds. The port's name is the prefix of all of them.
-    pub(crate) fn collector_with(
+    pub fn collector_with(
         &self,
         name: &'static str,
         register: impl Fn(&mut Registry) + Send + Sync + 'static,
@@ -124,14 +127,14 @@ impl<P: Protocol> Port<P> {
     }
 
     /// Measures the bytes received and sent since the start.
-    pub(crate) fn traffic(&self) -> TrafficMeter {
+    pub fn traffic(&self) -> TrafficMeter {
         let connections = self.listener.registry.clone();
         Box::new(move || connections.traffic())
     }
 
     /// Stops accepting, lets requests in progress finish, and closes the connections that take longer than
     /// [`PortLimits::drain`].
-    pub(crate) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         self.accepting.abort();
         // The listener is closed once the task has ended.
         let _ = (&mut self.accepting).await;

@@ -2,8 +2,8 @@
 
 use super::activity::ConnectionActivity;
 use super::limits::{GRACE_PERIOD, PortLimits};
-use crate::metrics::{CloseReason, PortMetrics};
 use crate::rate_limited_log::RateLimitedLog;
+use metrics::{CloseReason, PortMetrics};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct ConnectionRegistry {
+pub struct ConnectionRegistry {
     open: Mutex<OpenConnections>,
     pub(super) limits: PortLimits,
     metrics: PortMetrics,
@@ -33,14 +33,14 @@ struct OpenConnections {
 }
 
 /// A place among the open connections. Dropping it frees the place.
-pub(crate) struct ConnectionSlot {
+pub struct ConnectionSlot {
     registry: Arc<ConnectionRegistry>,
     number: u64,
     address: IpAddr,
 }
 
 impl ConnectionRegistry {
-    pub(crate) fn new(limits: PortLimits) -> Self {
+    pub fn new(limits: PortLimits) -> Self {
         Self {
             open: Mutex::default(),
             limits,
@@ -51,7 +51,7 @@ impl ConnectionRegistry {
 
     /// Registers a connection, unless it exceeds a limit. If too many are unauthenticated, the oldest idle one of these
     /// is closed: a flood of connections that never sign in must not keep out clients that do.
-    pub(crate) fn enter(
+    pub fn enter(
         self: &Arc<Self>,
         address: IpAddr,
         activity: Arc<ConnectionActivity>,
@@ -99,12 +99,12 @@ impl ConnectionRegistry {
     }
 
     /// Counts a closed or refused connection.
-    pub(crate) fn closed(&self, why: CloseReason) {
+    pub fn closed(&self, why: CloseReason) {
         why.count(&self.metrics.connections_closed);
     }
 
     /// The port's metrics, with the open connections and all bytes until now.
-    pub(crate) fn metrics(&self) -> &PortMetrics {
+    pub fn metrics(&self) -> &PortMetrics {
         let mut open = self.open.lock();
         open.forget_admitted();
         let (received, sent) = open.traffic();
@@ -117,12 +117,12 @@ impl ConnectionRegistry {
     }
 
     /// Bytes received and sent by all connections until now.
-    pub(crate) fn traffic(&self) -> (u64, u64) {
+    pub fn traffic(&self) -> (u64, u64) {
         self.open.lock().traffic()
     }
 
     /// Closes idle and stalled connections, and some with large requests if these only wait for each other.
-    pub(crate) fn reap(&self) {
+    pub fn reap(&self) {
         let pressure = self.limits.budget.pressure();
         for (activity, close) in self.open.lock().by_number.values() {
             let expired = activity.expired_timeout(&self.limits, pressure);

@@ -15,10 +15,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 /// Size up to which a response never waits for larger ones.
-pub(crate) const SMALL: usize = 128 << 10;
+pub const SMALL: usize = 128 << 10;
 
 /// The response memory of all ports.
-pub(crate) struct ResponseMemory {
+pub struct ResponseMemory {
     small: BytePool,
     large: BytePool,
     /// Quotas by client address. An entry lives as long as a connection from the address.
@@ -26,21 +26,22 @@ pub(crate) struct ResponseMemory {
 }
 
 /// Where the responses of one connection take their memory from.
-pub(crate) struct ResponseQuota {
+pub struct ResponseQuota {
     answers: Arc<ResponseMemory>,
     quota: Arc<BytePool>,
 }
 
 /// Memory of one response. Dropping it returns the memory.
 #[derive(Default)]
-pub(crate) struct ResponsePermit {
+pub struct ResponsePermit {
     small: BytePermit,
     share: BytePermit,
     large: BytePermit,
 }
 
 impl ResponseMemory {
-    pub(crate) fn new(budget: usize) -> Self {
+    /// Memory of `budget` bytes in all.
+    pub fn new(budget: usize) -> Self {
         let small = budget / 16;
         Self {
             small: BytePool::new(small),
@@ -56,12 +57,12 @@ impl ResponseMemory {
     }
 
     /// Takes `bytes` from `large` if they are free now.
-    pub(crate) fn try_take(&self, bytes: usize) -> Option<BytePermit> {
+    pub fn try_take(&self, bytes: usize) -> Option<BytePermit> {
         self.large.try_take(bytes)
     }
 
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
-    pub(crate) fn is_contended(&self) -> bool {
+    pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();
         // A used-up quota counts, too: responses to that address wait for it.
         let mut shares = quotas.values().filter_map(Weak::upgrade);
@@ -69,7 +70,7 @@ impl ResponseMemory {
     }
 
     /// The response memory for a connection from this address.
-    pub(crate) fn quota(self: &Arc<Self>, address: IpAddr) -> ResponseQuota {
+    pub fn quota(self: &Arc<Self>, address: IpAddr) -> ResponseQuota {
         let mut shares = self.quotas.lock();
         let share = shares.get(&address).and_then(Weak::upgrade).unwrap_or_else(|| {
             shares.retain(|_, share| share.strong_count() > 0);
@@ -87,7 +88,7 @@ impl ResponseMemory {
 impl ResponseQuota {
     /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL`], it takes `most` in one
     /// step.
-    pub(crate) async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
+    pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
         let held = permit.bytes();
         if bytes <= held {
             return;
@@ -103,12 +104,13 @@ impl ResponseQuota {
 }
 
 impl ResponsePermit {
-    pub(crate) fn bytes(&self) -> usize {
+    /// The bytes that it holds.
+    pub fn bytes(&self) -> usize {
         self.small.bytes() + self.large.bytes()
     }
 
     /// Returns what exceeds `bytes`.
-    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+    pub fn shrink_to(&mut self, bytes: usize) {
         let many = bytes.saturating_sub(self.small.bytes());
         self.share.shrink_to(many);
         self.large.shrink_to(many);

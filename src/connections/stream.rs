@@ -14,7 +14,7 @@ const DRAIN_INPUT_BYTES: u64 = 256 << 10;
 
 /// Sends the last response, and discards input. If a socket is closed with unread input, the client may lose the
 /// response.
-pub(crate) async fn send_last(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), response: &[u8]) {
+pub async fn send_last(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), response: &[u8]) {
     let sent = async {
         stream.write_all(response).await?;
         stream.shutdown().await?;
@@ -25,13 +25,14 @@ pub(crate) async fn send_last(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)
 }
 
 /// Records bytes received and sent, and whether the client reads.
-pub(crate) struct TrackedStream<S> {
+pub struct TrackedStream<S> {
     stream: S,
     activity: Arc<ConnectionActivity>,
 }
 
 impl<S> TrackedStream<S> {
-    pub(crate) fn new(stream: S, activity: Arc<ConnectionActivity>) -> Self {
+    /// Reports the progress of `stream` to `activity`.
+    pub fn new(stream: S, activity: Arc<ConnectionActivity>) -> Self {
         Self { stream, activity }
     }
 
@@ -95,8 +96,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::memory::MemoryPressure;
-    use crate::connections::{CloseReason, PortLimits};
+    use crate::memory::MemoryPressure;
+    use crate::{CloseReason, PortLimits};
     use futures::FutureExt;
 
     /// The TLS session of a client that does not read.

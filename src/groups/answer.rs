@@ -1,7 +1,7 @@
 //! Responses and errors of a consumer group.
 
 use super::member::Ticket;
-use crate::broker::PositionError;
+use broker::PositionError;
 use bytes::Bytes;
 pub use cluster::peer::proto::GroupMember as DescribedMember;
 use cluster::raft::ProposeError;

@@ -17,7 +17,7 @@ use super::group::{Group, GroupLimits, RemovedMember};
 use super::member::{Millis, NEVER, Ticket};
 use super::placement::{GroupAddress, reader_name};
 use super::timers::{MonotonicClock, Timers};
-use crate::broker::{Broker, GroupMetadata, PositionChange};
+use broker::{Broker, GroupMetadata, PositionChange};
 use cluster::ids::NamespaceId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;

@@ -10,7 +10,7 @@
 
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
-use crate::broker::{PositionChange, PositionError, Reader};
+use broker::{PositionChange, PositionError, Reader};
 use cluster::ids::NamespaceId;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -7,9 +7,9 @@ use super::coordinator::{Coordinator, GroupLookup};
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, group_of_reader, reader_name};
 use super::subscription;
-use crate::broker::{Account, Position, PositionChange};
-use crate::log::Offset;
+use broker::{Account, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId};
+use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

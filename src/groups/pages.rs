@@ -11,11 +11,11 @@ use super::offsets::ListedGroup;
 use super::placement::reader_name;
 use super::remote::ANSWER_TIMEOUT;
 use super::subscription;
-use crate::log::Offset;
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, NodeId, PartitionId};
 pub use cluster::peer::proto::GroupSummary;
 use cluster::peer::proto::{GroupPage, GroupPageQuery, GroupPosition, peer_answer::Part, peer_request::Request};
+use partition_log::Offset;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Maximal number of groups in a page.

@@ -1,9 +1,9 @@
 //! HTTP responses.
 
-use crate::ql::exec::Outcome;
-use crate::ql::{Code, Error};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ql::exec::Outcome;
+use ql::{Code, Error};
 use serde::Serialize;
 use std::fmt::Write;
 

@@ -2,18 +2,18 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, MAX_BODY, response, sign_in};
-use crate::auth::Caller;
-use crate::connections::{BytePermit, ResponsePermit};
-use crate::identifier::is_word;
-use crate::metrics::InProgress;
-use crate::ql::{self, Error, ErrorKind, Parameters};
+use auth::Caller;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
+use cluster::catalog::identifier::is_word;
+use connections::{BytePermit, ResponsePermit};
 use http_body_util::BodyExt;
+use metrics::InProgress;
+use ql::{Error, ErrorKind, Parameters};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -230,7 +230,7 @@ fn unwrap(body: Bytes) -> Result<(Bytes, Parameters), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::{ConnectionActivity, MemoryBudget};
+    use connections::{ConnectionActivity, MemoryBudget};
     use futures::stream::{self, StreamExt};
     use std::io;
 

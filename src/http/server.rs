@@ -3,16 +3,13 @@
 
 use super::script::discard;
 use super::{console, health, response};
-use crate::connections::{
-    CloseReason, ConnectionActivity, MemoryBudget, Port, PortLimits, Protocol, ResponseQuota, TrackedStream,
-};
-use crate::tls::{self, Acceptor, ClientStream};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
+use connections::{CloseReason, ConnectionActivity, MemoryBudget, PortLimits, Protocol, ResponseQuota, TrackedStream};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -21,7 +18,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tls::ClientStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -84,17 +81,15 @@ impl HttpClient {
     }
 }
 
-impl Port<HttpPort> {
-    /// Answers requests on `listener`. Until [`Self::set_ready`], it says why the node is not ready.
-    pub(crate) fn start(listener: TcpListener, acceptor: Acceptor, limits: PortLimits, reason: NotReadyReason) -> Self {
-        let shared = HttpPort {
+impl HttpPort {
+    pub fn new(limits: &PortLimits, reason: NotReadyReason) -> Self {
+        Self {
             router: watch::Sender::new(None),
             starting: starting(reason),
             grace_end: Instant::now() + GRACE_PERIOD,
             budget: limits.budget.clone(),
             stopping: CancellationToken::new(),
-        };
-        Self::open(listener, acceptor, Arc::new(shared), limits)
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, rebinding, response};
-use crate::auth::{Caller, Origin, SignInError, Subject, Surface, access_rights};
+use auth::{Caller, Origin, SignInError, Subject, Surface, access_rights};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;

@@ -1,15 +1,15 @@
 //! The HTTP port over real sockets, with scripts that are parsed but not run.
 
 use super::*;
-use crate::auth::{AuthConfig, Caller, Subject};
-use crate::connections::{MemoryBudget, PortLimits};
-use crate::ql::exec::{Outcome, ResultRecord};
-use crate::ql::{Error, ErrorKind, Object, Parameters, Value, parse_bytes};
-use crate::tls::{Acceptor, NodeCertificate, issue};
+use auth::{AuthConfig, Caller, Subject};
 use bytes::Bytes;
+use connections::{MemoryBudget, PortLimits};
 use prometheus_client::metrics::gauge::ConstGauge;
+use ql::exec::{Outcome, ResultRecord};
+use ql::{Error, ErrorKind, Object, Parameters, Value, parse_bytes};
 use std::net::SocketAddr;
 use std::time::Duration;
+use tls::{Acceptor, NodeCertificate, issue};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -75,7 +75,8 @@ async fn start_within(budget: &MemoryBudget) -> Running {
         gate: Semaphore::new(0),
         caller: parking_lot::Mutex::default(),
     });
-    let (host, catalog) = crate::auth::tests::catalog().await;
+    let store = broker::testing::store::Store::new().await;
+    let (host, catalog) = (store.host, store.broker.catalog().clone());
     let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
     let (ready, watched) = watch::channel(true);
     let is_ready: ReadinessCheck = Arc::new(move || match *watched.borrow() {
@@ -99,7 +100,7 @@ async fn start_within(budget: &MemoryBudget) -> Running {
         vec![named],
     );
     Running {
-        address: server.local_addr(),
+        address: server.port.local_addr(),
         _host: host,
         catalog,
         auth,
@@ -336,7 +337,7 @@ async fn clients_that_never_end_their_handshake_are_closed() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Server::start(listener, tls.acceptor(None).unwrap(), limits, NotReadyReason::default());
     for begun in ["", "\u{16}\u{3}\u{1}"] {
-        let mut stream = TcpStream::connect(server.local_addr()).await.unwrap();
+        let mut stream = TcpStream::connect(server.port.local_addr()).await.unwrap();
         stream.write_all(begun.as_bytes()).await.unwrap();
         let mut alert = [0; 9];
         let closed = tokio::time::timeout(Duration::from_secs(30), stream.read(&mut alert));
@@ -380,7 +381,7 @@ async fn a_starting_node_says_why_it_is_not_ready() {
     let reason = NotReadyReason::default();
     reason.set("two of three are away".to_owned());
     let server = Server::start(listener, Acceptor::plain(), PortLimits::default(), reason);
-    let address = server.local_addr();
+    let address = server.port.local_addr();
     assert_eq!(get(address, "/health").await.0, 200);
     for (status, body) in [get(address, "/ready").await, answer(address, &post("READ", "")).await] {
         assert_eq!((status, body.contains("two of three are away")), (503, true), "{body}");
@@ -446,7 +447,7 @@ async fn fetch(address: SocketAddr, path: &str, headers: &str) -> (String, Vec<u
 #[tokio::test]
 async fn console_files_are_embedded_and_sent_under_a_strict_policy() {
     let node = start().await;
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/console");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
     let mut count = 0;
     for entry in std::fs::read_dir(folder).unwrap() {
         let entry = entry.unwrap();

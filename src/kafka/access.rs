@@ -16,8 +16,8 @@
 
 use super::call::KafkaCall;
 use super::errors;
-use crate::auth::{self, AccessRights, AccessTarget, Action};
-use crate::names::{NameError, TopicAccessError, TopicPath};
+use auth::topic_names::{NameError, TopicAccessError, TopicPath};
+use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, MAX_TOPIC_NAME, Requester, Scope, Topic};
 use cluster::ids::NamespaceId;
 use kafka_protocol::ResponseError;

@@ -11,17 +11,17 @@ use super::response::{RequestError, encode};
 use super::sign_in::{Admission, SignIn};
 use super::table::Api;
 use super::watch::CatalogWatch;
-use crate::auth::{self, Auth, NotAuthenticated, Origin, Subject, Surface};
-use crate::broker::Broker;
-use crate::connections::{BytePool, DenialLog, ResponseMemory};
-use crate::groups::{self, Coordinator};
-use crate::metrics::KafkaMetrics;
-use crate::names::TopicNames;
-use crate::rate_limited_log::RateLimitedLog;
+use auth::topic_names::TopicNames;
+use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
+use broker::Broker;
 use bytes::BytesMut;
 use cluster::catalog::{Catalog, CatalogState, Topic};
 use cluster::ids::NodeId;
+use connections::rate_limited_log::RateLimitedLog;
+use connections::{BytePool, DenialLog, ResponseMemory};
+use consumer_groups::Coordinator;
 use kafka_protocol::protocol::{Encodable, StrBytes};
+use metrics::KafkaMetrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -129,7 +129,7 @@ pub(crate) struct KafkaCall {
     /// Another member has forwarded the request. It must not be forwarded again.
     pub is_forwarded: bool,
     /// The error for the groups in the request, if their coordinator can't be reached.
-    pub refused: Option<groups::GroupError>,
+    pub refused: Option<consumer_groups::GroupError>,
 }
 
 impl KafkaCall {

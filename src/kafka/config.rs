@@ -1,7 +1,7 @@
 //! Configuration of the Kafka port.
 
-use crate::connections::PortLimits;
-use crate::names::TopicNames;
+use auth::topic_names::TopicNames;
+use connections::PortLimits;
 use std::time::Duration;
 
 /// Configuration of the Kafka port.

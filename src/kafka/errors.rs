@@ -3,13 +3,13 @@
 //! A write with an unknown outcome never gets UNKNOWN_SERVER_ERROR (-1): the Java client would drop the batch and shift
 //! its sequences (KAFKA-14034). It gets REQUEST_TIMED_OUT (7), which every producer retries.
 
-use crate::broker::{AccessError, AppendError, DeleteError};
-use crate::log::ReadError;
-use crate::names::NameError;
+use auth::topic_names::NameError;
+use broker::{AccessError, AppendError, DeleteError};
 use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind};
 use cluster::raft::ProposeError;
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
+use partition_log::ReadError;
 
 pub(crate) fn name(error: NameError) -> ResponseError {
     match error {

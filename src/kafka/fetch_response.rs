@@ -5,9 +5,9 @@ use super::endpoints::Endpoint;
 use super::fetch_sessions::TopicKey;
 use super::response::{RequestError, begin};
 use super::table::Api;
-use crate::log::Piece;
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::ResponseError;
+use partition_log::Piece;
 
 #[derive(Clone, Default)]
 pub(crate) struct PartitionAnswer {

@@ -4,8 +4,8 @@
 //! at once. A session belongs to the user that created it and is hidden from others. The number of sessions and
 //! their total memory are limited.
 
-use crate::auth::Subject;
-use crate::broker::FetchFrom;
+use auth::Subject;
+use broker::FetchFrom;
 use cluster::catalog::MAX_NAME;
 use cluster::ids::UserId;
 use kafka_protocol::ResponseError;

@@ -5,8 +5,8 @@
 //! budget. The reaper closes connections whose frames stall, and the largest frames if all wait for each other.
 
 use super::pool::Pool;
-use crate::connections::{BytePermit, BytePool, ConnectionActivity};
 use bytes::{BufMut, Bytes};
+use connections::{BytePermit, BytePool, ConnectionActivity};
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};

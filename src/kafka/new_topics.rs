@@ -5,8 +5,8 @@
 
 use super::access::Access;
 use super::call::{KafkaCall, now_ms};
-use crate::auth::Action;
-use crate::names::TopicPath;
+use auth::Action;
+use auth::topic_names::TopicPath;
 use cluster::catalog::{Acknowledge, CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;

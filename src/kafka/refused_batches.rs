@@ -15,9 +15,9 @@
 //! several members, that first batch must follow the last one that the connection stored in the dropped topic.
 //! Otherwise it is refused until no earlier batch can be on its way.
 
-use crate::record::BatchHeader;
 use cluster::ids::{PartitionId, TopicId};
 use parking_lot::Mutex;
+use record::BatchHeader;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;

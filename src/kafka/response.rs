@@ -1,11 +1,11 @@
 //! Responses and their framing.
 
 use super::table::Api;
-use crate::connections::BytePermit;
-use crate::log::Piece;
 use bytes::{BufMut, BytesMut};
+use connections::BytePermit;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Encodable;
+use partition_log::Piece;
 
 /// The outcome of a request.
 pub(crate) enum KafkaResponse {
@@ -91,7 +91,7 @@ pub(crate) fn encode<T: Encodable>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::table::TABLE;
+    use crate::table::TABLE;
     use kafka_protocol::messages::ResponseHeader;
 
     #[test]

@@ -8,17 +8,17 @@ use super::forwarding;
 use super::frame::FrameError;
 use super::pool::Pool;
 use super::watch::{self, CatalogWatch};
-use crate::auth::Auth;
-use crate::broker::Broker;
-use crate::connections::{CloseReason, ConnectionActivity, Port, Protocol};
-use crate::groups::Coordinator;
-use crate::metrics::{Collector, KafkaMetrics};
-use crate::rate_limited_log::RateLimitedLog;
-use crate::tls::{Acceptor, ClientStream};
+use auth::Auth;
+use broker::Broker;
 use cluster::ids::NodeId;
+use connections::rate_limited_log::RateLimitedLog;
+use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrafficMeter};
+use consumer_groups::Coordinator;
+use metrics::{Collector, KafkaMetrics};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tls::{Acceptor, ClientStream};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -29,11 +29,13 @@ const BUFFERS: usize = 64 << 20;
 const INVALID_NAMES: Duration = Duration::from_secs(600);
 
 /// A running Kafka port. Dropping it closes the port and its connections.
-pub(crate) type KafkaServer = Port<KafkaContext>;
+pub struct KafkaServer {
+    pub(crate) port: Port<KafkaContext>,
+}
 
 impl KafkaServer {
     /// Serves the connections that `listener` accepts and `acceptor` opens.
-    pub(crate) fn start(
+    pub fn start(
         listener: TcpListener,
         acceptor: Acceptor,
         config: KafkaConfig,
@@ -66,13 +68,24 @@ impl KafkaServer {
         forwarding::serve_members(&shared);
         let watching = watch::watch_catalog(shared.clone());
         tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
-        Self::open(listener, acceptor, shared, limits)
+        let port = Port::open(listener, acceptor, shared, limits);
+        Self { port }
+    }
+
+    /// Counts the bytes that the port receives and sends.
+    pub fn traffic(&self) -> TrafficMeter {
+        self.port.traffic()
+    }
+
+    /// Closes the port after the requests in progress.
+    pub async fn stop(self) {
+        self.port.stop().await;
     }
 
     /// Registers the port's metrics.
-    pub(crate) fn collector(&self) -> Collector {
-        let metrics = self.shared.metrics.clone();
-        self.collector_with("kafka", move |to| metrics.register(to))
+    pub fn collector(&self) -> Collector {
+        let metrics = self.port.shared.metrics.clone();
+        self.port.collector_with("kafka", move |to| metrics.register(to))
     }
 }
 

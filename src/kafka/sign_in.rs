@@ -14,7 +14,7 @@
 //! get ILLEGAL_SASL_STATE (34) unless sessions expire. A store without users needs no sign-in and accepts any.
 
 use super::response::RequestError;
-use crate::auth::{NotAuthenticated, Principal, Subject};
+use auth::{NotAuthenticated, Principal, Subject};
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use std::time::Duration;

@@ -13,8 +13,8 @@ pub(crate) use keys::{BROKER_KEYS, ConfigKey, TOPIC_KEYS};
 
 use super::config::KafkaConfig;
 use super::errors::AdminError;
-use crate::groups::GroupConfig;
 use cluster::catalog::{CatalogState, MAX_REPLICAS, Topic, TopicChange, TopicSpec};
+use consumer_groups::GroupConfig;
 use kafka_protocol::ResponseError;
 use keys::{MAX_BYTES, MIN_IN_SYNC, REMOTE_STORAGE, SEGMENT_BYTES};
 

@@ -5,7 +5,7 @@
 //! Waking all waiting fetches for each would let a client keep a node busy.
 
 use super::call::{KafkaContext, KafkaPeer};
-use crate::auth::{self, NotAuthenticated};
+use auth::NotAuthenticated;
 use cluster::catalog::CatalogState;
 use parking_lot::Mutex;
 use std::collections::HashMap;

@@ -1,9 +1,9 @@
 //! Writes responses: small ones from one buffer, stored bytes by vectored write or `sendfile`.
 
-use crate::connections::ConnectionActivity;
-use crate::log::Piece;
 use bytes::Buf;
 use cluster::fs::File;
+use connections::ConnectionActivity;
+use partition_log::Piece;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::sync::Arc;

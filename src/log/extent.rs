@@ -9,11 +9,11 @@
 use super::partition::PartitionLog;
 use super::scan::compare_crc;
 use super::{Piece, ReadError};
-use crate::record::HEADER_LEN;
 use bytes::{Buf, Bytes};
 use cluster::fs::File;
 use cluster::wal::Extent;
 use crc_fast::{CrcAlgorithm, Digest};
+use record::HEADER_LEN;
 use std::io;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::Offset;
 use super::extent::{REFERENCE_LEN, Reference};
-use crate::record::{self, BatchHeader, HEADER_LEN};
 use bytes::{Buf, Bytes};
 use cluster::fs::File;
 use cluster::planted::{self, Bug};
+use record::{BatchHeader, HEADER_LEN};
 
 /// Read size while batches are small.
 pub(super) const WINDOW: usize = 4096;

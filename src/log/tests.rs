@@ -10,9 +10,9 @@ mod small;
 mod store;
 
 use super::*;
-use crate::record::{self, HEADER_LEN};
 use cluster::fs::FileSystem;
 use cluster::ids::{PartitionId, TopicId};
+use record::HEADER_LEN;
 use std::sync::Arc;
 
 fn id(n: u32) -> PartitionId {

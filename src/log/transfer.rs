@@ -12,8 +12,8 @@ use super::partition::PartitionLog;
 use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, Slice, StampedBatch};
-use crate::record::split_batches;
 use bytes::{Buf, BufMut, Bytes};
+use record::split_batches;
 use std::io;
 use std::sync::Arc;
 

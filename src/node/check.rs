@@ -4,12 +4,12 @@
 use super::folder::{Folder, existing_node_id};
 use super::storage::{Damaged, Storage, is_disk_error, mark_damage};
 use super::{adoption, runtime, settings};
-use crate::broker::replay_trims;
 use crate::config::Config;
-use crate::log::PartitionLog;
+use broker::replay_trims;
 use cluster::catalog::{CatalogMachine, CatalogState};
 use cluster::fs::{FileSystem, Overlay};
 use cluster::ids::SYSTEM_RANGE;
+use partition_log::PartitionLog;
 use std::path::Path;
 use std::sync::Arc;
 

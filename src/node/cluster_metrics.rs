@@ -1,11 +1,11 @@
 //! The metrics of the cluster, as this member sees it.
 
-use crate::broker::Broker;
-use crate::metrics::ClusterMetrics;
+use broker::Broker;
 use cluster::catalog::CatalogState;
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::raft::RangeHost;
 use cluster::routes::Table;
+use metrics::ClusterMetrics;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Updates all metrics of the cluster. Cheap: it looks at ranges, not at partitions.

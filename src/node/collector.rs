@@ -2,8 +2,8 @@
 
 use super::group_metrics::LagMonitor;
 use super::{Node, cluster_metrics, topic_metrics};
-use crate::connections::MemoryBudget;
-use crate::metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
+use connections::MemoryBudget;
+use metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
 use tokio::time::Instant;
 
 impl Node {

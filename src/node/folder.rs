@@ -253,8 +253,8 @@ pub fn with_checksum(text: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::member::until;
-    use crate::broker::tests::store::host_config;
+    use broker::testing::member::until;
+    use broker::testing::store::host_config;
     use cluster::catalog::CatalogMachine;
     use cluster::fs::MemoryFs;
     use cluster::ids::SYSTEM_RANGE;

@@ -6,8 +6,8 @@
 use super::adoption::CLUSTER;
 use super::folder::{META, NODE, has_checksum};
 use super::storage::{Damaged, is_disk_error, mark_damage};
-use crate::broker::ScrubConfig;
 use anyhow::Context;
+use broker::ScrubConfig;
 use cluster::fs::{self, FileSystem};
 use cluster::meta::MetaStore;
 use cluster::threads::blocking;

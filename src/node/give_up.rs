@@ -6,10 +6,10 @@ use super::folder::Folder;
 use super::runtime;
 use super::storage::Storage;
 use crate::config::{Config, GiveUp};
-use crate::log::{Offset, PartitionLog, RepairStart};
 use anyhow::{Context, bail, ensure};
 use cluster::fs::Overlay;
 use cluster::ids::PartitionId;
+use partition_log::{Offset, PartitionLog, RepairStart};
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -8,13 +8,13 @@
 //! ```
 
 use super::collector::max_series;
-use crate::broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery};
-use crate::groups::group_of_reader;
-use crate::log::Offset;
-use crate::metrics::{GroupMetrics, escape};
+use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery};
 use cluster::catalog::CatalogState;
 use cluster::ids::{PartitionId, TopicId};
+use consumer_groups::group_of_reader;
+use metrics::{GroupMetrics, escape};
 use parking_lot::Mutex;
+use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -174,16 +174,16 @@ async fn ends(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::member::until;
-    use crate::broker::tests::spread::SpreadCluster;
-    use crate::broker::tests::store::{Store, partitions};
-    use crate::broker::{Position, PositionChange};
-    use crate::metrics::Names;
+    use broker::testing::member::until;
+    use broker::testing::spread::SpreadCluster;
+    use broker::testing::store::{Store, partitions};
+    use broker::{Position, PositionChange};
+    use metrics::Names;
 
     /// The series of the metrics: names and lag.
     async fn lags(broker: &Arc<Broker>, by_partition: bool) -> Vec<String> {
         let metrics = measure(broker, by_partition).await;
-        let text = crate::metrics::print(&[Box::new(move |to| metrics.register(to))]);
+        let text = metrics::print(&[Box::new(move |to| metrics.register(to))]);
         let series = text
             .lines()
             .filter_map(|line| line.strip_prefix("tessaridb_group_lag_records"));

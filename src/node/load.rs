@@ -1,21 +1,21 @@
 //! Measures what this node does and uses, for INFO FOR NODE and for the reports to the other members.
 
 use super::folder_scrub::FolderDamage;
-use crate::broker::{AppendTotals, Broker, ScrubProgress};
-use crate::connections::TrafficMeter;
-use crate::log::Logs;
-use crate::metrics::BrokerMetrics;
-use crate::tls::Expiry;
+use broker::{AppendTotals, Broker, ScrubProgress};
 use cluster::catalog::Catalog;
 use cluster::clock::Clock;
 use cluster::membership::LoadSource;
 use cluster::peer::proto::MemberLoad;
 use cluster::raft::RangeHost;
+use connections::TrafficMeter;
+use metrics::BrokerMetrics;
 use parking_lot::Mutex;
+use partition_log::Logs;
 use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tls::Expiry;
 use tokio::time::Instant;
 
 /// Recent appends are those of at least this time.
@@ -186,7 +186,7 @@ fn resident_bytes() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::store::Store;
+    use broker::testing::store::Store;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn appended_records_are_counted_like_the_metrics() {

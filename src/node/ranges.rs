@@ -1,8 +1,8 @@
 //! The data ranges of this node: starts those that the catalog assigns to it, and removes those that were moved to
 //! other members.
 
-use crate::broker::{Broker, forget_range, given_up};
 use anyhow::Context;
+use broker::{Broker, forget_range, given_up};
 use cluster::catalog::RangeRow;
 use cluster::ids::{NodeId, RangeId};
 use cluster::membership::Membership;

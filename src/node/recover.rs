@@ -10,9 +10,9 @@
 
 use super::folder::{Folder, META, existing_node_id, metadata_store};
 use super::runtime;
-use crate::broker::range_marker;
 use crate::config::UnsafeRecover;
 use anyhow::{Context, anyhow, bail, ensure};
+use broker::range_marker;
 use cluster::catalog::CatalogMachine;
 use cluster::fs::{FileSystem, Overlay};
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};

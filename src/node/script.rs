@@ -1,10 +1,10 @@
 //! TessariQL from the command line, on a running node or on the folder of a stopped one.
 
 use super::{Node, runtime};
-use crate::auth::{Caller, Origin, Subject, Surface};
 use crate::config::{self, AnswerFormat, Config};
-use crate::shell::{Format, Remote, ScriptTarget, Shell, ShellOutcome, ask_password, can_ask};
 use anyhow::Context;
+use auth::{Caller, Origin, Subject, Surface};
+use shell::{Format, Remote, ScriptTarget, Shell, ShellOutcome, ask_password, can_ask};
 use std::sync::Arc;
 
 /// Runs TessariQL on the node at `--at`, or on the store at PATH.

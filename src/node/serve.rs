@@ -6,21 +6,20 @@ use super::peering::PeerPort;
 use super::ports::{bind, listen, reserve};
 use super::rejoin::rejoin;
 use super::storage::{Damaged, is_disk_error};
-use super::{Node, advertise, bootstrap, check, name_check, settings};
+use super::{Node, advertise, bootstrap, check, descriptors, name_check, settings};
 use crate::config::{Config, Listen};
-use crate::connections::{MemoryBudget, Port};
-use crate::descriptors;
-use crate::http::{self, NotReadyReason};
-use crate::kafka::KafkaServer;
-use crate::resp::RespServer;
-use crate::tls::{Acceptor, CertificateError, NodeCertificate};
 use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
+use connections::MemoryBudget;
 use futures::future::OptionFuture;
+use http_api::NotReadyReason;
+use kafka::KafkaServer;
+use resp::RespServer;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tls::{Acceptor, CertificateError, NodeCertificate};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -177,7 +176,7 @@ struct ClientPorts {
     tls: Option<NodeCertificate>,
     /// Memory for requests and responses on all ports.
     budget: MemoryBudget,
-    http: Option<http::Server>,
+    http: Option<http_api::Server>,
     kafka: Option<TcpSocket>,
     resp: Option<TcpSocket>,
     /// Of the HTTP, the Kafka and the RESP port.
@@ -201,7 +200,7 @@ impl ClientPorts {
             acceptor(tls.as_ref(), Some("http/1.1"))?,
             settings::http(config, &budget),
         );
-        let http = http.map(|listener| http::Server::start(listener, acceptor, limits, reason.clone()));
+        let http = http.map(|listener| http_api::Server::start(listener, acceptor, limits, reason.clone()));
         Ok(Self {
             tls,
             budget,
@@ -286,7 +285,7 @@ impl ClientPorts {
 impl Node {
     /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
     /// the other members can do without it: consumers can continue, and so can requests that free space.
-    fn readiness(&self, serving: watch::Receiver<bool>) -> http::ReadinessCheck {
+    fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let (broker, host) = (self.broker.clone(), self.host.clone());
         Arc::new(move || {
             let members = broker.routes().members();
@@ -308,7 +307,7 @@ impl Node {
 
 /// The running protocol servers.
 struct ClientServers {
-    http: Option<http::Server>,
+    http: Option<http_api::Server>,
     kafka: Option<KafkaServer>,
     resp: Option<RespServer>,
     /// What `/ready` answers.
@@ -326,9 +325,9 @@ impl ClientServers {
             node.groups.close();
         }
         tokio::join!(
-            OptionFuture::from(self.kafka.map(Port::stop)),
-            OptionFuture::from(self.resp.map(Port::stop)),
-            OptionFuture::from(self.http.map(Port::stop)),
+            OptionFuture::from(self.kafka.map(KafkaServer::stop)),
+            OptionFuture::from(self.resp.map(RespServer::stop)),
+            OptionFuture::from(self.http.map(http_api::Server::stop)),
         );
     }
 }

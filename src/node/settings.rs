@@ -1,16 +1,16 @@
 //! Converts flags to the configurations of the modules.
 
 use super::Node;
-use crate::broker::{BrokerConfig, ScrubConfig};
 use crate::config::{Config, Validate};
-use crate::connections::{MemoryBudget, PortLimits};
-use crate::groups::GroupConfig;
-use crate::kafka::KafkaConfig;
-use crate::log::LogConfig;
-use crate::names::TopicNames;
-use crate::resp::{CommandLimits, RespConfig};
+use auth::topic_names::TopicNames;
+use broker::{BrokerConfig, ScrubConfig};
 use cluster::raft::HostConfig;
 use cluster::wal::WalConfig;
+use connections::{MemoryBudget, PortLimits};
+use consumer_groups::GroupConfig;
+use kafka::KafkaConfig;
+use partition_log::LogConfig;
+use resp::{CommandLimits, RespConfig};
 use std::path::Path;
 use std::time::Duration;
 

@@ -2,8 +2,7 @@
 
 use super::folder::{META, metadata_store};
 use super::ranges;
-use crate::broker::{log_checkpoints, range_marker};
-use crate::log::{LogConfig, Logs};
+use broker::{log_checkpoints, range_marker};
 use cluster::catalog::CatalogMachine;
 use cluster::fs::FileSystem;
 use cluster::ids::{NodeId, SYSTEM_RANGE};
@@ -12,6 +11,7 @@ use cluster::meta::{MetaError, MetaStore};
 use cluster::peer::Peers;
 use cluster::raft::{HostConfig, HostError, RangeHost};
 use cluster::wal::OpenError;
+use partition_log::{LogConfig, Logs};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! The metrics by topic. They are read from the partition logs, where appends and reads are counted.
 
 use super::collector::max_series;
-use crate::log::Logs;
-use crate::metrics::{ByName, Names, TopicMetrics};
 use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::PartitionId;
+use metrics::{ByName, Names, TopicMetrics};
+use partition_log::Logs;
 use prometheus_client::metrics::counter::Counter;
 use std::ops::Range;
 use std::sync::Arc;
@@ -53,14 +53,14 @@ fn add(metrics: &TopicMetrics, names: Names, logs: &Logs, topic: &Topic, partiti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::store::{Store, batch_at, partitions, to};
+    use broker::testing::store::{Store, batch_at, partitions, to};
     use cluster::catalog::{CatalogCommand, TopicSpec};
     use uuid::Uuid;
 
     /// The lines of the metrics, without help texts, in order.
     fn lines(store: &Store, by_partition: bool) -> Vec<String> {
         let metrics = read(&store.broker.catalog().view(), &store.logs, by_partition);
-        let text = crate::metrics::print(&[Box::new(move |to| metrics.register(to))]);
+        let text = metrics::print(&[Box::new(move |to| metrics.register(to))]);
         let mut lines: Vec<String> = text
             .lines()
             .filter(|l| !l.starts_with('#'))

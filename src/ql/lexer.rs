@@ -2,9 +2,9 @@
 
 use super::error::{Error, ErrorKind, Span};
 use super::value::parse_duration;
-use crate::identifier::{is_word, is_word_byte};
 use bytes::Bytes;
 use cluster::catalog::ObjectKind;
+use cluster::catalog::identifier::{is_word, is_word_byte};
 use std::time::Duration;
 
 /// A token. Numbers stay text, as their type depends on the context.

@@ -1,7 +1,7 @@
 //! Prints values as source that parses to the same value.
 
 use super::value::{Object, Value, duration_text, rfc3339};
-use crate::identifier::is_word;
+use cluster::catalog::identifier::is_word;
 use std::fmt::{self, Display, Formatter, Write};
 
 impl Display for Value {

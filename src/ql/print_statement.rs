@@ -3,7 +3,7 @@
 use super::ast::*;
 use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
-use crate::identifier::Identifier;
+use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
     Acknowledge, Cleanup, CleanupChange, Privileges, ReplicaChange, Role, Roles, ScopeName, TopicChange,
 };

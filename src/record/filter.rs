@@ -1,6 +1,6 @@
 //! Removes records from stored batches, for compaction.
 
-use super::build::put_nullable;
+use super::builder::put_nullable;
 use super::compress::compress;
 use super::decode::{RecordReader, RecordView};
 use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};

@@ -1,8 +1,8 @@
 //! Configuration of the RESP port.
 
 use super::decode::CommandLimits;
-use crate::connections::PortLimits;
-use crate::names::TopicNames;
+use auth::topic_names::TopicNames;
+use connections::PortLimits;
 
 /// Configuration of the RESP port.
 #[derive(Clone)]

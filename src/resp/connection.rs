@@ -8,14 +8,14 @@
 //! XADDs are pipelined. Any other command runs when all before it are answered, so that it sees their effects.
 
 use super::call::{RespContext, RespPeer, RespSession};
+use super::command_metrics::count_done;
 use super::decode::{Command, CommandDecoder, ProtocolError};
 use super::dispatch::{self, CommandDuration, KnownCommand};
 use super::errors::RespError;
 use super::reply::{Reply, RespVersion};
 use super::transaction::Transaction;
-use crate::connections::{BytePermit, ConnectionActivity, ResponsePermit, TrackedStream, send_last};
-use crate::tls::ClientStream;
 use bytes::{BufMut, BytesMut};
+use connections::{BytePermit, ConnectionActivity, ResponsePermit, TrackedStream, send_last};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Instant;
+use tls::ClientStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Size up to which buffered input needs no memory permits.
@@ -389,7 +390,7 @@ impl RespConnection<'_> {
             Reply::Written(bytes) if self.out.is_empty() => self.out = bytes,
             reply => reply.write(self.session.protocol, &mut self.out),
         }
-        self.shared.metrics.done(timed.number, timed.since, word);
+        count_done(&self.shared.metrics, timed.number, timed.since, word);
         self.activity.closed();
     }
 

@@ -1,17 +1,16 @@
 //! Routes commands to their handlers.
 
 use super::call::{RespCall, RespContext, RespPeer, RespSession};
+use super::command_metrics::UNKNOWN;
 use super::decode::Command;
 use super::errors::RespError;
 use super::keys::shown;
-use super::metrics::UNKNOWN;
 use super::reply::Reply;
 use super::table::{CommandKind, CommandRow, find};
 use super::write::{PreparedEntry, append, xadd};
 use super::xread::{XreadArguments, xread};
 use super::{read, session, transaction};
-use crate::auth;
-use crate::connections::ResponsePermit;
+use connections::ResponsePermit;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use std::sync::Arc;

@@ -8,8 +8,8 @@
 //! Records from Kafka clients add `kafka.key`, if there is a key, and `kafka.header.NAME` for each header with a value.
 
 use super::reply::{array, bulk};
-use crate::ql::json::{ByteFields, TYPES_HEADER};
-use crate::record::RecordView;
+use ql::json::{ByteFields, TYPES_HEADER};
+use record::RecordView;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -110,7 +110,7 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{BatchBuilder, NewRecord, RecordReader};
+    use record::{BatchBuilder, NewRecord, RecordReader};
 
     /// The fields of the entry for a record.
     fn entry(record: NewRecord<'_>, documents: bool) -> Vec<String> {

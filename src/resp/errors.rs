@@ -7,12 +7,12 @@
 //! | this member takes no writes | `READONLY` | use another member |
 //! | Fatal | `TRYAGAIN` | use another member |
 
-use crate::auth::{NotAuthenticated, SignInError};
-use crate::broker::{AccessError, DeleteError};
-use crate::log::ReadError;
-use crate::names::NameError;
-use crate::ql::{Code, ErrorKind};
+use auth::topic_names::NameError;
+use auth::{NotAuthenticated, SignInError};
+use broker::{AccessError, DeleteError};
 use cluster::raft::ProposeError;
+use partition_log::ReadError;
+use ql::{Code, ErrorKind};
 use std::fmt;
 
 /// The first word of an error. Clients tell errors apart by it.
@@ -167,7 +167,7 @@ impl From<DeleteError> for RespError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::AppendError;
+    use broker::AppendError;
     use cluster::ids::RangeId;
     use std::time::Duration;
 

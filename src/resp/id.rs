@@ -8,8 +8,8 @@
 //! Offsets begin at 0 again, because Kafka clients recognise the new topic by its id.
 
 use super::errors::RespError;
-use crate::log::Offset;
 use cluster::catalog::Topic;
+use partition_log::Offset;
 
 /// Ids reserved per topic. They fit an `i64`, which some clients use, for up to eight million topics.
 const PER_TOPIC: u64 = 1 << 40;

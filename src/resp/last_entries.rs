@@ -3,10 +3,10 @@
 use super::call::RespCall;
 use super::errors::RespError;
 use super::stream::{EncodedEntries, EntryRange, FEW_BYTES, StreamPartition};
-use crate::broker::{AccessError, BatchQuery, BatchRun};
-use crate::connections::ResponsePermit;
-use crate::log::Offset;
-use crate::record::{BatchDecodeError, BatchLimits, RecordReader};
+use broker::{AccessError, BatchQuery, BatchRun};
+use connections::ResponsePermit;
+use partition_log::Offset;
+use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::ops::Range;
 
 /// No encoded entry is smaller, in bytes.

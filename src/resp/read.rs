@@ -11,10 +11,10 @@ use super::reply::Reply;
 use super::session::unknown_subcommand;
 use super::stream::{EncodedEntries, EntryRange, StreamPartition};
 use super::table::CommandKind;
-use crate::auth::Action;
-use crate::broker::{OffsetQuery, PartitionOffsets, PartitionQuery};
-use crate::connections::ResponsePermit;
-use crate::log::Offset;
+use auth::Action;
+use broker::{OffsetQuery, PartitionOffsets, PartitionQuery};
+use connections::ResponsePermit;
+use partition_log::Offset;
 
 /// EXISTS key ..: the number of existing keys.
 pub(crate) fn exists(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {

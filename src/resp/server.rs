@@ -5,24 +5,26 @@ use super::config::RespConfig;
 use super::connection::{self, RespEnd};
 use super::decode::ProtocolError;
 use super::watch::{self, CatalogChanges};
-use crate::auth::Auth;
-use crate::broker::Broker;
-use crate::connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream};
-use crate::metrics::{Collector, RespMetrics};
-use crate::ql::exec::Engine;
-use crate::tls::{Acceptor, ClientStream};
+use auth::Auth;
+use broker::Broker;
+use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream, TrafficMeter};
+use metrics::{Collector, RespMetrics};
+use ql::exec::Engine;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use tls::{Acceptor, ClientStream};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 /// A running RESP port. Dropping it closes the port and its connections.
-pub(crate) type RespServer = Port<RespContext>;
+pub struct RespServer {
+    pub(crate) port: Port<RespContext>,
+}
 
 impl RespServer {
     /// Serves the connections that `listener` accepts and `acceptor` opens.
-    pub(crate) fn start(
+    pub fn start(
         listener: TcpListener,
         acceptor: Acceptor,
         config: RespConfig,
@@ -47,13 +49,24 @@ impl RespServer {
         });
         let watching = watch::watch_catalog(shared.clone());
         tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
-        Self::open(listener, acceptor, shared, limits)
+        let port = Port::open(listener, acceptor, shared, limits);
+        Self { port }
+    }
+
+    /// Counts the bytes that the port receives and sends.
+    pub fn traffic(&self) -> TrafficMeter {
+        self.port.traffic()
+    }
+
+    /// Closes the port after the requests in progress.
+    pub async fn stop(self) {
+        self.port.stop().await;
     }
 
     /// Registers the port's metrics.
-    pub(crate) fn collector(&self) -> Collector {
-        let metrics = self.shared.metrics.clone();
-        self.collector_with("resp", move |to| metrics.register(to))
+    pub fn collector(&self) -> Collector {
+        let metrics = self.port.shared.metrics.clone();
+        self.port.collector_with("resp", move |to| metrics.register(to))
     }
 }
 

@@ -7,7 +7,7 @@ use super::keys::shown;
 use super::number::integer;
 use super::reply::{Reply, RespVersion};
 use super::table::{CommandKind, CommandRow, TABLE, find};
-use crate::auth::{self, SignInError, Subject};
+use auth::{SignInError, Subject};
 use std::time::Duration;
 
 /// The Redis version reported to clients.

@@ -5,12 +5,12 @@ use super::entries;
 use super::errors::RespError;
 use super::id::Ids;
 use super::reply::array;
-use crate::connections::{ResponsePermit, SMALL};
-use crate::log::Offset;
-use crate::record::{BatchLimits, RecordReader};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
+use connections::{ResponsePermit, SMALL};
+use partition_log::Offset;
+use record::{BatchLimits, RecordReader};
 use std::sync::Arc;
 
 /// Bytes of stored batches per read.
@@ -197,7 +197,7 @@ impl EncodedEntries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{BatchBuilder, NewRecord};
+    use record::{BatchBuilder, NewRecord};
 
     fn batch(values: &[&str]) -> (i64, Bytes) {
         let mut builder = BatchBuilder::new();

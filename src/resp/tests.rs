@@ -4,16 +4,16 @@ mod greedy;
 mod transactions;
 
 use super::{CommandLimits, RespConfig, RespServer};
-use crate::auth::{Auth, AuthConfig};
-use crate::broker::tests::member::until;
-use crate::broker::tests::spread::SpreadCluster;
-use crate::connections::PortLimits;
-use crate::groups::{Coordinator, GroupConfig};
-use crate::ql::exec::{Engine, Settings};
-use crate::tls::Acceptor;
+use auth::{Auth, AuthConfig};
+use broker::testing::member::until;
+use broker::testing::spread::SpreadCluster;
 use cluster::ids::NodeId;
+use connections::PortLimits;
+use consumer_groups::{Coordinator, GroupConfig};
+use ql::exec::{Engine, Settings};
 use std::sync::Arc;
 use std::time::Duration;
+use tls::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -28,7 +28,7 @@ async fn open(trio: &SpreadCluster, config: RespConfig) -> RespServer {
     let settings = Settings {
         node: NodeId(1),
         max_message_bytes: 1 << 20,
-        kafka_names: crate::names::TopicNames::new(None),
+        kafka_names: auth::topic_names::TopicNames::new(None),
     };
     let engine = Arc::new(Engine::new(broker.clone(), auth.clone(), groups, settings));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -39,7 +39,7 @@ struct Client(TcpStream);
 
 impl Client {
     async fn new(server: &RespServer) -> Self {
-        Self(TcpStream::connect(server.local_addr()).await.unwrap())
+        Self(TcpStream::connect(server.port.local_addr()).await.unwrap())
     }
 
     async fn send(&mut self, command: &str) {
@@ -251,7 +251,7 @@ async fn an_invalid_command_closes_only_its_connection() {
         assert_eq!(String::from_utf8_lossy(&got), reported);
         client.is_closed().await;
     }
-    until("their places are free", || server.connections() == 0).await;
+    until("their places are free", || server.port.connections() == 0).await;
     let mut open = Vec::new();
     for _ in 0..3 {
         let mut client = Client::new(&server).await;

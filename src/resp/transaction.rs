@@ -10,6 +10,7 @@
 //! Until EXEC, the queued commands count as an incomplete request (see `connections`).
 
 use super::call::{RespContext, RespPeer, RespSession};
+use super::command_metrics::count_done;
 use super::connection::READ_AHEAD;
 use super::decode::Command;
 use super::dispatch::{self, KnownCommand};
@@ -17,7 +18,7 @@ use super::errors::{ErrorWord, RespError};
 use super::reply::{Reply, array};
 use super::table::CommandKind;
 use super::write::append;
-use crate::connections::{BytePermit, ResponsePermit};
+use connections::{BytePermit, ResponsePermit};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -154,7 +155,7 @@ pub(crate) async fn exec(
             appends => append_together(shared, peer, appends).await,
         };
         for ((known, _), reply) in run.iter().zip(replies) {
-            shared.metrics.done(known.number, since, reply.refused());
+            count_done(&shared.metrics, known.number, since, reply.refused());
             reply.write(session.protocol, &mut out);
         }
     }

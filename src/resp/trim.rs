@@ -8,8 +8,8 @@ use super::decode::Command;
 use super::errors::RespError;
 use super::id::{Id, Ids};
 use super::number::integer;
-use crate::log::Offset;
 use cluster::catalog::{CleanupPolicy, Topic};
+use partition_log::Offset;
 
 /// With `~`, XADD trims only when this many entries can go, because each trim is a replicated and synced command.
 const SLACK: Offset = 100;

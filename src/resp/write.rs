@@ -7,14 +7,14 @@ use super::keys::Key;
 use super::reply::Reply;
 use super::stream::StreamPartition;
 use super::trim::Trim;
-use crate::auth::Action;
-use crate::broker::OffsetQuery;
-use crate::log::Offset;
-use crate::ql::exec::{Prepared, too_large};
-use crate::ql::json::byte_name;
-use crate::ql::{Object, Value};
+use auth::Action;
+use broker::OffsetQuery;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
+use partition_log::Offset;
+use ql::exec::{Prepared, too_large};
+use ql::json::byte_name;
+use ql::{Object, Value};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
     let Some(topic) = call.topic(Action::Write, raw)? else {
         return match declared_only {
             true => Ok(None),
-            false => Err(crate::names::NameError::Unknown.into()),
+            false => Err(auth::topic_names::NameError::Unknown.into()),
         };
     };
     let partition = match trim {

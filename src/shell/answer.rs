@@ -1,7 +1,7 @@
 //! The parts of an answer. Nodes and local stores answer in TessariQL, one part a line.
 
-use crate::ql::json::Document;
-use crate::ql::{Object, Value, parse_literal};
+use ql::json::Document;
+use ql::{Object, Value, parse_literal};
 use serde_json::Value as Json;
 
 /// A line of an answer.

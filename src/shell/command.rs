@@ -1,8 +1,8 @@
 //! Commands of the interactive shell, such as `\d`. They need no semicolon. Many have the names that psql gives them.
 
 use super::grammar;
-use crate::identifier::Identifier;
-use crate::ql::Value;
+use cluster::catalog::identifier::Identifier;
+use ql::Value;
 
 /// Each command with the kind of its argument, for completion, and its line in `\?`.
 static COMMANDS: [(&str, Option<&str>, &str); 12] = [

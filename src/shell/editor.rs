@@ -4,7 +4,7 @@ use super::command;
 use super::grammar::{expected, is_keyword};
 use super::names::Names;
 use super::text::harmless;
-use crate::ql::{SourceWord, SourceWordKind, source_words};
+use ql::{SourceWord, SourceWordKind, source_words};
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::{Hint, Hinter};

@@ -6,7 +6,7 @@ use super::place::split_span;
 use super::table::message;
 use super::text::{harmless, shown};
 use super::{ScriptTarget, Shell, StoreError};
-use crate::ql::{SourceWord, SourceWordKind, Value, source_words};
+use ql::{SourceWord, SourceWordKind, Value, source_words};
 use std::io::Write;
 use std::thread;
 use std::time::Duration;

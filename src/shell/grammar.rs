@@ -1,6 +1,6 @@
 //! The forms of all statements: for completion, for hints and for `\h`.
 
-use crate::ql::{SourceWord, SourceWordKind};
+use ql::{SourceWord, SourceWordKind};
 
 /// Each line is a form. Words in upper case are keywords, with `|` between alternatives. `<kind>` is a name that
 /// exists. Anything else is an example. In brackets, at the end, are clauses in any order.
@@ -236,7 +236,7 @@ fn without_if_not_exists(script: &str, statement: &[SourceWord]) -> Vec<SourceWo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ql::{Parameters, parse, source_words};
+    use ql::{Parameters, parse, source_words};
 
     fn next(script: &str) -> String {
         expected(script, &source_words(script)).join(" ")

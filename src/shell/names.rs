@@ -4,8 +4,8 @@ use super::answer;
 use super::interrupt::run_unless;
 use super::selection::Selection;
 use super::store::ScriptTarget;
-use crate::identifier::Identifier;
-use crate::ql::Value;
+use cluster::catalog::identifier::Identifier;
+use ql::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

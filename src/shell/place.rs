@@ -2,7 +2,7 @@
 
 use super::grammar;
 use super::text::{harmless, width};
-use crate::ql::{SourceWordKind, source_words};
+use ql::{SourceWordKind, source_words};
 use std::ops::Range;
 
 /// Characters of a long line that are shown on each side of the place.

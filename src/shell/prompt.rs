@@ -1,6 +1,6 @@
 //! Questions on the terminal.
 
-use crate::auth::MAX_PASSWORD;
+use auth::MAX_PASSWORD;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};

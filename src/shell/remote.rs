@@ -1,7 +1,6 @@
 //! A node at an HTTP address.
 
 use super::store::{ParameterSources, StoreError};
-use crate::tls::{self, CertificateError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -10,6 +9,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tls::CertificateError;
 use ureq::tls::{RootCerts, TlsConfig};
 use zeroize::Zeroizing;
 

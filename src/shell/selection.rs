@@ -1,8 +1,7 @@
 //! The namespace and database that `USE` selected. Each script starts with them, as the server keeps no session.
 
 use super::place::split_span;
-use crate::ql;
-use crate::ql::ast::{Declaration, Statement};
+use ql::ast::{Declaration, Statement};
 use std::collections::BTreeMap;
 
 /// The current selection.

@@ -4,7 +4,7 @@ use super::interrupt::run_unless;
 use super::table::Row;
 use super::text::{harmless, shown};
 use super::{Shell, StoreError, answer};
-use crate::ql::Value;
+use ql::Value;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
@@ -161,7 +161,7 @@ fn age(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ql::parse_literal;
+    use ql::parse_literal;
 
     #[test]
     fn sizes_and_ages_are_short() {

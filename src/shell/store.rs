@@ -1,9 +1,8 @@
 //! The target of scripts: a local store or a remote node.
 
 use super::remote::Remote;
-use crate::auth::Caller;
-use crate::ql;
-use crate::ql::exec::{Outcome, Scripts};
+use auth::Caller;
+use ql::exec::{Outcome, Scripts};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::PathBuf;

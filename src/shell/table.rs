@@ -2,7 +2,7 @@
 
 use super::answer::{Part, parts};
 use super::text::{harmless, headers, shown, width};
-use crate::ql::{Object, Value};
+use ql::{Object, Value};
 use std::fmt::Write;
 
 /// The fields of a message or an object, in the order of their columns.

@@ -1,17 +1,16 @@
 //! Scripts on a local store and over HTTP, with a fake engine that records its input.
 
 use super::*;
-use crate::auth::{Auth, AuthConfig, Caller, Origin, Subject, Surface};
-use crate::connections::PortLimits;
-use crate::http::{NotReadyReason, Server};
-use crate::ql;
-use crate::ql::ast::{Declaration, Statement};
-use crate::ql::exec::{Outcome, Scripts};
-use crate::ql::{Error, ErrorKind, Parameters, parse_bytes};
-use crate::tls::Acceptor;
+use auth::{Auth, AuthConfig, Caller, Origin, Subject, Surface};
 use bytes::Bytes;
 use cluster::catalog::ObjectKind;
+use connections::PortLimits;
+use http_api::{NotReadyReason, Server};
 use parking_lot::Mutex;
+use ql::ast::{Declaration, Statement};
+use ql::exec::{Outcome, Scripts};
+use ql::{Error, ErrorKind, Parameters, parse_bytes};
+use tls::Acceptor;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
@@ -52,7 +51,8 @@ fn runtime() -> Runtime {
 
 fn open_store() -> Arc<Auth> {
     let runtime = runtime();
-    let (_host, catalog) = runtime.block_on(crate::auth::tests::catalog());
+    let store = runtime.block_on(broker::testing::store::Store::new());
+    let catalog = store.broker.catalog().clone();
     Arc::new(Auth::new(catalog, AuthConfig::default()))
 }
 

@@ -1,6 +1,6 @@
 //! Values as text for a terminal.
 
-use crate::ql::{Object, Value};
+use ql::{Object, Value};
 use std::borrow::Cow;
 
 /// Bytes shown of a value that is not text.
@@ -50,7 +50,7 @@ pub(super) fn shown(value: &Value) -> String {
             None => format!("0x{:x}.. ({} bytes)", bytes.slice(..MAX_HEX), bytes.len()),
         },
         Value::Decimal(number) => number.to_string(),
-        Value::Datetime(instant) => crate::ql::value::rfc3339(*instant),
+        Value::Datetime(instant) => ql::value::rfc3339(*instant),
         Value::Uuid(id) => id.to_string(),
         Value::Array(items) if !items.iter().any(is_nested) => {
             let items: Vec<String> = items.iter().map(shown).collect();
@@ -101,7 +101,7 @@ fn with_texts(value: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ql::parse_literal;
+    use ql::parse_literal;
 
     #[test]
     fn bytes_are_text_where_they_are_text() {

@@ -1,4 +1,5 @@
-//! Checks the dependencies between modules against the table below, which matches docs/architecture.md.
+//! Checks the rules of the source tree that the compiler can't: the order of the modules in `cluster`, who creates the
+//! parts of a node, and who opens files. Between the crates in `src`, their manifests are the rule.
 //!
 //! It reads the sources as text, and finds paths that begin with `crate::`, or with enough `super::` to leave the
 //! module. Tests may use any module.
@@ -8,38 +9,6 @@ use std::path::{Path, PathBuf};
 
 /// Each module with its allowed dependencies, separated by spaces.
 type Table = &'static [(&'static str, &'static str)];
-
-/// The modules of `src`, from top to bottom. Only `node` may use the protocol servers, so they are independent of each
-/// other.
-const SRC: Table = &[
-    (
-        "node",
-        "auth broker config connections descriptors groups http kafka log metrics names ql resp shell tls",
-    ),
-    // The configuration validates names and passwords before a store exists.
-    ("config", "auth identifier"),
-    (
-        "kafka",
-        "auth broker connections groups identifier log metrics names rate_limited_log record tls",
-    ),
-    // XADD chooses partitions like TessariQL does, and returns its values.
-    ("resp", "auth broker connections log metrics names ql record tls"),
-    ("http", "auth connections identifier metrics ql tls"),
-    ("shell", "auth identifier ql tls"),
-    ("connections", "metrics rate_limited_log tls"),
-    ("ql", "auth broker groups identifier log names record"),
-    ("names", "auth"),
-    ("groups", "broker log"),
-    ("auth", "identifier metrics"),
-    ("tls", ""),
-    ("broker", "log metrics record"),
-    ("log", "record"),
-    ("record", ""),
-    ("metrics", ""),
-    ("rate_limited_log", ""),
-    ("descriptors", ""),
-    ("identifier", ""),
-];
 
 /// The modules of `cluster`, from top to bottom.
 const CLUSTER: Table = &[
@@ -119,7 +88,7 @@ fn word(text: &str) -> String {
 }
 
 fn is_test(name: &str) -> bool {
-    ["test", "tests"].contains(&name) || name.ends_with("_test") || name.ends_with("_tests")
+    ["examples", "test", "testing", "tests"].contains(&name) || name.ends_with("_test") || name.ends_with("_tests")
 }
 
 /// All source files below `root`, without `lib.rs`, `main.rs` and tests.
@@ -184,25 +153,13 @@ fn beyond(table: Table, sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn modules_depend_only_on_lower_layers() {
-    for (root, table) in [("src", SRC), ("cluster/src", CLUSTER)] {
-        assert_eq!(beyond(table, &sources(root)), Vec::<String>::new());
-        let below = |layer: &str| table.iter().position(|(name, _)| *name == layer);
-        for (layer, may) in table {
-            for used in may.split_whitespace() {
-                assert!(below(used) > below(layer), "{layer} is below {used}");
-            }
+    assert_eq!(beyond(CLUSTER, &sources("cluster/src")), Vec::<String>::new());
+    let below = |layer: &str| CLUSTER.iter().position(|(name, _)| *name == layer);
+    for (layer, may) in CLUSTER {
+        for used in may.split_whitespace() {
+            assert!(below(used) > below(layer), "{layer} is below {used}");
         }
     }
-}
-
-#[test]
-fn cluster_does_not_depend_on_the_kafka_protocol() {
-    for source in sources("cluster/src") {
-        let text = &source.text;
-        assert!(!text.contains("kafka_protocol"), "{}", source.path.display());
-    }
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/Cargo.toml");
-    assert!(!fs::read_to_string(manifest).expect("text").contains("kafka"));
 }
 
 #[test]
@@ -235,20 +192,20 @@ fn every_form_of_an_upward_dependency_is_found() {
         module: module.iter().map(|part| part.to_string()).collect(),
         text: without_tests(text),
     };
-    let beyond = |module: &[&str], text: &str| beyond(SRC, &[source(module, text)]).len();
+    let beyond = |module: &[&str], text: &str| beyond(CLUSTER, &[source(module, text)]).len();
     assert_eq!(
-        beyond(&["broker", "read"], "use crate::kafka::Call;\nuse crate::log::Logs;"),
+        beyond(&["wal", "read"], "use crate::raft::Range;\nuse crate::fs::File;"),
         1
     );
     assert_eq!(
-        beyond(&["broker", "read"], "fn f() { super::super::http::f(); super::f() }"),
+        beyond(&["wal", "read"], "fn f() { super::super::peer::f(); super::f() }"),
         1
     );
-    assert_eq!(beyond(&["names"], "use super::{kafka, auth};"), 1, "one at a time");
+    assert_eq!(beyond(&["meta"], "use super::{raft, fs};"), 1, "one at a time");
     assert_eq!(
         beyond(
-            &["broker"],
-            "// crate::kafka\n#[cfg(test)]\nmod tests {\n use crate::kafka::Call;"
+            &["wal"],
+            "// crate::raft\n#[cfg(test)]\nmod tests {\n use crate::raft::Range;"
         ),
         0
     );

@@ -4,7 +4,7 @@ use super::*;
 use cluster::catalog::{Acknowledge, CatalogCommand, PasswordHash, ScopeName, TopicSpec, UserChange, UserRef};
 use cluster::ids::NodeId;
 
-use crate::auth::Principal;
+use crate::Principal;
 
 const ACTIONS: [Action; 5] = [
     Action::Describe,

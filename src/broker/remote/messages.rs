@@ -1,15 +1,15 @@
 //! Conversions between the broker's types and the messages of `proto/`.
 
 use super::RemoteFetchRequest;
-use crate::broker::batch_run::BatchRun;
-use crate::broker::fetch::{FetchFrom, Fetched};
-use crate::broker::offset_query::{OffsetQuery, OffsetQueryResult};
-use crate::broker::{AccessError, PartitionOffsets};
-use crate::log::{ReadError, Slice};
+use crate::batch_run::BatchRun;
+use crate::fetch::{FetchFrom, Fetched};
+use crate::offset_query::{OffsetQuery, OffsetQueryResult};
+use crate::{AccessError, PartitionOffsets};
 use cluster::ids::{PartitionId, TopicId};
 use cluster::peer::proto::offset_query::Find;
 use cluster::peer::proto::read_failure::Reason;
 use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch, StoredBatch};
+use partition_log::{ReadError, Slice};
 use std::time::Duration;
 
 pub(super) fn partition(topic: u64, index: u32) -> PartitionId {

@@ -2,12 +2,11 @@
 
 use super::RemoteFetchRequest;
 use super::messages::{self, PartitionResult, encode, partition};
-use crate::broker::batch_run::BatchQuery;
-use crate::broker::declare::DeclarationTarget;
-use crate::broker::fetch::Fetched;
-use crate::broker::offset_query::PartitionQuery;
-use crate::broker::{AccessError, Broker, ColdRead, DiskAccess, MAX_WARM_PASSES, read_chunk};
-use crate::log::Piece;
+use crate::batch_run::BatchQuery;
+use crate::declare::DeclarationTarget;
+use crate::fetch::Fetched;
+use crate::offset_query::PartitionQuery;
+use crate::{AccessError, Broker, ColdRead, DiskAccess, MAX_WARM_PASSES, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::Topic;
 use cluster::forward::{AnswerSender, ForwardEndpoint, HandlerError};
@@ -15,6 +14,7 @@ use cluster::ids::{PartitionId, TopicId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
+use partition_log::Piece;
 use std::io;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
@@ -26,7 +26,7 @@ const WHOLE: usize = 64 << 10;
 
 impl Broker {
     /// Answers requests from other members until the node stops.
-    pub(in crate::broker) fn serve_members(self: &Arc<Self>) {
+    pub(crate) fn serve_members(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         self.forward.open(ForwardEndpoint::Broker, move |request, answer| {
             let broker = broker.upgrade();

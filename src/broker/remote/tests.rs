@@ -1,19 +1,19 @@
 //! Remote reads over real sockets, and round trips of their messages.
 
 use super::*;
-use crate::broker::offset_query::OffsetQuery;
-use crate::broker::tests::member::until;
-use crate::broker::tests::spread::SpreadCluster;
-use crate::broker::tests::store::{batch_at, content};
-use crate::broker::{PartitionOffsets, Position, PositionChange};
-use crate::log::{Offset, ReadError, Slice};
-use crate::record::BatchHeader;
+use crate::offset_query::OffsetQuery;
+use crate::testing::member::until;
+use crate::testing::spread::SpreadCluster;
+use crate::testing::store::{batch_at, content};
+use crate::{PartitionOffsets, Position, PositionChange};
 use bytes::Bytes;
 use cluster::ids::NamespaceId;
 use cluster::peer::proto::RecordFetch;
 use cluster::peer::proto::offset_query::Find;
 use messages::{decode, encode, partition};
+use partition_log::{Offset, ReadError, Slice};
 use proptest::prelude::*;
+use record::BatchHeader;
 
 fn from(offset: Offset) -> FetchFrom {
     FetchFrom {

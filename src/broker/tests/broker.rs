@@ -1,15 +1,15 @@
 //! The broker over real ranges.
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
-use crate::broker::{AccessError, AppendError, BrokerConfig, DeleteError, Position, PositionChange, PositionError};
-use crate::log::ReadError;
-use crate::record::{BatchBuilder, BatchHeader, TimestampType, batch_crc};
+use crate::{AccessError, AppendError, BrokerConfig, DeleteError, Position, PositionChange, PositionError};
 use cluster::catalog::{CatalogError, CatalogFailure, Requester, Role, TopicSpec};
 use cluster::clock::own_ms;
 use cluster::fs::MemoryFs;
 use cluster::ids::{NamespaceId, PartitionId, UserId};
 use cluster::raft::ProposeError;
 use futures::FutureExt;
+use partition_log::ReadError;
+use record::{BatchBuilder, BatchHeader, TimestampType, batch_crc};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Round trips of commands and answers; no input can harm the decoder.
 
-use crate::broker::command::PositionVerdict::{Changed, Moved, NoRoom};
-use crate::broker::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
-use crate::broker::{GroupMetadata, Position, PositionChange};
+use crate::command::PositionVerdict::{Changed, Moved, NoRoom};
+use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
+use crate::{GroupMetadata, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,16 +1,16 @@
 //! A data range with several members over real sockets: a member that lacks purged log entries receives a snapshot.
 
 use super::machine::{append, batch, partition};
-use crate::broker::command::RangeCommand;
-use crate::broker::log_checkpoints;
-use crate::broker::machine::{MachineParts, PartitionMachine};
-use crate::log::{LogConfig, Logs};
+use crate::command::RangeCommand;
+use crate::log_checkpoints;
+use crate::machine::{MachineParts, PartitionMachine};
 use cluster::fs::MemoryFs;
 use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::machine::Payload;
 use cluster::meta::MetaStore;
 use cluster::peer::{NodeStatus, PeerServer, Peers, Serving, Transport};
 use cluster::raft::{ChangeError, HostConfig, Range, RangeHost, Start};
+use partition_log::{LogConfig, Logs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Reader positions and groups' metadata.
 
-use crate::broker::command::PositionVerdict::Changed;
-use crate::broker::encoding::{BinaryValue, decode};
-use crate::broker::positions::Positions;
-use crate::broker::{GroupMetadata, Position, PositionChange, Reader};
+use crate::command::PositionVerdict::Changed;
+use crate::encoding::{BinaryValue, decode};
+use crate::positions::Positions;
+use crate::{GroupMetadata, Position, PositionChange, Reader};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 
 const NAMESPACE: NamespaceId = NamespaceId(1);

@@ -1,9 +1,9 @@
 //! The bound on the number of producers that a range remembers.
 
 use super::machine::{DAY_MS, Node, append_bounded, batch, node, partition, verdicts};
-use crate::broker::checkpoint::CheckpointRows;
-use crate::broker::command::BatchVerdict;
-use crate::broker::producers::{BatchSequence, ProducerTable, SequenceVerdict};
+use crate::checkpoint::CheckpointRows;
+use crate::command::BatchVerdict;
+use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use cluster::ids::{PartitionId, RangeId};
 use cluster::machine::Machine;
 use std::collections::BTreeMap;

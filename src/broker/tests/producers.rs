@@ -1,7 +1,7 @@
 //! The producer table against a model that never forgets.
 
-use crate::broker::encoding::{BinaryValue, decode};
-use crate::broker::producers::{BatchSequence, ProducerTable, SequenceVerdict, WINDOW};
+use crate::encoding::{BinaryValue, decode};
+use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict, WINDOW};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -3,12 +3,12 @@
 use super::member::until;
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_of, content, partitions, to};
-use crate::broker::{AppendError, Broker, Position, PositionChange};
-use crate::record::{BatchBuilder, BatchHeader};
+use crate::{AppendError, Broker, Position, PositionChange};
 use cluster::catalog::{CatalogCommand, CatalogReply, Topic};
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
 use futures::future::join_all;
+use record::{BatchBuilder, BatchHeader};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

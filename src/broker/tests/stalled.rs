@@ -2,7 +2,7 @@
 
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_at, host_config, partitions, to};
-use crate::broker::{AppendBatch, AppendError};
+use crate::{AppendBatch, AppendError};
 use cluster::ids::NodeId;
 use cluster::raft::{HostConfig, ProposeError};
 use std::task::Poll;

@@ -1,13 +1,11 @@
 //! The coordinator with a real broker, and files in memory.
 
 use super::*;
-use crate::broker::Position;
-use crate::broker::tests::member::until;
-use crate::broker::tests::replicated::ReplicatedCluster;
-use crate::broker::tests::store::{NODE, Store, partitions};
-use crate::groups::{
-    AssignmentProtocol, GroupTopics, JoinRequest, LeavingMember, MemberClaim, PartitionCommit, SyncRequest,
-};
+use crate::{AssignmentProtocol, GroupTopics, JoinRequest, LeavingMember, MemberClaim, PartitionCommit, SyncRequest};
+use broker::Position;
+use broker::testing::member::until;
+use broker::testing::replicated::ReplicatedCluster;
+use broker::testing::store::{NODE, Store, partitions};
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, Topic};
 use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};
@@ -467,7 +465,7 @@ async fn limits_on_groups_and_members_are_enforced() {
 /// Regression: commits for ever new groups filled the memory and the log of all members.
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_offsets_have_a_memory_limit() {
-    let config = crate::broker::BrokerConfig {
+    let config = broker::BrokerConfig {
         max_position_bytes: 1800,
         ..Default::default()
     };
@@ -743,7 +741,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
 /// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_readers_leave_room_for_new_groups() {
-    let config = crate::broker::BrokerConfig {
+    let config = broker::BrokerConfig {
         max_position_bytes: 10_000,
         ..Default::default()
     };
@@ -763,7 +761,7 @@ async fn other_readers_leave_room_for_new_groups() {
             .change_positions(topic.namespace, &format!("reader {n}"), vec![set.clone()])
             .await;
     }
-    assert_eq!(outcome, Err(crate::broker::PositionError::NoRoom));
+    assert_eq!(outcome, Err(broker::PositionError::NoRoom));
     let groups = Coordinator::new(store.broker.clone(), quick());
     groups
         .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))

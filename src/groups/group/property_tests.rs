@@ -2,7 +2,7 @@
 
 use super::tests::claim;
 use super::*;
-use crate::groups::{AssignmentProtocol, JoinRequest, SyncRequest};
+use crate::{AssignmentProtocol, JoinRequest, SyncRequest};
 use proptest::prelude::*;
 use std::collections::HashSet;
 

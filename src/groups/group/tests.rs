@@ -1,7 +1,7 @@
 //! One test for each rule, with a small group and manual steps.
 
 use super::*;
-use crate::groups::{AssignmentProtocol, JoinRequest, SyncRequest};
+use crate::{AssignmentProtocol, JoinRequest, SyncRequest};
 
 const SESSION: u32 = 10_000;
 const REBALANCE: u32 = 60_000;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::kafka::table::Api;
+use crate::table::Api;
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{ApiKey, FetchResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, StrBytes};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::auth::Principal;
+use auth::Principal;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 

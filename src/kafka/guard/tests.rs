@@ -1,5 +1,5 @@
 use super::*;
-use crate::kafka::table::TABLE;
+use crate::table::TABLE;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestKind};
 use proptest::prelude::*;

@@ -4,12 +4,12 @@
 //! name prefix. A grant is an ACL for the topic's name. Group names have no prefix, so group ACLs use `*`,
 //! although they hold only in the user's namespaces.
 
-use crate::auth::{AccessTarget, Action};
-use crate::kafka::access::operation::{self, *};
-use crate::kafka::access::{Access, target};
-use crate::kafka::call::KafkaCall;
-use crate::kafka::errors::AdminError;
-use crate::names::TopicNames;
+use crate::access::operation::{self, *};
+use crate::access::{Access, target};
+use crate::call::KafkaCall;
+use crate::errors::AdminError;
+use auth::topic_names::TopicNames;
+use auth::{AccessTarget, Action};
 use cluster::catalog::{CatalogState, Role, Scope, User};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};

@@ -1,14 +1,14 @@
 //! CreateTopics (19), DeleteTopics (20), CreatePartitions (37), DeleteRecords (21).
 
-use crate::auth::Action;
-use crate::broker::DeclarationTarget;
-use crate::identifier::Identifier;
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::errors::{self, AdminError};
-use crate::kafka::new_topics::{self, IfExists};
-use crate::kafka::partitions;
-use crate::kafka::topic_configs::{TOPIC_KEYS, check, check_cleanup, replicas, set, topic_value};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors::{self, AdminError};
+use crate::new_topics::{self, IfExists};
+use crate::partitions;
+use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, replicas, set, topic_value};
+use auth::Action;
+use broker::DeclarationTarget;
+use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
     CatalogCommand, CatalogReply, CatalogState, CleanupPolicy, MAX_PARTITIONS, Topic, TopicChange, TopicSpec,
 };
@@ -398,7 +398,7 @@ async fn trim(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::topic_configs::tests::members;
+    use crate::topic_configs::tests::members;
     use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 
     /// Two replicas of up to three.

@@ -1,7 +1,7 @@
 //! ApiVersions (18): reports the API table.
 
-use crate::kafka::call::KafkaCall;
-use crate::kafka::table::{Api, TABLE};
+use crate::call::KafkaCall;
+use crate::table::{Api, TABLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};

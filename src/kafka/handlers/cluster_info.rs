@@ -1,10 +1,10 @@
 //! Cluster information for tools: DescribeCluster (60), DescribeLogDirs (35), ListPartitionReassignments (46).
 
-use crate::auth::Action;
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::errors::AdminError;
-use crate::kafka::partitions::{self, LeaderLookup};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors::AdminError;
+use crate::partitions::{self, LeaderLookup};
+use auth::Action;
 use cluster::catalog::Topic;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;

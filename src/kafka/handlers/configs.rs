@@ -1,14 +1,14 @@
 //! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44).
 
 use super::admin_topics::counted;
-use crate::auth::Action;
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::errors::AdminError;
-use crate::kafka::topic_configs::{
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors::AdminError;
+use crate::topic_configs::{
     BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check, check_cleanup, effective_settings,
     find, node_value, replicas, set, settings, topic_value,
 };
+use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_response::{

@@ -9,21 +9,21 @@
 mod tests;
 mod wait;
 
-use crate::auth::Action;
-use crate::broker::{AccessError, ColdRead, DiskAccess, Fetched, MAX_WARM_PASSES};
-use crate::connections::BytePermit;
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::errors;
-use crate::kafka::fetch_response::{FetchHead, PartitionAnswer, write};
-use crate::kafka::fetch_sessions::{FetchContext, RequestedPartition, RequestedPartitions, TopicKey};
-use crate::kafka::partitions::{self, LeaderLookup};
-use crate::kafka::response::{KafkaResponse, RequestError};
-use crate::log::{Piece, ReadError};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors;
+use crate::fetch_response::{FetchHead, PartitionAnswer, write};
+use crate::fetch_sessions::{FetchContext, RequestedPartition, RequestedPartitions, TopicKey};
+use crate::partitions::{self, LeaderLookup};
+use crate::response::{KafkaResponse, RequestError};
+use auth::Action;
+use broker::{AccessError, ColdRead, DiskAccess, Fetched, MAX_WARM_PASSES};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
+use connections::BytePermit;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
+use partition_log::{Piece, ReadError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -362,7 +362,7 @@ fn name_leaders(
     topics: &mut Topics,
     wants: &RequestedPartitions,
     answers: &mut [PartitionAnswer],
-) -> Vec<crate::kafka::endpoints::Endpoint> {
+) -> Vec<crate::endpoints::Endpoint> {
     let state = call.view();
     topics.look_up(call, &wants.topics);
     let mut leaders = LeaderLookup::new(call, &state);

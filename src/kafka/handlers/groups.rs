@@ -6,15 +6,15 @@ mod offsets;
 pub(crate) use admin::{delete_groups, describe_groups, list_groups, offset_delete};
 pub(crate) use offsets::{offset_commit, offset_fetch};
 
-use crate::auth::{AccessTarget, Action};
-use crate::groups::{
+use crate::access::Access;
+use crate::call::KafkaCall;
+use auth::{AccessTarget, Action};
+use bytes::Bytes;
+use cluster::ids::NamespaceId;
+use consumer_groups::{
     AssignmentProtocol, GroupAddress, GroupError, JoinAnswer, JoinRequest, LeavingMember, MemberClaim, SyncAnswer,
     SyncRequest, subscription,
 };
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use bytes::Bytes;
-use cluster::ids::NamespaceId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;

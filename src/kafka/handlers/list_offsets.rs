@@ -1,12 +1,11 @@
 //! ListOffsets (2) and OffsetForLeaderEpoch (23): offsets by time and by epoch.
 
-use crate::auth::Action;
-use crate::broker::{AccessError, OffsetQuery, OffsetQueryResult, PartitionQuery};
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::errors;
-use crate::kafka::partitions::{self, NO_EPOCH};
-use crate::log::ReadError;
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors;
+use crate::partitions::{self, NO_EPOCH};
+use auth::Action;
+use broker::{AccessError, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -15,6 +14,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset,
 use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
+use partition_log::ReadError;
 use std::collections::HashSet;
 use std::sync::Arc;
 

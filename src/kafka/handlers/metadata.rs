@@ -1,10 +1,10 @@
 //! Metadata (3): brokers, topics and partition leaders.
 
-use crate::auth::{AccessTarget, Action};
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::new_topics::{NotCreated, create_missing};
-use crate::kafka::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::new_topics::{NotCreated, create_missing};
+use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
+use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;

@@ -7,18 +7,16 @@
 //!
 //! An error affects a single partition. The others are stored.
 
-use crate::auth::Action;
-use crate::broker::{AppendBatch, AppendError, Appended};
-use crate::kafka::access::Access;
-use crate::kafka::call::{KafkaCall, now_ms};
-use crate::kafka::endpoints::Endpoint;
-use crate::kafka::errors;
-use crate::kafka::partitions::{self, LeaderLookup};
-use crate::kafka::refused_batches::Sequenced;
-use crate::kafka::response::{KafkaResponse, RequestError};
-use crate::kafka::topic_configs::MAX_AHEAD_MS;
-use crate::record::{self, BatchHeader, BatchLimits, Compression, TimestampType, restamp_time};
-use crate::record::{RecordBatchError, RecordFault};
+use crate::access::Access;
+use crate::call::{KafkaCall, now_ms};
+use crate::endpoints::Endpoint;
+use crate::errors;
+use crate::partitions::{self, LeaderLookup};
+use crate::refused_batches::Sequenced;
+use crate::response::{KafkaResponse, RequestError};
+use crate::topic_configs::MAX_AHEAD_MS;
+use auth::Action;
+use broker::{AppendBatch, AppendError, Appended};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, PreviousTopic, Topic};
 use cluster::ids::{PartitionId, RangeId, TopicId};
@@ -30,6 +28,8 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{BrokerId, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
+use record::{BatchHeader, BatchLimits, Compression, TimestampType, restamp_time};
+use record::{RecordBatchError, RecordFault};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};

@@ -1,8 +1,8 @@
 //! InitProducerId (22): ids for idempotent producers.
 
-use crate::auth::Action;
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
+use crate::access::Access;
+use crate::call::KafkaCall;
+use auth::Action;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 

@@ -1,10 +1,10 @@
 //! SaslHandshake (17), SaslAuthenticate (36), and SASL tokens without a request header.
 
-use crate::auth::{SignInError, Subject};
-use crate::kafka::call::KafkaCall;
-use crate::kafka::plain;
-use crate::kafka::response::{KafkaResponse, RequestError};
-use crate::kafka::sign_in::Admission;
+use crate::call::KafkaCall;
+use crate::plain;
+use crate::response::{KafkaResponse, RequestError};
+use crate::sign_in::Admission;
+use auth::{SignInError, Subject};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{

@@ -2,9 +2,9 @@
 
 use super::store::{Store, eventually};
 use super::*;
-use crate::record::{BatchBuilder, NewRecord, RecordReader, split_batches};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use record::{BatchBuilder, NewRecord, RecordReader, split_batches};
 use std::collections::BTreeMap;
 
 /// Offset, key, and size of the value. Without a value, a tombstone.

@@ -10,12 +10,12 @@ use super::compaction::message_key;
 use super::leader_retry::{LeaderRetry, with_commit_timeout};
 use super::outcome::{Outcome, ResultRecord};
 use super::{Engine, now_ms};
-use crate::broker::{AppendBatch, AppendError, Appended};
-use crate::log::Offset;
-use crate::record::{BatchBuilder, BatchHeader, NewRecord};
+use broker::{AppendBatch, AppendError, Appended};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
+use partition_log::Offset;
+use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
@@ -168,7 +168,7 @@ impl Engine {
     /// Prepares a message like CREATE does, for the given partition or for the one that its value determines. The
     /// caller has checked the right to append. `byte_names` are the fields named by [`byte_name`].
     ///
-    /// [`byte_name`]: crate::ql::json::byte_name
+    /// [`byte_name`]: crate::json::byte_name
     ///
     /// # Errors
     /// The message is too large or lacks its key, this node takes no writes, or the partition does not exist.

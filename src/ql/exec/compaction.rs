@@ -7,11 +7,11 @@ use super::Engine;
 use super::leader_retry::retry_without_leader;
 use super::message::key_bytes;
 use super::rights::Rights;
-use crate::auth::Action;
-use crate::broker::BatchQuery;
-use crate::log::Offset;
-use crate::record::{BatchDecodeError, BatchLimits, RecordReader};
+use auth::Action;
+use broker::BatchQuery;
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
+use partition_log::Offset;
+use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::sync::Arc;
 use std::time::Duration;
 

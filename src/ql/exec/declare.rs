@@ -5,8 +5,8 @@ use super::super::error::ErrorKind;
 use super::compaction::topic_changes;
 use super::rights::Rights;
 use super::{Engine, now_ms};
-use crate::auth::{AccessTarget, Action, parse_hash};
-use crate::names::{TopicNames, is_part};
+use auth::topic_names::{TopicNames, is_part};
+use auth::{AccessTarget, Action, parse_hash};
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
 };

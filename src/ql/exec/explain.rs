@@ -5,7 +5,7 @@ use super::super::nearest::{MAX_CANDIDATES, nearest};
 use super::ScriptRun;
 use super::groups::group_name;
 use super::rights::Rights;
-use crate::auth::{AccessTarget, Action, access_rights};
+use auth::{AccessTarget, Action, access_rights};
 use cluster::catalog::ObjectKind;
 use std::time::Duration;
 use tokio::time::timeout;

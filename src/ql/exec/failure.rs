@@ -1,8 +1,8 @@
 //! Converts the errors of other modules to TessariQL errors.
 
 use super::super::error::ErrorKind;
-use crate::auth::{HashError, NotAuthenticated};
-use crate::broker::{AccessError, AppendError, PositionError};
+use auth::{HashError, NotAuthenticated};
+use broker::{AccessError, AppendError, PositionError};
 use cluster::catalog::{CatalogError, CatalogFailure};
 use cluster::raft::ProposeError;
 

@@ -6,15 +6,15 @@ use super::super::value::Value;
 use super::Engine;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
-use crate::auth::{AccessTarget, Action};
-use crate::broker::{OffsetQuery, OffsetQueryResult, PartitionQuery};
-use crate::groups::{
+use auth::{AccessTarget, Action};
+use broker::{OffsetQuery, OffsetQueryResult, PartitionQuery};
+use cluster::catalog::{CatalogState, Namespace, Topic};
+use cluster::ids::{NamespaceId, TopicId};
+use consumer_groups::{
     DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, group_of_reader, reader_name,
     subscription,
 };
-use crate::log::Offset;
-use cluster::catalog::{CatalogState, Namespace, Topic};
-use cluster::ids::{NamespaceId, TopicId};
+use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

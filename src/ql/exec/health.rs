@@ -6,7 +6,7 @@ use super::groups::GroupRow;
 use super::members::{ObservedMember, member_name};
 use super::rights::Rights;
 use super::topics::RangeReplicas;
-use crate::auth::{AccessTarget, Action};
+use auth::{AccessTarget, Action};
 use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::{NodeId, RangeId};
 use cluster::membership::MemberState;

@@ -6,8 +6,8 @@ use super::super::print_statement::{privilege_names, role_name};
 use super::super::value::Value;
 use super::Engine;
 use super::rights::{Rights, database_by_id};
-use crate::auth::{AccessTarget, Action};
-use crate::identifier::Identifier;
+use auth::{AccessTarget, Action};
+use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{Acknowledge, CatalogState, Scope, User};
 
 fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {

@@ -3,7 +3,7 @@
 //! Kafka clients retry by themselves. A script in a shell does not, and should not fail because a leader has just died.
 
 use super::super::error::ErrorKind;
-use crate::broker::Broker;
+use broker::Broker;
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -3,8 +3,8 @@
 use super::super::ast::Filter;
 use super::super::json::{Document, TYPES_HEADER};
 use super::super::value::Value;
-use crate::record::{BatchHeader, RecordView};
 use cluster::catalog::Topic;
+use record::{BatchHeader, RecordView};
 
 /// Memory overhead of a message, and of each of its headers, in a response: maps, names, numbers.
 const FRAME: usize = 256;

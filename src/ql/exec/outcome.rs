@@ -2,8 +2,8 @@
 
 use super::super::print;
 use super::super::value::{Object, Value};
-use crate::log::Offset;
 use cluster::catalog::Topic;
+use partition_log::Offset;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::fmt::{self, Display, Formatter};
 

@@ -10,8 +10,8 @@ use super::message::{key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
 use super::{Engine, now_ms, too_large};
-use crate::record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
 use cluster::catalog::Topic;
+use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
 
 /// The bytes of a record's key, value or header; `None`: null.
 fn bytes(value: &Value) -> Option<Vec<u8>> {

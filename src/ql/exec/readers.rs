@@ -8,11 +8,11 @@ use super::super::error::ErrorKind;
 use super::Engine;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
-use crate::auth::{AccessTarget, Action};
-use crate::groups::group_of_reader;
-use crate::log::Offset;
+use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
 use cluster::ids::NamespaceId;
+use consumer_groups::group_of_reader;
+use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Positions by reader and partition.

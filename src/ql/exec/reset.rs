@@ -7,12 +7,12 @@ use super::leader_retry::{retry_without_leader, with_commit_timeout};
 use super::rights::Rights;
 use super::start::{offset, partitions};
 use super::{Engine, now_ms};
-use crate::auth::{AccessTarget, Action};
-use crate::broker::{Account, OffsetQuery, PartitionQuery, Position, PositionChange};
-use crate::groups::reader_name;
-use crate::log::Offset;
+use auth::{AccessTarget, Action};
+use broker::{Account, OffsetQuery, PartitionQuery, Position, PositionChange};
 use cluster::catalog::Topic;
 use cluster::ids::{NamespaceId, PartitionId};
+use consumer_groups::reader_name;
+use partition_log::Offset;
 use std::sync::Arc;
 
 impl Engine {

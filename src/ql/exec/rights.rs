@@ -8,7 +8,7 @@ use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
 use super::super::print_statement::role_name;
 use super::ScriptSession;
-use crate::auth::{AccessRights, AccessTarget, Action};
+use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, Scope, ScopeName, Topic, User};
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 use super::super::ast::{PointInTime, ReadStart};
 use super::super::error::ErrorKind;
 use super::Engine;
-use crate::broker::{OffsetQuery, PartitionQuery};
-use crate::log::Offset;
+use broker::{OffsetQuery, PartitionQuery};
 use cluster::catalog::Topic;
+use partition_log::Offset;
 use std::ops::Range;
 use std::sync::Arc;
 

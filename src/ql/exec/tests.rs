@@ -13,12 +13,9 @@ mod reset;
 mod users;
 
 use super::{Engine, Outcome, Scripts, Settings};
-use crate::auth::{Auth, AuthConfig, Caller, Origin, Subject, Surface};
-use crate::broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
-use crate::groups::{Coordinator, GroupConfig};
-use crate::log::{LogConfig, Logs};
-use crate::ql::{Error, Parameters};
-use crate::record::{BatchBuilder, BatchHeader, NewRecord};
+use crate::{Error, Parameters};
+use auth::{Auth, AuthConfig, Caller, Origin, Subject, Surface};
+use broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
 use bytes::Bytes;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, Topic};
 use cluster::forward::{Forward, ForwardParts};
@@ -27,7 +24,10 @@ use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};
 use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, HostError, RangeHost, Start};
 use cluster::routes::Routes;
+use consumer_groups::{Coordinator, GroupConfig};
 use differential::batch::Codec as Compression;
+use partition_log::{LogConfig, Logs};
+use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -114,7 +114,7 @@ impl Store {
         let settings = Settings {
             node: NODE,
             max_message_bytes: 1 << 20,
-            kafka_names: crate::names::TopicNames::new(Some(("shop".to_owned(), "orders".to_owned()))),
+            kafka_names: auth::topic_names::TopicNames::new(Some(("shop".to_owned(), "orders".to_owned()))),
         };
         let store = Self {
             files,
@@ -280,7 +280,7 @@ fn timeless(text: &str) -> String {
         let mut out = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let (instant, rest) = part.split_at(24);
-            assert!(crate::ql::value::parse_rfc3339(instant).is_some(), "{instant}");
+            assert!(crate::value::parse_rfc3339(instant).is_some(), "{instant}");
             out.push_str(field);
             out.push('T');
             out.push_str(rest.strip_prefix('\'').expect("milliseconds"));

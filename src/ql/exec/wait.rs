@@ -15,7 +15,7 @@ use super::ScriptRun;
 use super::outcome::Outcome;
 use super::rights::Rights;
 use super::start::partitions;
-use crate::auth::{Action, access_rights};
+use auth::{Action, access_rights};
 use cluster::ids::PartitionId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};

@@ -5,7 +5,7 @@ use super::super::error::{Error, ErrorKind, Span};
 use super::super::lexer::{Token, shorten};
 use super::super::nearest::nearest;
 use super::Parser;
-use crate::identifier::{is_reserved, is_word};
+use cluster::catalog::identifier::{is_reserved, is_word};
 use cluster::catalog::{ObjectKind, check_name};
 
 impl<'s> Parser<'s> {

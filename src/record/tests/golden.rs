@@ -4,7 +4,10 @@ use super::stored::read_all;
 use super::*;
 
 fn golden(codec: &str) -> Vec<u8> {
-    let path = format!("{}/tests/data/record/java-{codec}.bin", env!("CARGO_MANIFEST_DIR"));
+    let path = format!(
+        "{}/../../tests/data/record/java-{codec}.bin",
+        env!("CARGO_MANIFEST_DIR")
+    );
     std::fs::read(path).expect("a golden batch")
 }
 

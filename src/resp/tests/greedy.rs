@@ -6,8 +6,8 @@ use super::super::reply::{Reply, RespVersion};
 use super::super::xread::{XreadArguments, xread};
 use super::super::{RespConfig, RespServer};
 use super::{Client, SpreadCluster, entry, open, until};
-use crate::connections::{MemoryBudget, PortLimits, ResponsePermit};
 use bytes::BytesMut;
+use connections::{MemoryBudget, PortLimits, ResponsePermit};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use tokio::net::TcpSocket;
 async fn lazy(server: &RespServer) -> Client {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
-    Client(socket.connect(server.local_addr()).await.unwrap())
+    Client(socket.connect(server.port.local_addr()).await.unwrap())
 }
 
 fn metrics(server: &RespServer) -> String {
-    crate::metrics::print(&[server.collector()])
+    metrics::print(&[server.collector()])
 }
 
 /// Member 1's port, and a key with eight entries of 900,000 bytes.
@@ -60,7 +60,7 @@ async fn slow_readers_do_not_block_others() {
         client.send(&format!("XRANGE {key} - +")).await;
         greedy.push(client);
     }
-    until("memory is used up", || server.shared.answers.is_contended()).await;
+    until("memory is used up", || server.port.shared.answers.is_contended()).await;
     let index = key.rsplit('/').next().unwrap();
     let value = "x".repeat(900_000);
     let mut all = "*8".to_owned();
@@ -94,7 +94,7 @@ async fn reads_that_wait_hold_no_memory() {
     until("all wait", || broker.waiting() == 40).await;
     let mut one = Client::new(&server).await;
     one.ask(&format!("XREAD STREAMS {key} $"), "*-1").await;
-    assert!(!server.shared.answers.is_contended());
+    assert!(!server.port.shared.answers.is_contended());
     server.stop().await;
 }
 
@@ -109,12 +109,12 @@ fn command(line: &str) -> Command {
 
 /// Runs XREAD for a connected or disconnected client. Returns the encoded reply.
 async fn xread_of(server: &RespServer, ended: bool, line: &str) -> String {
-    let quota = server.shared.answers.quota([127, 0, 0, 1].into());
+    let quota = server.port.shared.answers.quota([127, 0, 0, 1].into());
     let peer = Arc::new(RespPeer::new(([127, 0, 0, 1], 1).into(), quota));
     peer.has_ended.store(ended, Relaxed);
     let command = command(line);
     let call = RespCall {
-        shared: &server.shared,
+        shared: &server.port.shared,
         peer: &peer,
         name: "xread",
         number: 0,
@@ -174,7 +174,7 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
     tokio::io::AsyncWriteExt::shutdown(&mut client.0).await.unwrap();
     client.answer(&reported).await;
     client.is_closed().await;
-    server.shared.stopping.cancel();
+    server.port.shared.stopping.cancel();
     assert_eq!(xread_of(&server, false, &line).await, "*-1\r\n");
     server.stop().await;
 }

@@ -141,7 +141,7 @@ async fn nothing_is_left_of_a_discarded_transaction() {
     client.ask("MULTI", "+OK").await;
     client.ask(&add, "+QUEUED").await;
     drop(client);
-    until("its place is free", || server.connections() == 0).await;
+    until("its place is free", || server.port.connections() == 0).await;
     Client::new(&server).await.ask(&format!("XLEN {key}"), ":0").await;
     server.stop().await;
 }
@@ -150,10 +150,10 @@ async fn nothing_is_left_of_a_discarded_transaction() {
 async fn a_transaction_is_bounded_and_gives_its_memory_back() {
     let trio = SpreadCluster::new().await;
     let topic = trio.topic("t").await;
-    let budget = crate::connections::MemoryBudget::new(1 << 20);
+    let budget = connections::MemoryBudget::new(1 << 20);
     let config = RespConfig {
         transaction_bytes: MOST,
-        port: crate::connections::PortLimits {
+        port: connections::PortLimits {
             budget: budget.clone(),
             ..Default::default()
         },

@@ -2,7 +2,7 @@
 
 use crate::allocation;
 use bytes::{Bytes, BytesMut};
-use tessaridb::kafka::{DecodedFrame, TABLE, decode_frame};
+use kafka::{DecodedFrame, TABLE, decode_frame};
 
 pub(crate) fn run(data: &[u8]) {
     judge(data);

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
-use std::io::Write;
-use tessaridb::record::{
+use record::{
     BatchHeader, BatchLimits, Compression, HEADER_LEN, RecordBatchError, RecordReader, TimestampType, batch_crc,
     find_by_timestamp, restamp_time, validate,
 };
+use std::io::Write;
 
 const CAP: u64 = 4 << 20;
 

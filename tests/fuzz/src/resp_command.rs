@@ -1,7 +1,7 @@
 //! Commands give the same result however the input is split, and also after they are encoded again.
 
 use bytes::BytesMut;
-use tessaridb::resp::{CommandDecoder, CommandLimits, ProtocolError};
+use resp::{CommandDecoder, CommandLimits, ProtocolError};
 
 const LIMITS: CommandLimits = CommandLimits {
     bytes: 64 << 10,

@@ -1,6 +1,6 @@
 //! Scripts and literals: the printed form of a parsed statement parses to the same statement.
 
-use tessaridb::ql::{Parameters, parse, parse_bytes, parse_literal};
+use ql::{Parameters, parse, parse_bytes, parse_literal};
 
 pub(crate) fn run(data: &[u8]) {
     let parameters = Parameters::new();

@@ -4,8 +4,8 @@ use super::record::{Consume, Produce, Read, Record};
 use super::stock::Client;
 use super::stored::batches;
 use crate::support::process::Process;
+use record::Compression;
 use std::collections::BTreeMap;
-use tessaridb::record::Compression;
 
 const CODECS: [(&str, Compression); 5] = [
     ("none", Compression::None),

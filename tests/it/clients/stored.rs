@@ -3,9 +3,9 @@
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, FetchResponse, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use record::BatchHeader;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use tessaridb::record::BatchHeader;
 
 const VERSION: i16 = 11;
 

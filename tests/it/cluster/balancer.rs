@@ -25,12 +25,12 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
+use record::BatchHeader;
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
-use tessaridb::record::BatchHeader;
 
 const PARTITIONS: i32 = 6;
 const TOPIC: &str = "shop.orders.balanced";

@@ -14,10 +14,10 @@ use kafka_protocol::protocol::StrBytes;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{Message, Offset, TopicPartitionList};
+use record::{BatchBuilder, NewRecord};
 use serde::Deserialize;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tessaridb::record::{BatchBuilder, NewRecord};
 
 const MEMBERS: usize = 3;
 const PARTITIONS: usize = 6;

@@ -6,10 +6,10 @@
 use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, produce_one};
 use crate::support::wire::Wire;
+use record::{BatchBuilder, HEADER_LEN, NewRecord, batch_crc};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
-use tessaridb::record::{BatchBuilder, HEADER_LEN, NewRecord, batch_crc};
 
 /// Maximal peak memory of the node, in KiB: 300 MB.
 const MOST: u64 = 300_000_000 / 1024;
@@ -19,7 +19,7 @@ const REQUESTS: usize = 300;
 /// A node that accepts all connections of a test, and a well-behaved client.
 fn node() -> (Process, Wire) {
     // The test's own ends of the connections need file descriptors, too.
-    tessaridb::descriptors::raise().expect("more descriptors");
+    tessaridb::node::descriptors::raise().expect("more descriptors");
     let node = Process::start(&[
         "--kafka-database",
         "shop.orders",

@@ -9,6 +9,7 @@ use crate::support::process::Process;
 use crate::support::wire::Wire;
 use bytes::Bytes;
 use calls::*;
+use kafka::TABLE;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig as WholeConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -29,9 +30,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderP
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeSet;
-use tessaridb::kafka::TABLE;
-use tessaridb::record::{BatchBuilder, NewRecord};
 use uuid::Uuid;
 
 const TOPIC: &str = "shop.orders.orders";

@@ -8,11 +8,11 @@ use crate::support::process::{Process, run};
 use crate::support::requests::{batches, create, fetch_from, produce, records};
 use crate::support::wire::Wire;
 use kafka_protocol::records::RecordBatchDecoder;
+use record::{BatchBuilder, NewRecord};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use store::{Store, check, files, flip};
-use tessaridb::record::{BatchBuilder, NewRecord};
 
 const REJOINS: &str = "emptying the damaged folder to join the store again";
 

@@ -6,12 +6,12 @@ use crate::support::requests::{fetch_from, produce};
 use crate::support::wire::Wire;
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
+use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
-use tessaridb::record::{BatchBuilder, NewRecord};
 
 const LARGE: usize = 900_000;
 

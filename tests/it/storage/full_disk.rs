@@ -4,10 +4,10 @@ use crate::support::cluster::{Cluster, node_id};
 use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, fetch_from, large, produce};
 use crate::support::wire::Wire;
+use record::{BatchBuilder, NewRecord};
 use std::fs::File;
 use std::io::Read;
 use std::time::{Duration, Instant};
-use tessaridb::record::{BatchBuilder, NewRecord};
 
 /// Mounts a small file system on the node's folder, visible only to the node, and runs the node.
 fn on_a_disk(mebibytes: u32) -> String {

@@ -359,7 +359,7 @@ impl Certificates {
         let dir = Arc::new(tempfile::tempdir().expect("a temporary folder"));
         issue(dir.path(), "node");
         let mut roots = RootCertStore::empty();
-        for der in tessaridb::tls::read_certificates(&dir.path().join("ca.pem")).expect("an authority") {
+        for der in tls::read_certificates(&dir.path().join("ca.pem")).expect("an authority") {
             roots.add(der).expect("a root");
         }
         let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -403,9 +403,7 @@ impl Certificates {
 
     pub fn certificate(&self, name: &str) -> CertificateDer<'static> {
         let path = self.dir.path().join(name);
-        tessaridb::tls::read_certificates(&path)
-            .expect("a certificate")
-            .swap_remove(0)
+        tls::read_certificates(&path).expect("a certificate").swap_remove(0)
     }
 }
 

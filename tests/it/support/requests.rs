@@ -12,8 +12,8 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use record::{BatchBuilder, NewRecord, batch_crc};
 use std::time::{Duration, Instant};
-use tessaridb::record::{BatchBuilder, NewRecord, batch_crc};
 use uuid::Uuid;
 
 pub const DATABASE: &str = "shop.orders";
@@ -178,7 +178,7 @@ pub fn fetch_from(wire: &mut Wire, topic: &str, partition: i32, offset: i64) -> 
 pub fn batches(mut records: &[u8]) -> Vec<(i64, i64)> {
     let mut out = Vec::new();
     while !records.is_empty() {
-        let header = tessaridb::record::BatchHeader::parse(records).expect("a whole header");
+        let header = record::BatchHeader::parse(records).expect("a whole header");
         let len = header.batch_len() as usize;
         assert_eq!(batch_crc(&records[..len]), header.crc);
         out.push((

@@ -10,11 +10,11 @@ use crate::workload::{Clients, Shared, Stage, Working, declare};
 use crate::world::World;
 use cluster::catalog::Topic;
 use cluster::ids::{PartitionId, SYSTEM_RANGE};
+use partition_log::Slice;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
-use tessaridb::log::Slice;
 use tokio::sync::watch;
 
 /// Milliseconds between two looks at all replicas.

@@ -1,8 +1,8 @@
 //! Answers to appends, and what is stored.
 
 use super::*;
-use crate::record::{TimestampType, restamp_time};
 use futures::FutureExt;
+use record::{TimestampType, restamp_time};
 
 #[test]
 fn only_offset_and_epoch_of_a_batch_are_changed() {

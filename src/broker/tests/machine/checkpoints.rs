@@ -1,7 +1,7 @@
 //! Checkpoints and snapshots.
 
 use super::*;
-use crate::broker::GroupMetadata;
+use crate::GroupMetadata;
 use cluster::meta::Change;
 
 #[test]

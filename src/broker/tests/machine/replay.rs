@@ -206,7 +206,8 @@ impl Pair {
             let held = |n: &Node| n.machine.view().topics.lock().contains(&id.topic);
             assert_eq!(held(node), held(&self.steady));
             if held(node) {
-                let bounds = |log: &Option<Arc<crate::log::PartitionLog>>| log.as_ref().map_or((0, 0), |l| l.bounds());
+                let bounds =
+                    |log: &Option<Arc<partition_log::PartitionLog>>| log.as_ref().map_or((0, 0), |l| l.bounds());
                 assert_eq!(bounds(&ours), bounds(&theirs), "{id}");
                 assert_eq!(node.content(id), self.steady.content(id), "{id}");
             }

@@ -1,7 +1,7 @@
 //! Commands of newer versions.
 
 use super::*;
-use crate::broker::admit;
+use crate::admit;
 use cluster::ids::SYSTEM_RANGE;
 use cluster::raft::ProposeError;
 

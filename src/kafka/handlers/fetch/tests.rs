@@ -1,16 +1,16 @@
 //! Fetches over a socket to one member, of partitions that three members lead.
 
-use crate::auth::{Auth, AuthConfig};
-use crate::broker::tests::member::until;
-use crate::broker::tests::spread::SpreadCluster;
-use crate::broker::tests::store::batch_at;
-use crate::connections::{MemoryBudget, PortLimits};
-use crate::groups::{Coordinator, GroupConfig};
-use crate::kafka::handlers::groups::tests::Client;
-use crate::kafka::{KafkaConfig, KafkaServer};
+use crate::handlers::groups::tests::Client;
+use crate::{KafkaConfig, KafkaServer};
+use auth::{Auth, AuthConfig};
+use broker::testing::member::until;
+use broker::testing::spread::SpreadCluster;
+use broker::testing::store::batch_at;
 use cluster::catalog::Topic;
 use cluster::fs::FileSystem;
 use cluster::ids::{NodeId, PartitionId};
+use connections::{MemoryBudget, PortLimits};
+use consumer_groups::{Coordinator, GroupConfig};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, TopicName};
@@ -41,7 +41,7 @@ impl TestPort {
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
         let server = KafkaServer::start(
             listener,
-            crate::tls::Acceptor::plain(),
+            tls::Acceptor::plain(),
             config,
             NodeId(1),
             broker,
@@ -52,7 +52,7 @@ impl TestPort {
     }
 
     async fn client(&self) -> Client {
-        Client(TcpStream::connect(self.server.local_addr()).await.unwrap())
+        Client(TcpStream::connect(self.server.port.local_addr()).await.unwrap())
     }
 
     async fn close(self) {
@@ -365,7 +365,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
         .with_topics(vec![wanted]);
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
-    let mut slow = Client(socket.connect(test_port.server.local_addr()).await.unwrap());
+    let mut slow = Client(socket.connect(test_port.server.port.local_addr()).await.unwrap());
     let mut client = test_port.client().await;
     let all = bytes(&client.call(VERSION, &request).await);
     assert!(all[&index] > 5 << 20, "{all:?}");
@@ -373,7 +373,7 @@ async fn slow_readers_are_closed_under_memory_pressure() {
     until("its answer holds memory", || budget.answers.try_take(4 << 20).is_none()).await;
     let mut less = false;
     let closed = async {
-        while test_port.server.connections() == 2 {
+        while test_port.server.port.connections() == 2 {
             less |= bytes(&client.call(VERSION, &request).await) != all;
         }
     };

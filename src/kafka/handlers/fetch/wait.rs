@@ -13,11 +13,11 @@
 //! again at its end.
 
 use super::{FetchLimits, FetchPass, SCARCE_MEMORY_LIMIT, Topics, answer, failed, in_turn, refusal};
-use crate::broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
-use crate::connections::{BytePermit, ResponseMemory};
-use crate::kafka::call::KafkaCall;
-use crate::kafka::fetch_sessions::RequestedPartitions;
+use crate::call::KafkaCall;
+use crate::fetch_sessions::RequestedPartitions;
+use broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
 use cluster::ids::{NodeId, PartitionId};
+use connections::{BytePermit, ResponseMemory};
 use futures::future::{OptionFuture, join_all, select_all};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -364,9 +364,9 @@ async fn merge(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::PartitionOffsets;
-    use crate::log::Slice;
+    use broker::PartitionOffsets;
     use cluster::ids::TopicId;
+    use partition_log::Slice;
 
     /// The leader of one partition, of which 1,000 bytes are requested.
     fn leader() -> RemoteLeader {

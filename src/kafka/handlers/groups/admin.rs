@@ -2,12 +2,12 @@
 
 use super::offsets::{exists, partition};
 use super::{address, code, error, scope, string};
-use crate::auth::{AccessTarget, Action};
-use crate::groups::{GroupAddress, GroupError, GroupTopics};
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
+use crate::access::Access;
+use crate::call::KafkaCall;
+use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
 use cluster::ids::{NamespaceId, TopicId};
+use consumer_groups::{GroupAddress, GroupError, GroupTopics};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};

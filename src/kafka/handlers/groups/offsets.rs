@@ -1,13 +1,13 @@
 //! Consumer groups: committed offsets.
 
 use super::{address, error};
-use crate::auth::{AccessTarget, Action};
-use crate::broker::Position;
-use crate::groups::{GroupError, MemberClaim, PartitionCommit};
-use crate::kafka::access::Access;
-use crate::kafka::call::KafkaCall;
-use crate::kafka::partitions;
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::partitions;
+use auth::{AccessTarget, Action};
+use broker::Position;
 use cluster::ids::{PartitionId, TopicId};
+use consumer_groups::{GroupError, MemberClaim, PartitionCommit};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::offset_fetch_response::{

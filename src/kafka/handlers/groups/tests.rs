@@ -1,13 +1,12 @@
 //! Group requests over a socket in every version. The expected responses were observed on Apache Kafka 4.3.1.
 
-pub(in crate::kafka::handlers) mod forwarded;
+pub(in crate::handlers) mod forwarded;
 
-use crate::auth::{Auth, AuthConfig};
-use crate::broker::tests::store::{NODE, Store, partitions};
-use crate::groups::{Coordinator, GroupConfig};
-use crate::kafka::{KafkaConfig, KafkaServer};
-use crate::tls::Acceptor;
+use crate::{KafkaConfig, KafkaServer};
+use auth::{Auth, AuthConfig};
+use broker::testing::store::{NODE, Store, partitions};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consumer_groups::{Coordinator, GroupConfig};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -20,6 +19,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use std::sync::Arc;
 use std::time::Duration;
+use tls::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -38,7 +38,7 @@ impl Node {
         store.topic("orders", partitions(3)).await;
         let groups = Coordinator::new(store.broker.clone(), GroupConfig::default());
         let mut config = KafkaConfig::new("store".into());
-        config.names = crate::names::TopicNames::new(database.map(|(n, d)| (n.to_owned(), d.to_owned())));
+        config.names = auth::topic_names::TopicNames::new(database.map(|(n, d)| (n.to_owned(), d.to_owned())));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let broker = store.broker.clone();
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
@@ -51,7 +51,7 @@ impl Node {
     }
 
     async fn client(&self) -> Client {
-        Client(TcpStream::connect(self.server.local_addr()).await.unwrap())
+        Client(TcpStream::connect(self.server.port.local_addr()).await.unwrap())
     }
 
     async fn stop(self) {
@@ -60,10 +60,10 @@ impl Node {
     }
 }
 
-pub(in crate::kafka::handlers) struct Client(pub(in crate::kafka::handlers) TcpStream);
+pub(in crate::handlers) struct Client(pub(in crate::handlers) TcpStream);
 
 impl Client {
-    pub(in crate::kafka::handlers) async fn send<R: Request>(&mut self, version: i16, request: &R) {
+    pub(in crate::handlers) async fn send<R: Request>(&mut self, version: i16, request: &R) {
         let mut frame = BytesMut::new();
         frame.put_i32(0);
         let header = RequestHeader::default()
@@ -78,7 +78,7 @@ impl Client {
         self.0.write_all(&frame).await.unwrap();
     }
 
-    pub(in crate::kafka::handlers) async fn receive<R: Request>(&mut self, version: i16) -> R::Response {
+    pub(in crate::handlers) async fn receive<R: Request>(&mut self, version: i16) -> R::Response {
         let frame = tokio::time::timeout(Duration::from_secs(30), async {
             let len = self.0.read_i32().await?;
             let mut frame = vec![0; len as usize];
@@ -93,7 +93,7 @@ impl Client {
         response
     }
 
-    pub(in crate::kafka::handlers) async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    pub(in crate::handlers) async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         self.send(version, request).await;
         self.receive::<R>(version).await
     }
@@ -618,7 +618,7 @@ async fn lists_are_filtered() {
 async fn find_coordinator_in_every_version() {
     let node = Node::start(None).await;
     let mut client = node.client().await;
-    let port = i32::from(node.server.local_addr().port());
+    let port = i32::from(node.server.port.local_addr().port());
     for version in 0..=3 {
         let ask = |kind| {
             FindCoordinatorRequest::default()

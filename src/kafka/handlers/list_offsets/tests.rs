@@ -1,7 +1,7 @@
 //! OffsetForLeaderEpoch at every member, after several leader changes.
 
-use crate::broker::tests::store::{batch_at, to};
-use crate::kafka::handlers::groups::tests::forwarded::KafkaCluster;
+use crate::handlers::groups::tests::forwarded::KafkaCluster;
+use broker::testing::store::{batch_at, to};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;

@@ -1,8 +1,8 @@
 //! Declarations of compacted topics, and the keys of their messages.
 
 use super::Store;
-use crate::record::RecordReader;
 use cluster::catalog::{CatalogCommand, CleanupPolicy, TopicChange};
+use record::RecordReader;
 
 async fn assert_refused(store: &Store, script: &str, reason: &str) {
     let error = store.refusal(script).await;

@@ -1,7 +1,7 @@
 //! Appending and reading messages.
 
 use super::*;
-use crate::ql::{ErrorKind, Value};
+use crate::{ErrorKind, Value};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,12 +99,9 @@ async fn a_kafka_consumer_gets_plain_json_without_a_key() {
     store.text("CREATE orders = { customer: 'c-42', total: 19.99 };").await;
     let topic = store.topic("orders");
     let (_, slice) = store.broker.read(&topic, 0, 0, 1 << 20, true).unwrap();
-    let stored = crate::broker::tests::store::content(&slice);
-    let mut reader = crate::record::RecordReader::new(&stored, 1 << 20).unwrap();
-    assert_eq!(
-        reader.header().timestamp_type(),
-        crate::record::TimestampType::LogAppendTime
-    );
+    let stored = broker::testing::store::content(&slice);
+    let mut reader = record::RecordReader::new(&stored, 1 << 20).unwrap();
+    assert_eq!(reader.header().timestamp_type(), record::TimestampType::LogAppendTime);
     let record = reader.next().unwrap().unwrap();
     assert_eq!((record.key, record.headers.len()), (None, 0));
     assert_eq!(record.value, Some(&br#"{"customer":"c-42","total":19.99}"#[..]));
@@ -310,7 +307,7 @@ async fn an_insert_is_split_into_batches_within_the_limit() {
     }
     assert_eq!(created.lines().count(), 10);
     let (_, slice) = store.broker.read(&store.topic("plain"), 0, 0, 1 << 20, true).unwrap();
-    let stored = crate::broker::tests::store::content(&slice);
+    let stored = broker::testing::store::content(&slice);
     let mut counts = Vec::new();
     let mut rest = &stored[..];
     while !rest.is_empty() {
@@ -354,8 +351,7 @@ async fn an_insert_waits_for_a_partition_without_a_leader() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
         // Longer than a single append waits for a leader.
-        tokio::time::sleep(crate::broker::BrokerConfig::default().range_wait + std::time::Duration::from_millis(500))
-            .await;
+        tokio::time::sleep(broker::BrokerConfig::default().range_wait + std::time::Duration::from_millis(500)).await;
         store.start_ranges().await;
     };
     let (reported, ()) = tokio::join!(store.text(&insert), leads_again);

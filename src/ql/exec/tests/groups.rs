@@ -1,8 +1,8 @@
 //! INFO FOR GROUP.
 
 use super::*;
-use crate::groups::{AssignmentProtocol, GroupAddress, JoinRequest, MemberClaim, PartitionCommit, SyncRequest};
-use crate::ql::ErrorKind;
+use crate::ErrorKind;
+use consumer_groups::{AssignmentProtocol, GroupAddress, JoinRequest, MemberClaim, PartitionCommit, SyncRequest};
 
 /// Partitions 0 and 2 of `shop.orders.orders`, as encoded by a consumer group's leader.
 const SHARE: &[u8] = b"\0\x01\0\0\0\x01\0\x12shop.orders.orders\0\0\0\x02\0\0\0\0\0\0\0\x02\xff\xff\xff\xff";

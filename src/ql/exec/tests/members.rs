@@ -91,7 +91,7 @@ async fn a_member_that_is_not_writable_takes_no_changes_but_of_roles() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_not_writable_hashes_no_password() {
     let store = Store::with_topic().await;
-    let password = "x".repeat(crate::auth::MAX_PASSWORD + 1);
+    let password = "x".repeat(auth::MAX_PASSWORD + 1);
     let script = format!("DEFINE USER root ROLE owner PASSWORD '{password}'");
     let refused = store.refusal(&script).await;
     assert!(!refused.contains("does not take writes"), "{refused}");

@@ -2,8 +2,8 @@
 
 use super::groups::settle;
 use super::*;
-use crate::broker::{Position, PositionChange};
-use crate::groups::GroupAddress;
+use broker::{Position, PositionChange};
+use consumer_groups::GroupAddress;
 
 /// The answer to the last statement.
 fn last(outcomes: Vec<Outcome>) -> String {

@@ -1,8 +1,8 @@
 //! Named readers and their positions.
 
 use super::*;
-use crate::broker::{Position, PositionChange};
-use crate::ql::exec::Note;
+use crate::exec::Note;
+use broker::{Position, PositionChange};
 use std::collections::BTreeSet;
 
 async fn info(store: &Store, topic: &str) -> String {
@@ -197,7 +197,7 @@ async fn readers_of_one_name_share_messages_and_none_is_read_twice() {
                 {
                     Ok(outcomes) => outcomes,
                     // Other readers moved the position too often, and nothing was read.
-                    Err(error) if error.code() == crate::ql::Code::Retry => continue,
+                    Err(error) if error.code() == crate::Code::Retry => continue,
                     Err(error) => panic!("{error}"),
                 };
                 let Outcome::Records { records, .. } = &outcomes[1] else {

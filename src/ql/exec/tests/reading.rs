@@ -1,8 +1,8 @@
 //! The clauses of READ, and PRODUCE.
 
 use super::*;
-use crate::ql::ErrorKind;
-use crate::ql::exec::{MAX_SEARCHES, MAX_WAITING_PARTITIONS, Note};
+use crate::ErrorKind;
+use crate::exec::{MAX_SEARCHES, MAX_WAITING_PARTITIONS, Note};
 use std::time::Duration;
 
 /// A batch of records with these keys and values.

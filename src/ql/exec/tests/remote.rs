@@ -1,9 +1,9 @@
 //! Scripts on a member about topics and groups that other members lead.
 
 use super::*;
-use crate::broker::tests::member::TestMember;
-use crate::broker::tests::spread::SpreadCluster;
-use crate::broker::{Position, PositionChange};
+use broker::testing::member::TestMember;
+use broker::testing::spread::SpreadCluster;
+use broker::{Position, PositionChange};
 use std::time::Duration;
 
 /// An engine on a member. Other members ask its coordinator.
@@ -14,7 +14,7 @@ fn engine(member: &TestMember) -> Arc<Engine> {
     let settings = Settings {
         node: member.id,
         max_message_bytes: 1 << 20,
-        kafka_names: crate::names::TopicNames::new(None),
+        kafka_names: auth::topic_names::TopicNames::new(None),
     };
     Arc::new(Engine::new(broker, auth, groups, settings))
 }

@@ -2,9 +2,9 @@
 
 use super::groups::settle;
 use super::*;
-use crate::broker::{Position, PositionChange};
-use crate::groups::GroupAddress;
-use crate::ql::ErrorKind;
+use crate::ErrorKind;
+use broker::{Position, PositionChange};
+use consumer_groups::GroupAddress;
 
 /// Sets the positions of the group `billing` in `orders`.
 async fn commit(store: &Store, positions: &[(u32, i64)]) {

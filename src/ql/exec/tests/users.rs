@@ -1,9 +1,9 @@
 //! Users, grants and their rights.
 
 use super::*;
-use crate::auth::{Principal, SignInError};
-use crate::ql::ErrorKind;
-use crate::ql::exec::audit_outcome;
+use crate::ErrorKind;
+use crate::exec::audit_outcome;
+use auth::{Principal, SignInError};
 
 /// Argon2id hash of `password`, made by the reference implementation.
 const HASH: &str = "$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc";

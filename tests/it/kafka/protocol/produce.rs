@@ -239,7 +239,7 @@ fn a_producer_cannot_choose_the_append_time() {
     assert_eq!(produce_one(&mut wire, "stamped", marked.clone().into()).0, 32);
     assert_eq!(produce_one(&mut wire, "plain", marked.into()), (0, 0));
     let stored = fetch_one(&mut wire, "plain", 0);
-    let header = tessaridb::record::BatchHeader::parse(records(&stored)).expect("a batch");
+    let header = record::BatchHeader::parse(records(&stored)).expect("a batch");
     assert_eq!((header.attributes, header.max_timestamp), (0, 300));
     assert_eq!(list_offset(&mut wire, "plain", -3), (0, 1, 300));
     assert_eq!(list_offset(&mut wire, "plain", 301), (0, -1, -1));

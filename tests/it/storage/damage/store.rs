@@ -7,12 +7,12 @@ use crate::support::requests::{fetch_from, large, produce, produce_one};
 use crate::support::wire::Wire;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::records::RecordBatchDecoder;
+use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use tessaridb::record::{BatchBuilder, NewRecord};
 
 pub const TOPIC: &str = "shop.orders.events";
 

@@ -2,9 +2,9 @@
 //! key is back. One producer writes the partition, so each record follows from its offset.
 
 use super::{Checked, check};
+use partition_log::PartitionLog;
+use record::{RecordReader, split_batches};
 use std::collections::BTreeMap;
-use tessaridb::log::PartitionLog;
-use tessaridb::record::{RecordReader, split_batches};
 
 const NAME: &str = "compaction";
 

@@ -2,9 +2,9 @@
 
 use super::{Checked, check};
 use cluster::ids::{NodeId, RangeId};
+use partition_log::PartitionLog;
+use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
-use tessaridb::log::PartitionLog;
-use tessaridb::record::BatchHeader;
 
 const NAME: &str = "replicas";
 

@@ -1,7 +1,7 @@
 //! After a round of its scrubber, a node knows all damage to its records.
 
 use super::{Checked, check};
-use tessaridb::log::PartitionLog;
+use partition_log::PartitionLog;
 
 const NAME: &str = "scrubbed";
 

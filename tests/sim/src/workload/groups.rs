@@ -2,8 +2,8 @@
 //! looks at them through other nodes.
 
 use super::{Clients, is_retriable};
+use broker::{Position, PositionChange, PositionError};
 use cluster::ids::PartitionId;
-use tessaridb::broker::{Position, PositionChange, PositionError};
 
 /// Commits until the faults are over.
 pub async fn run(clients: Clients, group: u32) {

@@ -2,12 +2,12 @@
 
 use super::{Clients, is_retriable};
 use crate::endpoints::Gone;
+use broker::{AppendBatch, AppendError, Appended};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
+use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::VecDeque;
-use tessaridb::broker::{AppendBatch, AppendError, Appended};
-use tessaridb::record::{BatchBuilder, BatchHeader, NewRecord};
 
 /// A batch that is not acknowledged.
 #[derive(Clone)]

@@ -1,10 +1,10 @@
 //! The reader of a partition: reads all of it, from the beginning on, each time through another node.
 
 use super::{Clients, Stage};
+use broker::{AccessError, BatchRun};
+use partition_log::ReadError;
+use record::{BatchHeader, RecordReader};
 use std::hash::{DefaultHasher, Hasher};
-use tessaridb::broker::{AccessError, BatchRun};
-use tessaridb::log::ReadError;
-use tessaridb::record::{BatchHeader, RecordReader};
 
 /// Most bytes of one read.
 const BYTES: usize = 4 << 10;

@@ -5,9 +5,9 @@ use super::Clients;
 use super::declare::propose;
 use super::producer::{append_batch, producer_id};
 use crate::invariants::compaction::record;
+use broker::AppendError;
 use cluster::catalog::{CatalogCommand, CleanupChange, CleanupPolicy, TopicChange};
-use tessaridb::broker::AppendError;
-use tessaridb::record::{BatchBuilder, NewRecord};
+use record::{BatchBuilder, NewRecord};
 
 /// Sends until the faults are over.
 pub async fn run(clients: Clients) {

@@ -1,18 +1,18 @@
 //! Group requests to nodes that don't coordinate the group.
 
 use super::*;
-use crate::broker::tests::member::until;
-use crate::broker::tests::replicated::ReplicatedCluster;
-use crate::broker::tests::store::batch_at;
+use broker::testing::member::until;
+use broker::testing::replicated::ReplicatedCluster;
+use broker::testing::store::batch_at;
 use cluster::catalog::{CatalogCommand, MemberCommand, ReplicaSpec, Topic};
 use cluster::ids::{NodeId, RangeId};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
-pub(in crate::kafka::handlers) struct KafkaCluster {
-    pub(in crate::kafka::handlers) many: ReplicatedCluster,
+pub(in crate::handlers) struct KafkaCluster {
+    pub(in crate::handlers) many: ReplicatedCluster,
     /// Has three partitions.
-    pub(in crate::kafka::handlers) topic: Arc<Topic>,
+    pub(in crate::handlers) topic: Arc<Topic>,
     servers: Vec<(KafkaServer, Arc<Coordinator>)>,
     /// The range whose leader coordinates the groups of the namespace.
     coordinator_range: RangeId,
@@ -20,7 +20,7 @@ pub(in crate::kafka::handlers) struct KafkaCluster {
 
 impl KafkaCluster {
     /// Three nodes. Node 2 coordinates the groups of the topic's namespace, node 1 those without a topic.
-    pub(in crate::kafka::handlers) async fn new() -> Self {
+    pub(in crate::handlers) async fn new() -> Self {
         let many = ReplicatedCluster::new().await;
         let topic = many.topic(1, "orders", partitions(3)).await;
         let group_range = {
@@ -37,7 +37,7 @@ impl KafkaCluster {
             let broker = member.broker.clone();
             let server = KafkaServer::start(
                 listener,
-                crate::tls::Acceptor::plain(),
+                tls::Acceptor::plain(),
                 config,
                 member.id,
                 broker,
@@ -74,16 +74,20 @@ impl KafkaCluster {
     }
 
     /// Transfers the leadership of a range to `id`, and waits until every node knows it.
-    pub(in crate::kafka::handlers) async fn lead(&self, range: RangeId, id: u128) {
+    pub(in crate::handlers) async fn lead(&self, range: RangeId, id: u128) {
         self.many.give(range, id).await;
         self.known(range, id).await;
     }
 
-    pub(in crate::kafka::handlers) async fn client(&self, at: usize) -> Client {
-        Client(TcpStream::connect(self.servers[at - 1].0.local_addr()).await.unwrap())
+    pub(in crate::handlers) async fn client(&self, at: usize) -> Client {
+        Client(
+            TcpStream::connect(self.servers[at - 1].0.port.local_addr())
+                .await
+                .unwrap(),
+        )
     }
 
-    pub(in crate::kafka::handlers) async fn stop(self) {
+    pub(in crate::handlers) async fn stop(self) {
         for (_, groups) in &self.servers {
             groups.close();
         }

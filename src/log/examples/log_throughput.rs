@@ -1,7 +1,7 @@
 //! What partition logs reach: appends, reads, checkpoints and opening, beside plain writes and reads of the same bytes.
 //!
 //! ```text
-//! cargo run --release --example log_throughput -- [folder] [MiB] [bytes per batch] [partitions]
+//! cargo run --release -p partition-log --example log_throughput -- [folder] [MiB] [bytes per batch] [partitions]
 //! ```
 //!
 //! CPU is the whole process's, in seconds per GB.
@@ -9,11 +9,11 @@
 use bytes::Bytes;
 use cluster::fs::{Disk, FileSystem};
 use cluster::ids::{PartitionId, TopicId};
+use partition_log::{LogCheckpoint, LogConfig, Logs, Piece, StampedBatch};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
-use tessaridb::log::{LogCheckpoint, LogConfig, Logs, Piece, StampedBatch};
 
 const MIB: usize = 1 << 20;
 const CHECKPOINT: usize = 64 * MIB;
@@ -232,7 +232,7 @@ fn checkpoint(logs: &Logs, ids: &[PartitionId]) -> Vec<(PartitionId, LogCheckpoi
 }
 
 /// Reads all partitions from start to end, `max` bytes at a time; into `buf` unless that is empty.
-fn consume(logs: &[Arc<tessaridb::log::PartitionLog>], max: usize, buf: &mut [u8]) {
+fn consume(logs: &[Arc<partition_log::PartitionLog>], max: usize, buf: &mut [u8]) {
     for log in logs {
         let mut at = log.log_start();
         while at < log.log_end() {

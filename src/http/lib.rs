@@ -25,17 +25,19 @@ mod sign_in;
 #[cfg(test)]
 mod tests;
 
-use crate::auth::{AccessTarget, Action, Auth, access_rights};
-use crate::connections::Port;
-use crate::metrics::{self, Collector, HttpMetrics};
-use crate::ql::exec::Scripts;
+use auth::{AccessTarget, Action, Auth, access_rights};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use connections::{Port, PortLimits, TrafficMeter};
+use metrics::{Collector, HttpMetrics};
+use ql::exec::Scripts;
 pub use server::NotReadyReason;
 use std::sync::Arc;
+use tls::Acceptor;
+use tokio::net::TcpListener;
 
 /// Maximum size of a request body in bytes.
 pub const MAX_BODY: usize = 16 * 1024 * 1024;
@@ -44,7 +46,9 @@ pub const MAX_BODY: usize = 16 * 1024 * 1024;
 pub type ReadinessCheck = Arc<dyn Fn() -> Result<Option<String>, String> + Send + Sync>;
 
 /// The running HTTP port of a node. Dropping it closes the port and its connections.
-pub(crate) type Server = Port<server::HttpPort>;
+pub struct Server {
+    port: Port<server::HttpPort>,
+}
 
 struct HttpContext {
     scripts: Arc<dyn Scripts>,
@@ -59,10 +63,27 @@ struct HttpContext {
 }
 
 impl Server {
+    /// Answers requests on `listener`. Until [`Self::set_ready`], it says why the node is not ready.
+    pub fn start(listener: TcpListener, acceptor: Acceptor, limits: PortLimits, reason: NotReadyReason) -> Self {
+        let shared = Arc::new(server::HttpPort::new(&limits, reason));
+        let port = Port::open(listener, acceptor, shared, limits);
+        Self { port }
+    }
+
+    /// Counts the bytes that the port receives and sends.
+    pub fn traffic(&self) -> TrafficMeter {
+        self.port.traffic()
+    }
+
+    /// Closes the port after the requests in progress.
+    pub async fn stop(self) {
+        self.port.stop().await;
+    }
+
     /// The node is ready: runs scripts with `scripts`, signs users in with `auth`, answers `/ready` with `ready`, and
     /// adds the metrics of `collectors`. Those of `named_collectors` show names of topics and groups, so only users who
     /// may read the whole store get them. `names`: the host names under which browsers reach the node.
-    pub(crate) fn set_ready(
+    pub fn set_ready(
         &self,
         scripts: Arc<dyn Scripts>,
         auth: Arc<Auth>,
@@ -73,7 +94,7 @@ impl Server {
     ) {
         let metrics = HttpMetrics::default();
         let own = metrics.clone();
-        collectors.push(self.collector_with("http", move |to| own.register(to)));
+        collectors.push(self.port.collector_with("http", move |to| own.register(to)));
         let context = HttpContext {
             scripts,
             auth,
@@ -96,7 +117,7 @@ impl Server {
                 response::failure(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", "invalid")
             })
             .with_state(Arc::new(context));
-        self.shared.router.send_replace(Some(router));
+        self.port.shared.router.send_replace(Some(router));
     }
 }
 

@@ -12,6 +12,7 @@
 //! documentation.
 
 mod call;
+mod command_metrics;
 mod config;
 mod connection;
 mod decode;
@@ -21,7 +22,6 @@ mod errors;
 mod id;
 mod keys;
 mod last_entries;
-mod metrics;
 mod number;
 mod read;
 mod reply;
@@ -40,4 +40,4 @@ mod tests;
 
 pub use config::RespConfig;
 pub use decode::{Command, CommandDecoder, CommandLimits, ProtocolError};
-pub(crate) use server::RespServer;
+pub use server::RespServer;

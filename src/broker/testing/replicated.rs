@@ -8,20 +8,20 @@ use cluster::raft::{HostConfig, Start};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) struct ReplicatedCluster {
+pub struct ReplicatedCluster {
     members: Vec<TestMember>,
 }
 
 impl ReplicatedCluster {
     /// Nodes 1 to 3. Node 1 leads all new ranges until it hands them over: election timeouts are too long for a busy
     /// machine to trigger.
-    pub(crate) async fn new() -> Self {
+    pub async fn new() -> Self {
         Self::electing((Duration::from_secs(100), Duration::from_secs(200))).await
     }
 
     /// For tests that stop a leader: elections start after these timeouts, on a busy machine also while the leader
     /// lives.
-    pub(crate) async fn electing(election: (Duration, Duration)) -> Self {
+    pub async fn electing(election: (Duration, Duration)) -> Self {
         Self::with(HostConfig {
             election,
             ..store::host_config()
@@ -29,7 +29,7 @@ impl ReplicatedCluster {
         .await
     }
 
-    pub(crate) async fn with(config: HostConfig) -> Self {
+    pub async fn with(config: HostConfig) -> Self {
         let (members, _) = TestMember::all(config).await;
         let many = Self { members };
         many.replicate(SYSTEM_RANGE).await;
@@ -38,7 +38,7 @@ impl ReplicatedCluster {
         many
     }
 
-    pub(crate) fn member(&self, id: u128) -> &TestMember {
+    pub fn member(&self, id: u128) -> &TestMember {
         &self.members[id as usize - 1]
     }
 
@@ -52,7 +52,7 @@ impl ReplicatedCluster {
     }
 
     /// Declares a topic in shop.orders through a member. Node 1 leads its ranges until they are handed over.
-    pub(crate) async fn topic(&self, at: u128, name: &str, spec: TopicSpec) -> Arc<Topic> {
+    pub async fn topic(&self, at: u128, name: &str, spec: TopicSpec) -> Arc<Topic> {
         let topic = store::define(self.member(at).broker.catalog(), name, spec).await;
         let ranges: Vec<RangeId> = {
             let view = self.member(1).broker.catalog().view();
@@ -77,14 +77,14 @@ impl ReplicatedCluster {
     }
 
     /// Transfers leadership of a range. Another member may win it nevertheless.
-    pub(crate) async fn hand_over(&self, range: RangeId, to: u128) {
+    pub async fn hand_over(&self, range: RangeId, to: u128) {
         if let Some(leader) = self.leader(range) {
             let _ = self.member(leader).host.transfer_leader(range, NodeId(to)).await;
         }
     }
 
     /// Transfers leadership until the member leads.
-    pub(crate) async fn give(&self, range: RangeId, to: u128) {
+    pub async fn give(&self, range: RangeId, to: u128) {
         let given = tokio::time::timeout(Duration::from_secs(90), async {
             while self.leader(range) != Some(to) {
                 self.hand_over(range, to).await;
@@ -95,7 +95,7 @@ impl ReplicatedCluster {
     }
 
     /// The member that leads a data range and is ready to answer.
-    pub(crate) fn leader(&self, range: RangeId) -> Option<u128> {
+    pub fn leader(&self, range: RangeId) -> Option<u128> {
         let leading = self.members.iter().filter(|m| m.leads(range)).map(|m| {
             let term = m.broker.leadership(range).map(|l| l.borrow().term);
             (term, m.id.0)
@@ -103,7 +103,7 @@ impl ReplicatedCluster {
         leading.max().map(|(_, id)| id)
     }
 
-    pub(crate) async fn stop(&mut self, id: u128) {
+    pub async fn stop(&mut self, id: u128) {
         self.members[id as usize - 1].stop().await;
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! The produce and fetch paths never decode records into owned values.
 
-mod build;
+mod builder;
 mod compress;
 mod decode;
 mod decompress;
@@ -25,7 +25,7 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-pub use build::{BatchBuilder, BuildError, NewRecord};
+pub use builder::{BatchBuilder, BuildError, NewRecord};
 pub use decode::{BatchDecodeError, HeaderView, Headers, RecordReader, RecordView, find_by_timestamp};
 pub use fault::RecordFault;
 pub use filter::{empty_batch, filter_batch};

@@ -40,5 +40,5 @@ mod write;
 
 pub use config::KafkaConfig;
 pub use probe::{DecodedFrame, decode_frame};
-pub(crate) use server::KafkaServer;
+pub use server::KafkaServer;
 pub use table::{Api, TABLE};

@@ -436,7 +436,7 @@ mod tests {
 
     #[test]
     fn every_metric_has_a_help_text_and_is_documented() {
-        let (text, docs) = (all(), include_str!("../docs/operations.md"));
+        let (text, docs) = (all(), include_str!("../../docs/operations.md"));
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let mut count = 0;
         for (name, kind) in types.filter_map(|line| line.split_once(' ')) {
@@ -486,10 +486,10 @@ mod tests {
         let samples = text.lines().filter(|line| !line.starts_with('#'));
         let exist: BTreeSet<&str> = samples.flat_map(names).collect();
         for (file, text) in [
-            ("alerts.yml", include_str!("../deploy/alerts.yml")),
+            ("alerts.yml", include_str!("../../deploy/alerts.yml")),
             (
                 "grafana-dashboard.json",
-                include_str!("../deploy/grafana-dashboard.json"),
+                include_str!("../../deploy/grafana-dashboard.json"),
             ),
         ] {
             let used = names(text);

@@ -1,8 +1,7 @@
 //! One of three members in one process: a broker with real ranges and sockets, and files in memory.
 
 use super::store;
-use crate::broker::{Broker, BrokerParts, admit, log_checkpoints};
-use crate::log::Logs;
+use crate::{Broker, BrokerParts, admit, log_checkpoints};
 use cluster::catalog::{Catalog, CatalogMachine};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs::{FileSystem, MemoryFs};
@@ -11,6 +10,7 @@ use cluster::meta::MetaStore;
 use cluster::peer::{NodeStatus, PeerServer, Peers, Serving, Transport};
 use cluster::raft::{HostConfig, RangeHost, Start};
 use cluster::routes::Routes;
+use partition_log::Logs;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-pub(crate) const MEMBERS: [u128; 3] = [1, 2, 3];
+pub const MEMBERS: [u128; 3] = [1, 2, 3];
 
-pub(crate) struct TestMember {
-    pub(crate) id: NodeId,
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) host: RangeHost,
-    pub(crate) files: MemoryFs,
-    pub(crate) logs: Arc<Logs>,
+pub struct TestMember {
+    pub id: NodeId,
+    pub broker: Arc<Broker>,
+    pub host: RangeHost,
+    pub files: MemoryFs,
+    pub logs: Arc<Logs>,
     /// `None` after [`TestMember::stop`].
     serving: Option<Serving>,
     _addresses: watch::Sender<Arc<BTreeMap<NodeId, String>>>,
@@ -34,7 +34,7 @@ pub(crate) struct TestMember {
 }
 
 /// Polls a condition, with a deadline.
-pub(crate) async fn until(what: &str, mut check: impl FnMut() -> bool) {
+pub async fn until(what: &str, mut check: impl FnMut() -> bool) {
     let waited = tokio::time::timeout(Duration::from_secs(90), async {
         while !check() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -45,7 +45,7 @@ pub(crate) async fn until(what: &str, mut check: impl FnMut() -> bool) {
 
 impl TestMember {
     /// All [`MEMBERS`] and their addresses. The first one holds the catalog; the others wait to become replicas.
-    pub(crate) async fn all(config: HostConfig) -> (Vec<Self>, Arc<BTreeMap<NodeId, String>>) {
+    pub async fn all(config: HostConfig) -> (Vec<Self>, Arc<BTreeMap<NodeId, String>>) {
         let mut listeners = Vec::new();
         let mut addresses = BTreeMap::new();
         for id in MEMBERS.map(NodeId) {
@@ -127,7 +127,7 @@ impl TestMember {
     }
 
     /// Starts a range on this member, unless it is running.
-    pub(crate) async fn serve_range(&self, id: RangeId, how: Start) {
+    pub async fn serve_range(&self, id: RangeId, how: Start) {
         if self.broker.leadership(id).is_none() {
             let machine = self.broker.machine(id).unwrap();
             let range = self.host.start(id, Box::new(machine), how).await.unwrap();
@@ -135,12 +135,12 @@ impl TestMember {
         }
     }
 
-    pub(crate) fn leads(&self, range: RangeId) -> bool {
+    pub fn leads(&self, range: RangeId) -> bool {
         self.serving.is_some() && self.broker.leadership(range).is_some_and(|l| l.borrow().here)
     }
 
     /// Stops the member: peers can't reach it, and its ranges stop.
-    pub(crate) async fn stop(&mut self) {
+    pub async fn stop(&mut self) {
         drop(self.serving.take());
         self.broker.stop();
         self.host.shutdown().await;

@@ -9,7 +9,7 @@ use cluster::raft::Start;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) struct SpreadCluster {
+pub struct SpreadCluster {
     members: BTreeMap<u128, TestMember>,
 }
 
@@ -18,7 +18,7 @@ fn leads(range: RangeId) -> u128 {
 }
 
 impl SpreadCluster {
-    pub(crate) async fn new() -> Self {
+    pub async fn new() -> Self {
         let (members, addresses) = TestMember::all(store::host_config()).await;
         let trio = Self {
             members: members.into_iter().map(|member| (member.id.0, member)).collect(),
@@ -53,21 +53,21 @@ impl SpreadCluster {
         trio
     }
 
-    pub(crate) fn get(&self, id: u128) -> &TestMember {
+    pub fn get(&self, id: u128) -> &TestMember {
         &self.members[&id]
     }
 
-    pub(crate) fn leader(&self, topic: &Topic, index: u32) -> &TestMember {
+    pub fn leader(&self, topic: &Topic, index: u32) -> &TestMember {
         self.get(leads(topic.partitions[index as usize]))
     }
 
-    pub(crate) fn partition_of(&self, topic: &Topic, id: u128) -> u32 {
+    pub fn partition_of(&self, topic: &Topic, id: u128) -> u32 {
         let led = topic.partitions.iter().position(|range| leads(*range) == id);
         led.expect("every member leads a partition") as u32
     }
 
     /// A topic with ranges on all members. Returns once all members know it.
-    pub(crate) async fn topic(&self, name: &str) -> Arc<Topic> {
+    pub async fn topic(&self, name: &str) -> Arc<Topic> {
         let catalog = self.get(1).broker.catalog();
         let topic = define(catalog, name, partitions(6)).await;
         for row in catalog.view().ranges() {
@@ -95,14 +95,14 @@ impl SpreadCluster {
     }
 
     /// Appends a batch with these timestamps on the partition's leader.
-    pub(crate) async fn append(&self, topic: &Topic, index: u32, timestamps: &[i64]) {
+    pub async fn append(&self, topic: &Topic, index: u32, timestamps: &[i64]) {
         let batch = to(topic, index, batch_at(timestamps));
         let answers = self.leader(topic, index).broker.append(vec![batch]).await.await;
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     }
 
     /// Stops a member at once.
-    pub(crate) async fn kill(&mut self, id: u128) {
+    pub async fn kill(&mut self, id: u128) {
         self.members.remove(&id).unwrap().stop().await;
     }
 }

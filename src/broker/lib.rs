@@ -12,7 +12,7 @@
 //!
 //! Start order, for the composition root:
 //!
-//! 1. open the metadata store; pass its [`log_checkpoints`] to [`Logs::open`](crate::log::Logs::open);
+//! 1. open the metadata store; pass its [`log_checkpoints`] to [`Logs::open`](partition_log::Logs::open);
 //! 2. start the system range, and with it the catalog;
 //! 3. [`Broker::start`];
 //! 4. for each range of the catalog that this node holds, now and later: start the range with [`Broker::machine`], then
@@ -47,12 +47,11 @@ mod topics;
 mod wakeups;
 mod warm;
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
-use crate::log::{Logs, Offset, ReadError};
-use crate::metrics::BrokerMetrics;
-use crate::record::BatchHeader;
 use bytes::Bytes;
 use cluster::catalog::Catalog;
 use cluster::clock::Clock;
@@ -61,7 +60,10 @@ use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::meta::MetaStore;
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
+use metrics::BrokerMetrics;
+use partition_log::{Logs, Offset, ReadError};
 use ranges::Ranges;
+use record::BatchHeader;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -409,8 +411,7 @@ impl Broker {
     }
 
     /// Number of waiting subscriptions. One to few partitions counts once per partition.
-    #[cfg(test)]
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.wakeups.waiting()
     }
 }

@@ -20,6 +20,7 @@ mod recent_clients;
 mod sessions;
 mod sign_in;
 mod throttle;
+pub mod topic_names;
 mod verified;
 
 pub use access::{AccessRights, AccessTarget, Action, NotAuthenticated, access_rights};
@@ -30,4 +31,4 @@ pub use sessions::{LoginSession, SESSION_TIME};
 pub use sign_in::{Auth, AuthConfig, FirstUserError, SignInError, WallClock};
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

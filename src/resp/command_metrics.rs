@@ -2,21 +2,19 @@
 
 use super::errors::ErrorWord;
 use super::table::TABLE;
-use crate::metrics::RespMetrics;
+use metrics::RespMetrics;
 use std::time::Instant;
 
 /// Index of unknown commands, behind the table's.
 pub(crate) const UNKNOWN: usize = TABLE.len();
 
-impl RespMetrics {
-    /// Counts an answered command by its index in the table.
-    pub(crate) fn done(&self, command: usize, since: Instant, refused: Option<ErrorWord>) {
-        let name = TABLE.get(command).map_or("unknown", |row| row.name);
-        let durations = self.command_seconds.get_or_create(&[("command", name)]);
-        durations.observe(since.elapsed());
-        if let Some(word) = refused {
-            self.errors.get_or_create(&[("error", word.as_str())]).inc();
-        }
+/// Counts an answered command by its index in the table.
+pub(crate) fn count_done(metrics: &RespMetrics, command: usize, since: Instant, refused: Option<ErrorWord>) {
+    let name = TABLE.get(command).map_or("unknown", |row| row.name);
+    let durations = metrics.command_seconds.get_or_create(&[("command", name)]);
+    durations.observe(since.elapsed());
+    if let Some(word) = refused {
+        metrics.errors.get_or_create(&[("error", word.as_str())]).inc();
     }
 }
 
@@ -29,10 +27,10 @@ mod tests {
     fn commands_and_errors_are_counted_by_name() {
         let metrics = RespMetrics::default();
         let (ping, _) = find(b"PING").unwrap();
-        metrics.done(ping, Instant::now(), None);
-        metrics.done(ping, Instant::now(), Some(ErrorWord::NoAuth));
-        metrics.done(UNKNOWN, Instant::now(), Some(ErrorWord::Err));
-        let out = crate::metrics::print(&[Box::new(move |to| metrics.register(to))]);
+        count_done(&metrics, ping, Instant::now(), None);
+        count_done(&metrics, ping, Instant::now(), Some(ErrorWord::NoAuth));
+        count_done(&metrics, UNKNOWN, Instant::now(), Some(ErrorWord::Err));
+        let out = metrics::print(&[Box::new(move |to| metrics.register(to))]);
         for line in [
             "tessaridb_command_seconds_count{command=\"ping\"} 2",
             "tessaridb_command_seconds_count{command=\"unknown\"} 1",

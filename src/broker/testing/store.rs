@@ -1,8 +1,6 @@
 //! A broker with real ranges and files in memory.
 
-use crate::broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
-use crate::log::{LogConfig, Logs, Slice};
-use crate::record::{BatchBuilder, BatchHeader, NewRecord};
+use crate::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
 use bytes::Bytes;
 use cluster::catalog::{Acknowledge, Catalog, CatalogCommand, CatalogMachine, CatalogReply, Topic, TopicSpec};
 use cluster::forward::{Forward, ForwardParts};
@@ -12,38 +10,40 @@ use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, RangeHost, Start};
 use cluster::routes::Routes;
 use cluster::wal::WalConfig;
+use partition_log::{LogConfig, Logs, Slice};
+use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-pub(crate) const NODE: NodeId = NodeId(7);
+pub const NODE: NodeId = NodeId(7);
 
-pub(crate) struct Store {
-    pub(crate) files: MemoryFs,
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) logs: Arc<Logs>,
-    pub(crate) host: RangeHost,
+pub struct Store {
+    pub files: MemoryFs,
+    pub broker: Arc<Broker>,
+    pub logs: Arc<Logs>,
+    pub host: RangeHost,
 }
 
 impl Store {
-    pub(crate) async fn new() -> Self {
+    pub async fn new() -> Self {
         Self::open(MemoryFs::new(1), config()).await
     }
 
-    pub(crate) async fn with(config: BrokerConfig) -> Self {
+    pub async fn with(config: BrokerConfig) -> Self {
         Self::open(MemoryFs::new(1), config).await
     }
 
     /// Opens the store in `files` and serves all ranges of the catalog.
-    pub(crate) async fn open(files: MemoryFs, config: BrokerConfig) -> Self {
+    pub async fn open(files: MemoryFs, config: BrokerConfig) -> Self {
         let store = Self::open_without_ranges(files, config).await;
         store.serve().await;
         store
     }
 
-    pub(crate) async fn open_without_ranges(files: MemoryFs, config: BrokerConfig) -> Self {
+    pub async fn open_without_ranges(files: MemoryFs, config: BrokerConfig) -> Self {
         let shared = files.for_process();
         shared.create_dir(Path::new("/data")).unwrap();
         let meta = Arc::new(MetaStore::open(shared.clone(), Path::new("/data/meta")).unwrap());
@@ -91,13 +91,13 @@ impl Store {
         }
     }
 
-    pub(crate) async fn serve(&self) {
+    pub async fn serve(&self) {
         for row in self.broker.catalog().view().ranges() {
             self.serve_range(row.id).await;
         }
     }
 
-    pub(crate) async fn serve_range(&self, id: RangeId) {
+    pub async fn serve_range(&self, id: RangeId) {
         if self.broker.leadership(id).is_none() {
             let machine = self.broker.machine(id).unwrap();
             let range = self.host.start(id, Box::new(machine), Start::Bootstrap).await.unwrap();
@@ -105,14 +105,14 @@ impl Store {
         }
     }
 
-    pub(crate) async fn topic(&self, name: &str, spec: TopicSpec) -> Arc<Topic> {
+    pub async fn topic(&self, name: &str, spec: TopicSpec) -> Arc<Topic> {
         let topic = define(self.broker.catalog(), name, spec).await;
         self.serve().await;
         topic
     }
 
     /// Restarts after a power failure.
-    pub(crate) async fn crash(self) -> Self {
+    pub async fn crash(self) -> Self {
         let Self {
             files,
             host,
@@ -129,7 +129,7 @@ impl Store {
 }
 
 /// Declares a topic in shop.orders.
-pub(crate) async fn define(catalog: &Catalog, name: &str, spec: TopicSpec) -> Arc<Topic> {
+pub async fn define(catalog: &Catalog, name: &str, spec: TopicSpec) -> Arc<Topic> {
     let namespace = CatalogCommand::DefineNamespace {
         name: "shop".into(),
         if_not_exists: true,
@@ -161,7 +161,7 @@ pub(crate) async fn define(catalog: &Catalog, name: &str, spec: TopicSpec) -> Ar
 }
 
 /// A configuration without periodic work.
-pub(crate) fn config() -> BrokerConfig {
+pub fn config() -> BrokerConfig {
     BrokerConfig {
         retention_interval: Duration::from_secs(24 * 60 * 60),
         ..BrokerConfig::default()
@@ -169,7 +169,7 @@ pub(crate) fn config() -> BrokerConfig {
 }
 
 /// Segments that fill up after a few batches.
-pub(crate) fn log_config() -> LogConfig {
+pub fn log_config() -> LogConfig {
     LogConfig {
         dir: "/data/partitions".into(),
         segment_bytes: 4000,
@@ -180,7 +180,7 @@ pub(crate) fn log_config() -> LogConfig {
 }
 
 /// A small write-ahead log.
-pub(crate) fn host_config() -> HostConfig {
+pub fn host_config() -> HostConfig {
     HostConfig {
         wal: WalConfig {
             segment_bytes: 1 << 20,
@@ -192,7 +192,7 @@ pub(crate) fn host_config() -> HostConfig {
     }
 }
 
-pub(crate) fn partitions(partitions: u32) -> TopicSpec {
+pub fn partitions(partitions: u32) -> TopicSpec {
     TopicSpec {
         partitions,
         ..TopicSpec::default()
@@ -200,11 +200,11 @@ pub(crate) fn partitions(partitions: u32) -> TopicSpec {
 }
 
 /// A batch with one record per timestamp.
-pub(crate) fn batch_at(timestamps: &[i64]) -> Bytes {
+pub fn batch_at(timestamps: &[i64]) -> Bytes {
     batch_of(BatchBuilder::new(), timestamps)
 }
 
-pub(crate) fn batch_of(mut builder: BatchBuilder, timestamps: &[i64]) -> Bytes {
+pub fn batch_of(mut builder: BatchBuilder, timestamps: &[i64]) -> Bytes {
     for timestamp in timestamps {
         let record = NewRecord {
             timestamp: *timestamp,
@@ -216,7 +216,7 @@ pub(crate) fn batch_of(mut builder: BatchBuilder, timestamps: &[i64]) -> Bytes {
     builder.build().unwrap()
 }
 
-pub(crate) fn to(topic: &Topic, index: u32, bytes: Bytes) -> AppendBatch {
+pub fn to(topic: &Topic, index: u32, bytes: Bytes) -> AppendBatch {
     AppendBatch {
         partition: PartitionId { topic: topic.id, index },
         range: topic.partitions[index as usize],
@@ -227,6 +227,6 @@ pub(crate) fn to(topic: &Topic, index: u32, bytes: Bytes) -> AppendBatch {
     }
 }
 
-pub(crate) fn content(slice: &Slice) -> Vec<u8> {
+pub fn content(slice: &Slice) -> Vec<u8> {
     slice.load().unwrap().into()
 }

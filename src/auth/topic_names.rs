@@ -8,7 +8,7 @@
 //!
 //! Errors don't reveal whether a topic exists to a user who may not describe it: the answer is the same in both cases.
 
-use crate::auth::{AccessRights, AccessTarget, Action};
+use crate::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Database, MAX_NAME, MAX_TOPIC_NAME, Namespace, ObjectKind, Topic, check_name};
 use std::sync::Arc;
 

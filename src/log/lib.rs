@@ -49,9 +49,9 @@ pub use repair::{Repair, RepairStart};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;
 
-use crate::record::{BatchHeader, HEADER_LEN, empty_batch};
 use bytes::{Buf, Bytes};
 use cluster::wal::{Extent, Extents};
+use record::{BatchHeader, HEADER_LEN, empty_batch};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
