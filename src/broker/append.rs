@@ -1,15 +1,18 @@
 //! Append: groups the batches of a call by range and submits one command per range, in call order.
 
 use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
-use super::{AppendBatch, AppendError, Appended, Broker};
+use super::ranges::Ranges;
+use super::{AppendBatch, AppendError, Appended};
 use bytes::Bytes;
+use cluster::clock::Clock;
 use cluster::ids::RangeId;
 use cluster::machine::Payload;
 use cluster::raft::ProposeError;
-use metrics::{InProgress, Timer};
+use metrics::{BrokerMetrics, InProgress, Timer};
 use record::{Restamped, TimestampType, restamp_time};
 use smallvec::SmallVec;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::Instant;
@@ -18,7 +21,7 @@ use tokio::time::Instant;
 const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Maximal number of idempotent producers that a range remembers over all its partitions. Beyond it, the least recent
-/// ones are forgotten early. They take some 15 MB on each member.
+/// ones are forgotten early. They take some 15 MB on each slot.
 const MAX_PRODUCERS: u32 = 100_000;
 
 type Answer = Result<Appended, AppendError>;
@@ -33,23 +36,23 @@ pub struct AppendTotals {
 }
 
 /// The batches of one call that go to one range.
-struct Group {
+struct RangeAppend {
     range: RangeId,
     append: Append,
     parts: Vec<Bytes>,
-    members: Vec<Member>,
+    slots: Vec<AnswerSlot>,
 }
 
 /// Where the answer for a batch goes.
 #[derive(Clone, Copy)]
-struct Member {
+struct AnswerSlot {
     index: u32,
     log_append_time: bool,
 }
 
-impl Group {
+impl RangeAppend {
     fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64) {
-        self.members.push(Member {
+        self.slots.push(AnswerSlot {
             index,
             log_append_time: batch.log_append_time,
         });
@@ -69,7 +72,26 @@ impl Group {
     }
 }
 
-impl Broker {
+/// Appends batches to their partitions, whichever member leads them.
+pub struct Appender {
+    ranges: Arc<Ranges>,
+    clock: Arc<Clock>,
+    metrics: Arc<BrokerMetrics>,
+    /// Counts the appends that succeeded.
+    pub totals: Arc<AppendTotals>,
+}
+
+impl Appender {
+    pub(super) fn new(ranges: Arc<Ranges>, clock: Arc<Clock>, metrics: Arc<BrokerMetrics>) -> Self {
+        let totals = Arc::default();
+        Self {
+            ranges,
+            clock,
+            metrics,
+            totals,
+        }
+    }
+
     /// Submits batches. Returns a future with one answer per batch, in the order given. It resolves once the batches
     /// are durable on a majority of the range's members and applied.
     ///
@@ -83,23 +105,23 @@ impl Broker {
         let timer = Timer::new(self.metrics.append_seconds.clone());
         self.clock.confirmed().await;
         let count = batches.len();
-        let (begun, totals) = (Instant::now(), self.append_totals.clone());
+        let (begun, totals) = (Instant::now(), self.totals.clone());
         let bytes = batches.iter().map(|b| b.bytes.len()).sum();
         let in_flight = InProgress::new(&self.metrics.append_in_flight_bytes, bytes);
         let mut answers: Vec<Option<Answer>> = vec![None; count];
         let mut pending = SmallVec::<[_; 2]>::new();
         for group in self.group(batches) {
             let command = Payload::new(RangeCommand::Append(group.append).encode(), group.parts);
-            match self.submit(group.range, command).await {
-                Ok(answer) => pending.push((group.members, answer)),
-                Err(error) => refuse(&mut answers, &group.members, &error),
+            match self.ranges.submit(group.range, command).await {
+                Ok(answer) => pending.push((group.slots, answer)),
+                Err(error) => refuse(&mut answers, &group.slots, &error),
             }
         }
         async move {
-            for (members, answer) in pending {
+            for (slots, answer) in pending {
                 match answer.await {
-                    Ok(answer) => read_answers(&answer, &members, &mut answers),
-                    Err(error) => refuse(&mut answers, &members, &error),
+                    Ok(answer) => read_answers(&answer, &slots, &mut answers),
+                    Err(error) => refuse(&mut answers, &slots, &error),
                 }
             }
             drop((in_flight, timer));
@@ -113,18 +135,18 @@ impl Broker {
         }
     }
 
-    fn group(&self, batches: Vec<AppendBatch>) -> SmallVec<[Group; 2]> {
-        let append_ms = self.now_ms();
+    fn group(&self, batches: Vec<AppendBatch>) -> SmallVec<[RangeAppend; 2]> {
+        let append_ms = self.clock.now_ms();
         // If the members' clocks disagree, the stamp may be far ahead. A producer that is forgotten too early could store
         // its retries twice.
-        let ahead_ms = append_ms.saturating_sub(self.passed_ms()).max(0);
+        let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
         let count = batches.len();
-        let mut groups = SmallVec::<[Group; 2]>::new();
+        let mut groups = SmallVec::<[RangeAppend; 2]>::new();
         for (index, batch) in batches.into_iter().enumerate() {
             let at = match groups.iter().position(|g| g.range == batch.range) {
                 Some(at) => at,
                 None => {
-                    groups.push(Group {
+                    groups.push(RangeAppend {
                         range: batch.range,
                         append: Append {
                             append_ms,
@@ -133,7 +155,7 @@ impl Broker {
                             max_producers: MAX_PRODUCERS,
                         },
                         parts: Vec::with_capacity(count),
-                        members: Vec::with_capacity(count),
+                        slots: Vec::with_capacity(count),
                     });
                     groups.len() - 1
                 }
@@ -144,19 +166,19 @@ impl Broker {
     }
 }
 
-fn refuse(answers: &mut [Option<Answer>], members: &[Member], error: &ProposeError) {
-    for member in members {
-        answers[member.index as usize] = Some(Err(error.clone().into()));
+fn refuse(answers: &mut [Option<Answer>], slots: &[AnswerSlot], error: &ProposeError) {
+    for slot in slots {
+        answers[slot.index as usize] = Some(Err(error.clone().into()));
     }
 }
 
 /// Leaves answers that can't be read empty.
-fn read_answers(answer: &[u8], members: &[Member], answers: &mut [Option<Answer>]) {
+fn read_answers(answer: &[u8], slots: &[AnswerSlot], answers: &mut [Option<Answer>]) {
     let Ok(RangeAnswer::Append(verdicts)) = RangeAnswer::decode(answer) else {
         return;
     };
-    for (member, verdict) in members.iter().zip(verdicts) {
-        answers[member.index as usize] = Some(match verdict {
+    for (slot, verdict) in slots.iter().zip(verdicts) {
+        answers[slot.index as usize] = Some(match verdict {
             BatchVerdict::Stored {
                 base_offset,
                 append_ms,
@@ -164,7 +186,7 @@ fn read_answers(answer: &[u8], members: &[Member], answers: &mut [Option<Answer>
                 repeat: _,
             } => Ok(Appended {
                 base_offset,
-                log_append_time: if member.log_append_time { append_ms } else { -1 },
+                log_append_time: if slot.log_append_time { append_ms } else { -1 },
                 append_ms,
                 log_start,
             }),

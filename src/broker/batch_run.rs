@@ -1,7 +1,7 @@
 //! Reads stored batches with their append times from the partitions' leaders. For readers that decode records.
 
 use super::read::storage;
-use super::{AccessError, Broker, PartitionOffsets};
+use super::{AccessError, LocalReader, PartitionOffsets};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
@@ -37,39 +37,9 @@ pub struct BatchRun {
     pub batches: Vec<(i64, Bytes)>,
 }
 
-impl Broker {
-    /// Runs reads on the leaders of their partitions, with one request to each of them. Returns the results in order.
-    /// Once a leader has read more bytes than all its reads ask for, the rest of them returns no batches, though there
-    /// are some.
-    pub async fn read_batch_runs(self: &Arc<Self>, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
-        let (broker, all) = (self.clone(), queries.iter().cloned().map(Ok).collect());
-        let local = cluster::threads::blocking(move || broker.read_batch_runs_local(all)).await;
-        // If the task panicked, the panic hook has logged it.
-        let local = local.unwrap_or_else(|_| queries.iter().map(|_| Err(AccessError::NotLeader)).collect());
-        self.read_batch_runs_remote(&queries, local).await
-    }
-
-    /// [`Broker::read_batch_runs`] for the batches of one partition from `offset` on.
-    pub async fn read_batches(
-        self: &Arc<Self>,
-        topic: &Arc<Topic>,
-        index: u32,
-        offset: Offset,
-        max_bytes: usize,
-    ) -> Result<BatchRun, AccessError> {
-        let query = BatchQuery {
-            topic: topic.clone(),
-            index,
-            offset,
-            max_bytes,
-            backwards: false,
-        };
-        let run = self.read_batch_runs(vec![query]).await.pop();
-        run.unwrap_or(Err(AccessError::NotLeader))
-    }
-
+impl LocalReader {
     /// Runs reads on partitions that this node leads. Blocks: it may read from disk.
-    pub(super) fn read_batch_runs_local(
+    pub(super) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,
     ) -> Vec<Result<BatchRun, AccessError>> {
@@ -86,8 +56,8 @@ impl Broker {
             let (topic, index) = (query.topic.id, query.index);
             let run = match self.logs.get(PartitionId { topic, index }) {
                 // A batch that compaction removes after it was read has no append time any more.
-                Some(log) => log.between_rewrites(|| self.read_batches_local(&query))?,
-                None => self.read_batches_local(&query)?,
+                Some(log) => log.between_rewrites(|| self.read_batches(&query))?,
+                None => self.read_batches(&query)?,
             };
             let bytes: usize = run.batches.iter().map(|(_, batch)| batch.len()).sum();
             left = left.saturating_sub(bytes);
@@ -96,7 +66,7 @@ impl Broker {
         queries.into_iter().map(|query| read(query?)).collect()
     }
 
-    fn read_batches_local(&self, query: &BatchQuery) -> Result<BatchRun, AccessError> {
+    fn read_batches(&self, query: &BatchQuery) -> Result<BatchRun, AccessError> {
         let (topic, index) = (&query.topic, query.index);
         loop {
             let marks = self.marks(topic, index)?;

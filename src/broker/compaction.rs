@@ -10,21 +10,23 @@
 //!
 //! The same task repairs damaged segments and relocates extents, because all three replace segments.
 
-use super::Broker;
-use super::ranges::{LocalRange, partitions_of};
-use super::repair;
+use super::RemoteReader;
+use super::pace::Pace;
+use super::ranges::{LocalRange, Ranges, partitions_of};
+use super::repair::Repairer;
 use super::retention::ROLLS;
-use cluster::catalog::{Cleanup, MemberPhase, Topic};
+use cluster::catalog::{Catalog, Cleanup, MemberPhase, Topic};
+use cluster::clock::Clock;
 use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::planted::{self, Bug};
 use cluster::threads;
-use partition_log::{Compaction, Offset, PartitionLog};
-use std::collections::{BTreeSet, HashMap};
+use metrics::BrokerMetrics;
+use partition_log::{Compaction, Logs, Offset, PartitionLog};
+use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 /// Longest pause between two runs.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -35,40 +37,45 @@ const BACKOFF: Duration = Duration::from_secs(30);
 /// Keys in one pass. Their table takes 25 MiB, and 38 MiB while it grows.
 const MAX_KEYS: usize = 900_000;
 
-/// Most bytes read per second, so that clients keep most of the disk.
-const BYTES_PER_SECOND: f64 = 200e6;
-
 /// The answer for [`PartitionLog::compacted_end`] of a member without a copy.
 const NO_COPY: Offset = -1;
 
-pub(super) async fn run(broker: Weak<Broker>, stop: CancellationToken) {
-    let Some(interval) = broker.upgrade().map(|b| b.config.retention_interval.min(INTERVAL)) else {
-        return;
-    };
-    let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
-    let mut repairs = repair::Repairs::default();
-    while stop.run_until_cancelled(sleep(interval)).await.is_some() {
-        let Some(broker) = broker.upgrade() else { return };
-        stop.run_until_cancelled(repairs.run(&broker)).await;
-        failed.retain(|_, at| at.elapsed() < BACKOFF);
-        for (range, held) in broker.ranges.all().iter() {
-            stop.run_until_cancelled(broker.compact_range(*range, held, &mut failed))
-                .await;
-        }
-        stop.run_until_cancelled(broker.relocate_extents(&mut failed)).await;
-    }
+/// Compacts the copies on this member.
+pub(super) struct Compactor {
+    pub node: NodeId,
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
+    pub remote: RemoteReader,
+    pub clock: Arc<Clock>,
+    pub metrics: Arc<BrokerMetrics>,
+    pub pace: Pace,
 }
 
-impl Broker {
+impl Compactor {
+    /// Runs until it is dropped.
+    pub async fn run(self, interval: Duration, mut repairer: Repairer) {
+        let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
+        loop {
+            sleep(interval.min(INTERVAL)).await;
+            repairer.run().await;
+            failed.retain(|_, at| at.elapsed() < BACKOFF);
+            for (range, held) in self.ranges.all().iter() {
+                self.compact_range(*range, held, &mut failed).await;
+            }
+            self.relocate_extents(&mut failed).await;
+        }
+    }
+
     async fn compact_range(&self, range: RangeId, held: &Arc<LocalRange>, failed: &mut HashMap<PartitionId, Instant>) {
         let catalog = self.catalog.view();
         let compacted = partitions_of(&catalog, range).filter(|(topic, _)| topic.cleanup.policy.compacts());
         let logs: Vec<_> = compacted.filter_map(|(_, id)| Some((id, self.logs.get(id)?))).collect();
         let expired = logs
             .iter()
-            .filter(|(_, log)| log.has_expired_tombstones(self.passed_ms()));
+            .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
         let expired = expired.map(|(id, _)| *id).collect();
-        let everywhere = self.compacted_everywhere(range, held, expired).await;
+        let everywhere = self.compacted_everywhere(held, expired).await;
         // On a full disk, all records count, and any saving is worth a pass.
         let is_full = !logs.is_empty() && held.range.space().full;
         let rules = |id: PartitionId, up_to| {
@@ -78,7 +85,7 @@ impl Broker {
                 rules.min_dirty_ratio = 0.0;
             }
             if planted::has(Bug::DeletesAlone) {
-                rules.compacted_everywhere = self.compacted_end(id);
+                rules.compacted_everywhere = compacted_end(&self.logs, id);
             }
             Some(rules)
         };
@@ -91,7 +98,7 @@ impl Broker {
             let segment_ms = cleanup.segment_ms.unwrap_or(Cleanup::SEGMENT_MS);
             let max_age_ms = segment_ms.min(cleanup.max_lag_ms.unwrap_or(u64::MAX));
             log.roll_if(
-                self.now_ms(),
+                self.clock.now_ms(),
                 Some(max_age_ms),
                 if is_full { Some(0) } else { cleanup.segment_bytes },
             );
@@ -137,14 +144,14 @@ impl Broker {
     }
 
     async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> io::Result<u64> {
-        let pace = self.yielding_pace(held);
+        let pace = self.pace.yielding(held);
         threads::blocking(move || log.compact(&rules, &pace)).await?
     }
 
     /// Copies the extents that keep files of the write-ahead log alive for little use. That frees no space, so it waits
     /// while the disk is full.
     async fn relocate_extents(&self, failed: &mut HashMap<PartitionId, Instant>) {
-        if self.is_disk_full() {
+        if self.ranges.is_disk_full() {
             return;
         }
         let logs = self.logs.clone();
@@ -153,10 +160,10 @@ impl Broker {
             .unwrap_or_default()
         {
             let id = log.id();
-            let Some((topic, held)) = self.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
+            let Some((topic, held)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
                 continue;
             };
-            let (rules, pace) = (self.compaction_rules(&topic, offsets.end, 0), self.yielding_pace(&held));
+            let (rules, pace) = (self.compaction_rules(&topic, offsets.end, 0), self.pace.yielding(&held));
             let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
             if let Ok(Err(error)) = relocated
                 && error.kind() != io::ErrorKind::Interrupted
@@ -167,54 +174,23 @@ impl Broker {
         }
     }
 
-    /// The topic of a partition, and its range on this node.
-    pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
-        let topic = self.catalog.view().topic_by_id(id.topic)?.clone();
-        let held = self.ranges.get(*topic.partitions.get(id.index as usize)?)?;
-        Some((topic, held))
-    }
-
-    /// Like [`Self::rewrite_pace`], but also fails when new damage is found, so that its repair need not wait.
-    fn yielding_pace(&self, held: &LocalRange) -> impl Fn(usize) -> io::Result<()> + Send + use<> {
-        let (pace, logs) = (self.rewrite_pace(held), self.logs.clone());
-        let known = logs.damage_found();
-        move |bytes| {
-            if logs.damage_found() != known {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            pace(bytes)
-        }
-    }
-
-    /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when the
-    /// node stops or disk space runs out.
-    pub(super) fn rewrite_pace(&self, held: &LocalRange) -> impl Fn(usize) -> io::Result<()> + Clone + Send + use<> {
-        let (stop, logs) = (self.stop.clone(), self.logs.clone());
-        // The headroom is there to make room. Commands that free space need its last quarter.
-        let reserve = held.range.space().headroom / 4;
-        move |bytes: usize| {
-            threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
-            match logs.free_bytes()? {
-                _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
-                free if free < reserve => Err(io::ErrorKind::StorageFull.into()),
-                _ => Ok(()),
-            }
-        }
-    }
-
     fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {
         let cleanup = &topic.cleanup;
         // Retention deletes whole segments, so merging must not make them too large for it.
         let share = |limit: Option<u64>| limit.filter(|_| cleanup.policy.deletes()).map(|limit| limit / ROLLS);
         let tombstone_ms = cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
         Compaction {
-            now_ms: self.passed_ms(),
+            now_ms: self.clock.surely_passed_ms(),
             up_to,
             min_dirty_ratio: cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO),
             min_lag_ms: cleanup.min_lag_ms.unwrap_or(0),
             max_lag_ms: cleanup.max_lag_ms,
             // Timestamps are stored as differences to the horizon, which must not overflow.
-            delete_horizon_ms: self.now_ms().saturating_add_unsigned(tombstone_ms).min(i64::MAX / 2),
+            delete_horizon_ms: self
+                .clock
+                .now_ms()
+                .saturating_add_unsigned(tombstone_ms)
+                .min(i64::MAX / 2),
             compacted_everywhere,
             merge_bytes: share(topic.retain_bytes),
             merge_ms: share(topic.retain_ms),
@@ -226,14 +202,13 @@ impl Broker {
     /// answer.
     async fn compacted_everywhere(
         &self,
-        range: RangeId,
         held: &LocalRange,
         partitions: Vec<PartitionId>,
     ) -> HashMap<PartitionId, Offset> {
         if partitions.is_empty() {
             return HashMap::new();
         }
-        let replicas = self.replicas(range, held);
+        let replicas = self.ranges.replicas(held);
         let mut queried = replicas.clone();
         let catalog = self.catalog.view();
         let members = catalog.members().filter(|member| member.phase == MemberPhase::Joined);
@@ -242,9 +217,9 @@ impl Broker {
                 .filter_map(|member| member.node)
                 .filter(|node| *node != self.node),
         );
-        let mut least: Vec<Offset> = partitions.iter().map(|id| self.compacted_end(*id)).collect();
+        let mut least: Vec<Offset> = partitions.iter().map(|id| compacted_end(&self.logs, *id)).collect();
         for node in queried {
-            let Some(ends) = self.compacted_ends_remote(node, &partitions).await else {
+            let Some(ends) = self.remote.compacted_ends(node, &partitions).await else {
                 return HashMap::new();
             };
             for (least, end) in least.iter_mut().zip(ends) {
@@ -254,22 +229,14 @@ impl Broker {
                 }
             }
         }
-        if self.replicas(range, held) != replicas {
+        if self.ranges.replicas(held) != replicas {
             return HashMap::new();
         }
         partitions.into_iter().zip(least).collect()
     }
+}
 
-    /// The other members of a range. Raft knows those that are leaving, and the catalog those that will join.
-    pub(super) fn replicas(&self, range: RangeId, held: &LocalRange) -> BTreeSet<NodeId> {
-        let mut replicas = held.range.members();
-        replicas.extend(self.catalog.view().range(range).iter().flat_map(|row| &row.voters));
-        replicas.remove(&self.node);
-        replicas
-    }
-
-    /// See [`PartitionLog::compacted_end`]. [`NO_COPY`] without a log.
-    pub(super) fn compacted_end(&self, id: PartitionId) -> Offset {
-        self.logs.get(id).map_or(NO_COPY, |log| log.compacted_end())
-    }
+/// See [`PartitionLog::compacted_end`]. [`NO_COPY`] without a log.
+pub(super) fn compacted_end(logs: &Logs, id: PartitionId) -> Offset {
+    logs.get(id).map_or(NO_COPY, |log| log.compacted_end())
 }

@@ -9,10 +9,12 @@
 //! still answers with success. (Kafka's older brokers answered REQUEST_TIMED_OUT; a client that retried then got "topic
 //! exists".) Until a member knows the declaration, it answers retriable errors (3, 5 or 6).
 
-use super::Broker;
-use cluster::catalog::{CatalogCommand, CatalogFailure, CatalogReply};
+use super::BrokerParts;
+use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
+use cluster::forward::Forward;
 use cluster::ids::{NodeId, TopicId};
 use cluster::peer::proto::{self, peer_answer::Part, peer_request::Request};
+use cluster::routes::Routes;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,7 +59,26 @@ fn topics(reply: &CatalogReply) -> Vec<TopicId> {
     }
 }
 
-impl Broker {
+/// Changes the catalog, and waits until the members know the change.
+pub struct Declarations {
+    node: NodeId,
+    catalog: Catalog,
+    routes: Routes,
+    forward: Forward,
+    live: LiveMembers,
+}
+
+impl Declarations {
+    pub(super) fn new(parts: &BrokerParts) -> Self {
+        Self {
+            node: parts.node,
+            catalog: parts.catalog.clone(),
+            routes: parts.routes.clone(),
+            forward: parts.forward.clone(),
+            live: parts.live_members.clone(),
+        }
+    }
+
     /// Proposes a declaration. Answers once every live member has applied it and knows a leader for each partition of
     /// its topics.
     ///
@@ -69,7 +90,7 @@ impl Broker {
         Ok(reply)
     }
 
-    /// Proposes a declaration. Answers once this node has applied it. Pass the result to [`Broker::wait_for_members`].
+    /// Proposes a declaration. Answers once this node has applied it. Pass the result to [`Self::wait_for_members`].
     ///
     /// # Errors
     /// The catalog's.
@@ -102,7 +123,7 @@ impl Broker {
     pub async fn wait_for_members(&self, declared: DeclarationTarget) {
         let others = (self.live)();
         let DeclarationTarget { index, topics } = &declared;
-        let requested = others.into_iter().filter(|node| *node != self.node).map(|node| {
+        let requests = others.into_iter().filter(|node| *node != self.node).map(|node| {
             let request = Request::Declaration(proto::DeclarationTarget {
                 index: *index,
                 topics: topics.iter().map(|topic| topic.0).collect(),
@@ -115,7 +136,7 @@ impl Broker {
                 }
             }
         });
-        let (_, known) = tokio::join!(join_all(requested), self.wait_until_applied(declared.clone()));
+        let (_, known) = tokio::join!(join_all(requests), self.wait_until_applied(declared.clone()));
         if !known {
             tracing::info!(index, "some partitions of a topic have no known leader yet");
         }

@@ -1,8 +1,46 @@
 //! Fetch: what a partition's leader answers to clients that follow its log.
+//!
+//! Cold data is loaded on blocking threads, so that async workers never wait for it.
+//!
+//! ```text
+//!   a pass over the partitions of a fetch, DiskAccess::Avoid --> all in memory: answer
+//!     ^                  some cold: warm() reads them on a blocking thread
+//!     +---------------------+
+//! ```
+//!
+//! Consumers near the end of the log read from memory and stay on their worker.
 
-use super::{AccessError, Broker, DiskAccess, PartitionOffsets};
+use super::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
+use cluster::ids::PartitionId;
 use partition_log::{Offset, Slice};
+
+/// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
+pub(super) const MAX_COLD_READS: usize = 32;
+
+/// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
+/// read.
+pub const MAX_WARM_PASSES: usize = 4;
+
+/// Whether a read may block on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskAccess {
+    /// May block. Use it on a blocking thread, or right after [`LocalReader::warm`].
+    Wait,
+    /// Must not block. Use it on an async worker.
+    Avoid,
+}
+
+/// A read that was skipped because it would block on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ColdRead {
+    /// The partition to read.
+    pub partition: PartitionId,
+    /// The first offset.
+    pub offset: Offset,
+    /// Maximal bytes to read.
+    pub max_bytes: usize,
+}
 
 /// The parameters of a fetch from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +78,10 @@ impl Fetched {
     }
 }
 
-impl Broker {
+impl LocalReader {
     /// Checks the client's epochs and reads from a partition that this node leads. The read is limited by `max_bytes`
     /// and by `from`; with `first_whole`, the first batch is returned whatever its size. `None`, only with
-    /// [`DiskAccess::Avoid`]: the data is cold, and the caller must [`Broker::warm`] it first.
+    /// [`DiskAccess::Avoid`]: the data is cold, and the caller must [`Self::warm`] it first.
     pub fn fetch(
         &self,
         topic: &Topic,
@@ -68,6 +106,24 @@ impl Broker {
             diverging: None,
             slice,
         }))
+    }
+
+    /// Loads the data of these reads into the page cache, on a blocking thread.
+    pub async fn warm(&self, reads: Vec<ColdRead>) {
+        // The semaphore is never closed.
+        let Ok(_turn) = self.cold_reads.acquire().await else {
+            return;
+        };
+        let logs = self.logs.clone();
+        let read = move || {
+            for read in reads {
+                if let Some(log) = logs.get(read.partition) {
+                    log.warm(read.offset, read.max_bytes);
+                }
+            }
+        };
+        // The panic hook has logged a panic; the next read runs into the same fault.
+        let _ = cluster::threads::blocking(read).await;
     }
 
     /// KIP-595: returns the end of the client's last epoch if it ended before the client's offset.

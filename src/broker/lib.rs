@@ -4,8 +4,8 @@
 //! formats.
 //!
 //! ```text
-//!   protocol server --> Broker::append --> Range::submit --> log --> PartitionMachine::apply --> PartitionLog::append
-//!                   --> Broker::read   <------------------------------ PartitionLog::read
+//!   protocol server --> Appender::append --> Range::submit --> log --> PartitionMachine::apply --> PartitionLog::append
+//!                   --> LocalReader::fetch <---------------------------- PartitionLog::read
 //! ```
 //!
 //! Requests for partitions that another member leads are forwarded to it.
@@ -15,8 +15,8 @@
 //! 1. open the metadata store; pass its [`log_checkpoints`] to [`Logs::open`](partition_log::Logs::open);
 //! 2. start the system range, and with it the catalog;
 //! 3. [`Broker::start`];
-//! 4. for each range of the catalog that this node holds, now and later: start the range with [`Broker::machine`], then
-//!    call [`Broker::add_range`].
+//! 4. for each range of the catalog that this node holds, now and later: start the range with [`Hosting::machine`], then
+//!    call [`Hosting::add_range`].
 //!
 //! Stop order: protocol servers, [`Broker::stop`], ranges, logs.
 
@@ -26,26 +26,28 @@ mod checkpoint;
 mod command;
 mod compaction;
 mod declare;
+mod deleter;
 mod encoding;
 mod fetch;
+mod hosting;
 mod machine;
 mod offset_query;
+mod pace;
+mod position_store;
 mod positions;
+mod producer_ids;
 mod producers;
+mod queries;
 mod quota;
 mod ranges;
 mod read;
-mod readers;
 mod remote;
-mod remote_wait;
 mod repair;
 mod retention;
 mod scrub;
 mod snapshot;
 mod space;
-mod topics;
 mod wakeups;
-mod warm;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -60,32 +62,42 @@ use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::meta::MetaStore;
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
+use compaction::Compactor;
+use machine::MachineParts;
 use metrics::BrokerMetrics;
+use pace::Pace;
 use partition_log::{Logs, Offset, ReadError};
-use ranges::Ranges;
 use record::BatchHeader;
+use remote::MemberServer;
+use repair::Repairer;
+use retention::Retention;
+use scrub::Scrubber;
+use space::SpaceWatch;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use wakeups::Wakeups;
 
-pub use append::AppendTotals;
+pub use append::{AppendTotals, Appender};
 pub use batch_run::{BatchQuery, BatchRun};
 pub use checkpoint::{forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use cluster::peer::proto::Position;
-pub use declare::{DeclarationTarget, LiveMembers};
-pub use fetch::{FetchFrom, Fetched};
+pub use declare::{DeclarationTarget, Declarations, LiveMembers};
+pub use deleter::Deleter;
+pub use fetch::{ColdRead, DiskAccess, FetchFrom, Fetched, MAX_WARM_PASSES};
+pub use hosting::Hosting;
 pub use machine::PartitionMachine;
 pub use offset_query::{OffsetQuery, OffsetQueryResult, PartitionQuery};
+pub use position_store::PositionStore;
 pub use positions::{GroupMetadata, Reader, StoredPosition};
+pub use producer_ids::ProducerIds;
+pub use queries::Queries;
 pub use quota::Account;
-pub use ranges::admit;
-pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
+pub use ranges::{Ranges, admit};
+pub use read::LocalReader;
+pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
 pub use repair::read_chunk;
 pub use scrub::{ScrubConfig, ScrubProgress};
 pub use wakeups::Subscription;
-pub use warm::{ColdRead, DiskAccess, MAX_WARM_PASSES};
 
 /// A batch that passed `record::validate` and may be stored.
 #[derive(Clone, Debug)]
@@ -303,60 +315,150 @@ pub struct BrokerParts {
     pub config: BrokerConfig,
 }
 
-/// The broker. Share it behind an `Arc`.
-///
-/// Methods that take a topic and a partition number treat an unknown number as a partition that this node does not
-/// lead.
+/// The broker: it connects its parts, and does nothing itself. Share it behind an `Arc`.
+#[allow(missing_docs)]
 pub struct Broker {
-    node: NodeId,
-    catalog: Catalog,
-    logs: Arc<Logs>,
-    meta: Arc<MetaStore>,
-    config: BrokerConfig,
-    ranges: Ranges,
-    routes: Routes,
-    forward: Forward,
-    live: LiveMembers,
-    clock: Arc<Clock>,
-    wakeups: Arc<Wakeups>,
+    pub appender: Appender,
+    pub producer_ids: ProducerIds,
+    pub local: Arc<LocalReader>,
+    pub remote: RemoteReader,
+    pub queries: Queries,
+    pub positions: Arc<PositionStore>,
+    pub declarations: Arc<Declarations>,
+    pub deleter: Deleter,
+    pub ranges: Arc<Ranges>,
+    pub hosting: Hosting,
+    parts: BrokerParts,
     metrics: Arc<BrokerMetrics>,
-    append_totals: Arc<AppendTotals>,
     scrub_progress: Arc<ScrubProgress>,
-    cold_reads: Semaphore,
-    /// Producer ids allocated from the catalog and not yet issued.
-    producer_ids: tokio::sync::Mutex<std::ops::Range<i64>>,
+    _server: Arc<MemberServer>,
     stop: CancellationToken,
 }
 
 impl Broker {
     /// Starts the broker and its background tasks, within a tokio runtime. Ranges are added later.
     pub fn start(parts: BrokerParts) -> Arc<Self> {
-        let broker = Arc::new(Self {
-            routes: parts.routes,
-            forward: parts.forward,
-            live: parts.live_members,
-            clock: parts.clock,
-            node: parts.node,
-            catalog: parts.catalog,
-            logs: parts.logs,
-            meta: parts.meta,
-            ranges: Ranges::default(),
+        let (catalog, metrics, stop) = (
+            &parts.catalog,
+            Arc::<BrokerMetrics>::default(),
+            CancellationToken::new(),
+        );
+        let machines = MachineParts {
+            logs: parts.logs.clone(),
+            meta: parts.meta.clone(),
             wakeups: Arc::default(),
-            metrics: Arc::default(),
-            append_totals: Arc::default(),
+            metrics: metrics.clone(),
+            stop: stop.clone(),
+            transfer_step_bytes: parts.config.transfer_step_bytes,
+        };
+        let ranges = Arc::new(Ranges::new(&parts));
+        let local = Arc::new(LocalReader::new(ranges.clone(), &machines));
+        let remote = RemoteReader::new(ranges.clone(), parts.forward.clone());
+        let queries = Queries {
+            local: local.clone(),
+            remote: remote.clone(),
+        };
+        let positions = Arc::new(PositionStore::new(&parts, ranges.clone(), remote.clone()));
+        let declarations = Arc::new(Declarations::new(&parts));
+        let server = MemberServer {
+            catalog: catalog.clone(),
+            local: local.clone(),
+            positions: positions.clone(),
+            declarations: declarations.clone(),
+            stop: stop.clone(),
+        };
+        let broker = Self {
+            appender: Appender::new(ranges.clone(), parts.clock.clone(), metrics.clone()),
+            producer_ids: ProducerIds::new(&parts),
+            deleter: Deleter {
+                catalog: catalog.clone(),
+                ranges: ranges.clone(),
+                queries: queries.clone(),
+                declarations: declarations.clone(),
+            },
+            hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),
-            cold_reads: Semaphore::new(warm::MAX_COLD_READS),
-            producer_ids: tokio::sync::Mutex::new(0..0),
-            stop: CancellationToken::new(),
-            config: parts.config,
-        });
-        tokio::spawn(retention::run(Arc::downgrade(&broker), broker.stop.clone()));
-        tokio::spawn(compaction::run(Arc::downgrade(&broker), broker.stop.clone()));
-        let stop = || broker.stop.clone();
-        tokio::spawn(stop().run_until_cancelled_owned(scrub::Scrubber::of(&broker).run()));
-        tokio::spawn(stop().run_until_cancelled_owned(space::run(Arc::downgrade(&broker))));
-        broker.serve_members();
-        broker
+            _server: server.open(&parts.forward),
+            local,
+            remote,
+            queries,
+            positions,
+            declarations,
+            ranges,
+            parts,
+            metrics,
+            stop,
+        };
+        broker.start_upkeep();
+        Arc::new(broker)
+    }
+
+    /// Starts the tasks that delete, compact, verify and repair records.
+    fn start_upkeep(&self) {
+        let BrokerParts {
+            catalog,
+            logs,
+            clock,
+            config,
+            ..
+        } = &self.parts;
+        let pace = Pace {
+            logs: logs.clone(),
+            stop: self.stop.clone(),
+        };
+        let repairer = Repairer {
+            catalog: catalog.clone(),
+            ranges: self.ranges.clone(),
+            logs: logs.clone(),
+            forward: self.parts.forward.clone(),
+            metrics: self.metrics.clone(),
+            pace: pace.clone(),
+            failed: Default::default(),
+        };
+        let compactor = Compactor {
+            node: self.parts.node,
+            catalog: catalog.clone(),
+            ranges: self.ranges.clone(),
+            logs: logs.clone(),
+            remote: self.remote.clone(),
+            clock: clock.clone(),
+            metrics: self.metrics.clone(),
+            pace,
+        };
+        let scrubber = Scrubber {
+            logs: Arc::downgrade(logs),
+            config: config.scrub,
+            metrics: self.metrics.clone(),
+            progress: self.scrub_progress.clone(),
+        };
+        let space = SpaceWatch {
+            catalog: catalog.clone(),
+            ranges: self.ranges.clone(),
+            logs: logs.clone(),
+            queries: self.queries.clone(),
+        };
+        self.spawn(self.retention().run(config.retention_interval, clock.clone()));
+        self.spawn(compactor.run(config.retention_interval, repairer));
+        self.spawn(scrubber.run());
+        self.spawn(space.run(config.retention_interval));
+    }
+
+    fn retention(&self) -> Retention {
+        Retention {
+            catalog: self.parts.catalog.clone(),
+            ranges: self.ranges.clone(),
+            logs: self.parts.logs.clone(),
+        }
+    }
+
+    /// Runs a task until the broker stops.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+
+    /// This node.
+    pub fn node(&self) -> NodeId {
+        self.parts.node
     }
 
     /// Stops the broker's tasks. Commands that were submitted are still answered.
@@ -366,27 +468,27 @@ impl Broker {
 
     /// The leader of each range, on this node and on others.
     pub fn routes(&self) -> &Routes {
-        &self.routes
+        &self.parts.routes
     }
 
     /// Forwards to other members.
     pub fn forward(&self) -> &Forward {
-        &self.forward
+        &self.parts.forward
     }
 
     /// The catalog.
     pub fn catalog(&self) -> &Catalog {
-        &self.catalog
+        &self.parts.catalog
     }
 
     /// The cluster's time, in milliseconds since the epoch.
     pub fn now_ms(&self) -> i64 {
-        self.clock.now_ms()
+        self.parts.clock.now_ms()
     }
 
     /// A time that has passed for certain, even if a member's clock is wrong. Use it to delete by age.
     pub fn passed_ms(&self) -> i64 {
-        self.clock.surely_passed_ms()
+        self.parts.clock.surely_passed_ms()
     }
 
     /// The broker's metrics.
@@ -394,25 +496,9 @@ impl Broker {
         &self.metrics
     }
 
-    /// The appends of clients through this node.
-    pub fn append_totals(&self) -> Arc<AppendTotals> {
-        self.append_totals.clone()
-    }
-
     /// How far the scrubber is in its round.
     pub fn scrub_progress(&self) -> Arc<ScrubProgress> {
         self.scrub_progress.clone()
-    }
-
-    /// A subscription that resolves when any of `partitions` may have changed since it was created. Subscribe, check
-    /// again, then wait: so no wake-up is lost. An idle subscription costs nothing.
-    pub fn subscribe(&self, partitions: &[PartitionId]) -> Subscription {
-        self.wakeups.subscribe(partitions)
-    }
-
-    /// Number of waiting subscriptions. One to few partitions counts once per partition.
-    pub fn waiting(&self) -> usize {
-        self.wakeups.waiting()
     }
 }
 

@@ -60,9 +60,9 @@ impl RangeView {
     }
 }
 
+/// What the machines of all ranges share.
 #[derive(Clone)]
 pub(super) struct MachineParts {
-    pub(super) range: RangeId,
     pub(super) logs: Arc<Logs>,
     pub(super) meta: Arc<MetaStore>,
     pub(super) wakeups: Arc<Wakeups>,
@@ -73,9 +73,10 @@ pub(super) struct MachineParts {
     pub(super) transfer_step_bytes: usize,
 }
 
-/// The state machine of a data range. Create it with [`Broker::machine`](super::Broker::machine) and pass it to the
+/// The state machine of a data range. Create it with [`Hosting::machine`](super::Hosting::machine) and pass it to the
 /// range.
 pub struct PartitionMachine {
+    range: RangeId,
     parts: MachineParts,
     view: Arc<RangeView>,
     partitions: HashMap<PartitionId, Partition>,
@@ -161,16 +162,17 @@ impl IncomingBatch {
 
 impl PartitionMachine {
     /// Restores the last checkpoint. The logs must have been opened from the same metadata store.
-    pub(super) fn open(parts: MachineParts) -> Result<Self, MetaError> {
-        let state = RangeState::read(&parts.meta, parts.range)?;
+    pub(super) fn open(range: RangeId, parts: MachineParts) -> Result<Self, MetaError> {
+        let state = RangeState::read(&parts.meta, range)?;
         let mut machine = Self {
-            marker: range_marker(&parts.meta, parts.range)?,
+            marker: range_marker(&parts.meta, range)?,
             view: Arc::default(),
             partitions: HashMap::new(),
             producers: 0,
             to_wake: Vec::new(),
             unsaved: UnsavedChanges::default(),
             parts,
+            range,
         };
         machine.restore(state);
         Ok(machine)
@@ -398,7 +400,7 @@ impl Machine for PartitionMachine {
             }
             Err(why) if RangeCommand::is_newer(&command.head) => return Err(NewerVersion(why.to_string())),
             Err(why) => {
-                tracing::error!(range = %self.parts.range, index = at.index, %why, "malformed command in the log, skipped");
+                tracing::error!(range = %self.range, index = at.index, %why, "malformed command in the log, skipped");
                 RangeAnswer::NotUnderstood
             }
         };
@@ -437,7 +439,7 @@ impl Machine for PartitionMachine {
     }
 
     fn snapshot(&mut self) -> io::Result<Bytes> {
-        let mut rows = CheckpointRows::new(self.parts.range, Vec::new());
+        let mut rows = CheckpointRows::new(self.range, Vec::new());
         for (id, partition) in &self.partitions {
             let mut checkpoint = partition.log.checkpoint();
             // Other members have their own segments.
@@ -461,7 +463,7 @@ impl Machine for PartitionMachine {
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
-        let mut rows = CheckpointRows::new(self.parts.range, marker);
+        let mut rows = CheckpointRows::new(self.range, marker);
         let state = rows.add_snapshot(&snapshot)?;
         // Partitions that were dropped since the last checkpoint still have files to delete.
         let mut gone: BTreeSet<PartitionId> = std::mem::take(&mut self.unsaved)
@@ -471,7 +473,7 @@ impl Machine for PartitionMachine {
         gone.extend(self.partitions.keys());
         let wanted = self.restore(state);
         self.to_wake = self.partitions.keys().copied().collect();
-        let mut transfer = Transfer::new(self.parts.clone(), fetch);
+        let mut transfer = Transfer::new(self.range, self.parts.clone(), fetch);
         let MachineParts { logs, meta, stop, .. } = self.parts.clone();
         Ok(Box::new(move || {
             for (id, log, wanted) in &wanted {
@@ -501,7 +503,7 @@ impl Machine for PartitionMachine {
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
         let taken = std::mem::take(&mut self.unsaved);
-        let mut rows = CheckpointRows::new(self.parts.range, marker);
+        let mut rows = CheckpointRows::new(self.range, marker);
         let mut sync = Vec::with_capacity(taken.partitions.len());
         let mut ends = Vec::with_capacity(taken.partitions.len());
         for (id, producers_changed) in &taken.partitions {

@@ -1,6 +1,6 @@
 //! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader.
 
-use super::{AccessError, Broker, PartitionOffsets};
+use super::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
 use partition_log::Offset;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub enum OffsetQuery {
 
 impl OffsetQuery {
     /// Whether it may read from disk and decompress a batch.
-    fn is_slow(self) -> bool {
+    pub(super) fn is_slow(self) -> bool {
         match self {
             Self::Marks | Self::Earliest | Self::EpochEnd(_) => false,
             Self::ByTimestamp(_) | Self::MaxTimestamp | Self::AppendTime(_) | Self::Since(_) => true,
@@ -55,53 +55,9 @@ pub struct PartitionQuery {
     pub query: OffsetQuery,
 }
 
-impl Broker {
-    /// Runs queries on the leaders of their partitions, and returns the results in order. Queries for the same remote
-    /// leader share a request. Never waits for an election: a partition without a leader gives
-    /// [`AccessError::NotLeader`].
-    pub async fn query_offsets(
-        self: &Arc<Self>,
-        queries: Vec<PartitionQuery>,
-    ) -> Vec<Result<OffsetQueryResult, AccessError>> {
-        let slow = queries
-            .iter()
-            .any(|partition| partition.query.is_slow() && self.leads(&partition.topic, partition.index));
-        let answers = match slow {
-            false => queries
-                .iter()
-                .map(|partition| self.query_offset_local(partition))
-                .collect(),
-            true => {
-                let (broker, all) = (self.clone(), queries.clone());
-                let read = move || {
-                    all.iter()
-                        .map(|partition| broker.query_offset_local(partition))
-                        .collect()
-                };
-                match cluster::threads::blocking(read).await {
-                    Ok(answers) => answers,
-                    // The task panicked; the panic hook has logged it.
-                    Err(_) => return queries.iter().map(|_| Err(AccessError::NotLeader)).collect(),
-                }
-            }
-        };
-        self.query_remote(&queries, answers).await
-    }
-
-    /// [`Broker::query_offsets`] for one partition.
-    pub async fn query_offset(
-        self: &Arc<Self>,
-        topic: &Arc<Topic>,
-        index: u32,
-        query: OffsetQuery,
-    ) -> Result<OffsetQueryResult, AccessError> {
-        let topic = topic.clone();
-        let mut answers = self.query_offsets(vec![PartitionQuery { topic, index, query }]).await;
-        answers.pop().unwrap_or(Err(AccessError::NotLeader))
-    }
-
+impl LocalReader {
     /// Runs a query on a partition that this node leads.
-    pub(super) fn query_offset_local(&self, partition: &PartitionQuery) -> Result<OffsetQueryResult, AccessError> {
+    pub(super) fn query_offset(&self, partition: &PartitionQuery) -> Result<OffsetQueryResult, AccessError> {
         let PartitionQuery { topic, index, query } = partition;
         let marks = self.marks(topic, *index)?;
         let found = match *query {

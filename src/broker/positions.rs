@@ -5,7 +5,7 @@
 use super::command::PositionVerdict;
 use super::encoding::{BinaryValue, Malformed, structs};
 use super::quota::{Account, Charges};
-use super::{Broker, Position, PositionChange};
+use super::{Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -294,22 +294,6 @@ impl Positions {
     pub(super) fn restore(&mut self, namespace: NamespaceId, name: String, reader: Reader) {
         self.charges.add(charge(&name, &reader));
         self.namespaces.entry(namespace).or_default().insert(name, reader);
-    }
-}
-
-impl Broker {
-    /// Readers of a namespace that were last active ([`Reader::active_ms`]) before `before_ms`. Empty if this node does
-    /// not hold the namespace's coordinator range.
-    pub fn readers_before(&self, namespace: NamespaceId, before_ms: i64) -> Vec<String> {
-        let held = self
-            .coordinator_range(namespace)
-            .ok()
-            .and_then(|id| self.ranges.get(id));
-        held.map_or_else(Vec::new, |held| {
-            let positions = held.view.positions.lock();
-            let old = positions.readers(namespace).filter(|(_, r)| r.active_ms() < before_ms);
-            old.map(|(name, _)| name.clone()).collect()
-        })
     }
 }
 

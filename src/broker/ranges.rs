@@ -1,22 +1,22 @@
 //! The ranges on this node, and how requests wait for a range that is not ready.
 
-use super::command::RangeCommand;
-use super::machine::{MachineParts, PartitionMachine, RangeView};
-use super::{Broker, checkpoint};
+use super::BrokerParts;
+use super::command::{RangeAnswer, RangeCommand};
+use super::machine::RangeView;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use cluster::catalog::{CatalogCommand, CatalogState, Topic};
-use cluster::forward::Admit;
-use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogState, Topic};
+use cluster::forward::{Admit, Forward};
+use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::machine::Payload;
-use cluster::meta::MetaError;
+use cluster::planted::{self, Bug};
 use cluster::raft::{Leadership, ProposeError, Range};
+use cluster::routes::Routes;
 use futures::TryFutureExt;
-use parking_lot::Mutex;
-use partition_log::{LogHealth, Logs};
-use std::collections::HashMap;
-use std::future::Future;
+use partition_log::{LogHealth, Logs, Offset};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -32,125 +32,81 @@ impl LocalRange {
     }
 }
 
-#[derive(Default)]
-pub(super) struct Ranges {
+/// Knows which ranges this node holds and who leads each range, and sends commands to the leaders.
+pub struct Ranges {
+    node: NodeId,
+    catalog: Catalog,
+    routes: Routes,
+    forward: Forward,
+    /// See [`BrokerConfig::range_wait`](super::BrokerConfig::range_wait).
+    wait: Duration,
     held: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,
-    /// State views of machines whose range is not yet added.
-    starting: Mutex<HashMap<RangeId, Arc<RangeView>>>,
     /// Notifies of changes to `held`.
     added: watch::Sender<()>,
 }
 
 impl Ranges {
+    pub(super) fn new(parts: &BrokerParts) -> Self {
+        Self {
+            node: parts.node,
+            catalog: parts.catalog.clone(),
+            routes: parts.routes.clone(),
+            forward: parts.forward.clone(),
+            wait: parts.config.range_wait,
+            held: ArcSwap::default(),
+            added: watch::Sender::default(),
+        }
+    }
+
+    pub(super) fn insert(&self, range: Range, view: Arc<RangeView>) {
+        let leadership = range.leadership();
+        let _ = view.leadership.set((self.node, leadership.clone()));
+        let held = Arc::new(LocalRange {
+            range,
+            leadership,
+            view,
+        });
+        self.change(|ranges| drop(ranges.insert(held.range.id(), held.clone())));
+        // Only now: a declaration is answered once the routes name a leader, and the range must serve by then.
+        self.routes.follow(&held.range);
+        self.added.send_replace(());
+    }
+
+    pub(super) fn remove(&self, id: RangeId) {
+        self.change(|ranges| drop(ranges.remove(&id)));
+    }
+
+    fn change(&self, change: impl Fn(&mut HashMap<RangeId, Arc<LocalRange>>)) {
+        self.held.rcu(|ranges| {
+            let mut ranges = HashMap::clone(ranges);
+            change(&mut ranges);
+            ranges
+        });
+    }
+
     pub(super) fn get(&self, id: RangeId) -> Option<Arc<LocalRange>> {
         self.held.load().get(&id).cloned()
     }
 
-    /// The range's leadership; `None` if this node does not hold the range.
-    pub(super) fn leadership(&self, id: RangeId) -> Option<Leadership> {
-        self.held.load().get(&id).map(|held| held.leadership())
+    /// The term in which this node leads the range; `None` if it does not.
+    pub(super) fn led_term(&self, id: RangeId) -> Option<u64> {
+        let now = self.held.load().get(&id)?.leadership();
+        (now.here || planted::has(Bug::ReadWithoutLead)).then_some(now.term)
     }
 
     pub(super) fn all(&self) -> Arc<HashMap<RangeId, Arc<LocalRange>>> {
         self.held.load_full()
     }
 
-    pub(super) fn led(&self) -> Vec<(RangeId, Arc<LocalRange>)> {
+    pub(super) fn led_here(&self) -> Vec<(RangeId, Arc<LocalRange>)> {
         let held = self.held.load();
         let led = held.iter().filter(|(_, h)| h.leadership().here);
         led.map(|(id, h)| (*id, h.clone())).collect()
     }
-}
-
-impl Broker {
-    /// Creates the state machine of a range from its last checkpoint. Call it once per range.
-    pub fn machine(&self, range: RangeId) -> Result<PartitionMachine, MetaError> {
-        let machine = PartitionMachine::open(MachineParts {
-            range,
-            logs: self.logs.clone(),
-            meta: self.meta.clone(),
-            wakeups: self.wakeups.clone(),
-            metrics: self.metrics.clone(),
-            stop: self.stop.clone(),
-            transfer_step_bytes: self.config.transfer_step_bytes,
-        })?;
-        self.ranges.starting.lock().insert(range, machine.view());
-        Ok(machine)
-    }
-
-    /// Serves a range that was started with the machine from [`Broker::machine`]. Needs a tokio runtime.
-    ///
-    /// # Panics
-    /// If [`Broker::machine`] was not called for the range.
-    pub fn add_range(&self, id: RangeId, range: Range) {
-        let view = self.ranges.starting.lock().remove(&id);
-        let view = view.expect("a range is started with the broker's machine");
-        let leadership = range.leadership();
-        let _ = view.leadership.set((self.node, leadership.clone()));
-        tokio::spawn({
-            let (mut leadership, wakeups, stop) = (leadership.clone(), self.wakeups.clone(), self.stop.clone());
-            async move {
-                // Waiting readers must look for the new leader.
-                while let Some(Ok(())) = stop.run_until_cancelled(leadership.changed()).await {
-                    wakeups.wake_all();
-                }
-            }
-        });
-        let held = Arc::new(LocalRange {
-            range,
-            leadership,
-            view,
-        });
-        self.ranges.held.rcu(|ranges| {
-            let mut ranges = HashMap::clone(ranges);
-            ranges.insert(id, held.clone());
-            ranges
-        });
-        // Only now: a declaration is answered once the routes name a leader, and the range must serve by then.
-        self.routes.follow(&held.range);
-        self.ranges.added.send_replace(());
-    }
-
-    /// Stops serving a range that has moved to other members, and marks it for removal. The range must be stopped.
-    ///
-    /// # Errors
-    /// The metadata store can't be written; nothing has changed.
-    pub fn give_up(&self, id: RangeId) -> Result<(), MetaError> {
-        checkpoint::give_up(&self.meta, id)?;
-        self.ranges.held.rcu(|ranges| {
-            let mut ranges = HashMap::clone(ranges);
-            ranges.remove(&id);
-            ranges
-        });
-        self.wakeups.wake_all();
-        Ok(())
-    }
-
-    /// Whether this node ever gave up the range. Other members hold it then, and it is never bootstrapped here again.
-    ///
-    /// # Errors
-    /// The metadata store can't be read.
-    pub fn was_given_up(&self, id: RangeId) -> Result<bool, MetaError> {
-        checkpoint::was_given_up(&self.meta, id)
-    }
-
-    /// Removes the rows and files of a range that was given up, after its log was removed. Blocks on files.
-    ///
-    /// # Errors
-    /// The metadata store can't be written. The call may be repeated.
-    pub fn forget_range(&self, id: RangeId) -> Result<(), MetaError> {
-        let mut partitions = checkpoint::forget_range(&self.meta, id)?;
-        let catalog = self.catalog.view();
-        // Include partitions that are in no checkpoint yet.
-        partitions.extend(partitions_of(&catalog, id).map(|(_, id)| id));
-        self.logs
-            .drop_moved(partitions, |topic| catalog.topic_by_id(topic).is_some());
-        Ok(())
-    }
 
     /// Watches the range's leadership. `None` if this node does not hold the range.
     pub fn leadership(&self, range: RangeId) -> Option<watch::Receiver<Leadership>> {
-        self.ranges.get(range).map(|held| held.leadership.clone())
+        self.get(range).map(|held| held.leadership.clone())
     }
 
     /// Resolves once this node leads the range. Waits briefly while the range starts or elects a leader.
@@ -163,12 +119,12 @@ impl Broker {
 
     /// The range's leader: `None` for this node, else the other member. Waits briefly until there is one.
     pub async fn led(&self, range: RangeId) -> Result<Option<NodeId>, ProposeError> {
-        let (mut added, mut changed) = (self.ranges.added.subscribe(), self.routes.changed());
+        let (mut added, mut changed) = (self.added.subscribe(), self.routes.changed());
         let settled = async {
             loop {
                 added.borrow_and_update();
                 changed.borrow_and_update();
-                if self.ranges.leadership(range).is_some_and(|now| now.here) {
+                if self.leads(range) {
                     return None;
                 }
                 if let Some(node) = self.remote_range_leader(range) {
@@ -180,8 +136,50 @@ impl Broker {
                 }
             }
         };
-        let deadline = Instant::now() + self.config.range_wait;
+        let deadline = Instant::now() + self.wait;
         timeout_at(deadline, settled).await.map_err(|_| not_leader(range, None))
+    }
+
+    pub(super) fn leads(&self, range: RangeId) -> bool {
+        self.get(range).is_some_and(|held| held.leadership().here)
+    }
+
+    /// The other member that leads a partition, if it is known.
+    pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
+        let range = *topic.partitions.get(index as usize)?;
+        self.led_term(range)
+            .is_none()
+            .then(|| self.remote_range_leader(range))?
+    }
+
+    fn remote_range_leader(&self, range: RangeId) -> Option<NodeId> {
+        let leader = self.routes.table().range(range)?;
+        (leader.node != self.node).then_some(leader.node)
+    }
+
+    /// The topic of a partition, and its range on this node.
+    pub(super) fn holder_of(&self, id: PartitionId) -> Option<(Arc<Topic>, Arc<LocalRange>)> {
+        let topic = self.catalog.view().topic_by_id(id.topic)?.clone();
+        let held = self.get(*topic.partitions.get(id.index as usize)?)?;
+        Some((topic, held))
+    }
+
+    /// The other members of a range. Raft knows those that are leaving, and the catalog those that will join.
+    pub(super) fn replicas(&self, held: &LocalRange) -> BTreeSet<NodeId> {
+        let mut replicas = held.range.members();
+        replicas.extend(
+            self.catalog
+                .view()
+                .range(held.range.id())
+                .iter()
+                .flat_map(|row| &row.voters),
+        );
+        replicas.remove(&self.node);
+        replicas
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.all().values().next().is_some_and(|held| held.range.space().full)
     }
 
     /// Submits a command to the range's leader, here or on another member. Waits briefly if there is none. Once this
@@ -191,7 +189,7 @@ impl Broker {
         id: RangeId,
         command: Payload,
     ) -> Result<impl Future<Output = Result<Bytes, ProposeError>> + Send + use<>, ProposeError> {
-        let deadline = Instant::now() + self.config.range_wait;
+        let deadline = Instant::now() + self.wait;
         let answer = self.forward.submit(id, command, deadline).await?;
         Ok(answer.map_ok(|applied| applied.answer))
     }
@@ -199,9 +197,30 @@ impl Broker {
     /// Submits a command and waits for the answer. Retries if leadership has moved to another member.
     pub(super) async fn propose(&self, id: RangeId, command: &RangeCommand) -> Result<Bytes, ProposeError> {
         let command = Payload::head(command.encode());
-        let deadline = Instant::now() + self.config.range_wait;
+        let deadline = Instant::now() + self.wait;
         let applied = self.forward.propose(id, command, deadline).await?;
         Ok(applied.answer)
+    }
+
+    /// Raises log starts in a range. Returns each partition's log start, `None` for a dropped one.
+    pub(super) async fn trim(
+        &self,
+        range: RangeId,
+        trims: Vec<(PartitionId, Offset)>,
+    ) -> Result<Vec<Option<Offset>>, ProposeError> {
+        let count = trims.len();
+        let answer = self.propose(range, &RangeCommand::TrimLogStart(trims)).await?;
+        match RangeAnswer::decode(&answer) {
+            Ok(RangeAnswer::TrimLogStart(log_starts)) if log_starts.len() == count => Ok(log_starts),
+            _ => Err(ProposeError::Unknown("the range's answer cannot be read")),
+        }
+    }
+
+    /// Removes a dropped topic's data and positions from a range.
+    pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
+        if let Err(error) = self.propose(range, &RangeCommand::DropTopic(topic)).await {
+            tracing::info!(%range, %topic, %error, "can't remove the dropped topic from a range yet, will retry");
+        }
     }
 }
 
@@ -239,6 +258,6 @@ pub fn admit(logs: &Logs) -> Admit {
     })
 }
 
-fn not_leader(range: RangeId, leader: Option<cluster::ids::NodeId>) -> ProposeError {
+fn not_leader(range: RangeId, leader: Option<NodeId>) -> ProposeError {
     ProposeError::NotLeader { range, leader }
 }

@@ -1,14 +1,19 @@
 //! Reads stored bytes and a partition's offsets, and finds offsets by timestamp and epoch.
 
-use super::{AccessError, Broker, DiskAccess, PartitionOffsets};
+use super::fetch::MAX_COLD_READS;
+use super::machine::MachineParts;
+use super::ranges::Ranges;
+use super::wakeups::{Subscription, Wakeups};
+use super::{AccessError, DiskAccess, PartitionOffsets};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
-use cluster::planted::{self, Bug};
-use partition_log::{Offset, PartitionLog, ReadError, Slice};
+use metrics::BrokerMetrics;
+use partition_log::{Logs, Offset, PartitionLog, ReadError, Slice};
 use record::{BatchHeader, BatchLimits, find_by_timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::Semaphore;
 
 /// A partition that this node leads.
 struct LedPartition {
@@ -31,13 +36,46 @@ impl LedPartition {
     }
 }
 
-impl Broker {
+/// Reads the partitions that this node leads. An unknown partition number counts as one that it does not lead.
+pub struct LocalReader {
+    ranges: Arc<Ranges>,
+    pub(super) logs: Arc<Logs>,
+    metrics: Arc<BrokerMetrics>,
+    wakeups: Arc<Wakeups>,
+    pub(super) cold_reads: Semaphore,
+}
+
+impl LocalReader {
+    pub(super) fn new(ranges: Arc<Ranges>, machines: &MachineParts) -> Self {
+        Self {
+            ranges,
+            logs: machines.logs.clone(),
+            metrics: machines.metrics.clone(),
+            wakeups: machines.wakeups.clone(),
+            cold_reads: Semaphore::new(MAX_COLD_READS),
+        }
+    }
+
+    /// A subscription that resolves when any of `partitions` may have changed since it was created. Subscribe, check
+    /// again, then wait: so no wake-up is lost. An idle subscription costs nothing.
+    pub fn subscribe(&self, partitions: &[PartitionId]) -> Subscription {
+        self.wakeups.subscribe(partitions)
+    }
+
+    /// Number of waiting subscriptions. One to few partitions counts once per partition.
+    pub fn waiting(&self) -> usize {
+        self.wakeups.waiting()
+    }
+
+    pub(super) fn leads(&self, topic: &Topic, index: u32) -> bool {
+        self.led_partition(topic, index).is_ok()
+    }
+
     fn led_partition(&self, topic: &Topic, index: u32) -> Result<LedPartition, AccessError> {
         let range = topic.partitions.get(index as usize).ok_or(AccessError::NotLeader)?;
-        let now = self.ranges.leadership(*range);
-        let now = now.filter(|now| now.here || planted::has(Bug::ReadWithoutLead));
+        let term = self.ranges.led_term(*range).ok_or(AccessError::NotLeader)?;
         Ok(LedPartition {
-            leader_epoch: i32::try_from(now.ok_or(AccessError::NotLeader)?.term).unwrap_or(i32::MAX),
+            leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
             log: self.logs.get(PartitionId { topic: topic.id, index }),
         })
     }

@@ -1,8 +1,7 @@
 //! Remote reads: requests to other members for partitions that they lead, and the answers to such requests.
 //!
 //! ```text
-//!   protocol server --> Broker::{query_offsets, run, positions ..} --led here--> local read
-//!              \--> fetch_remote                      --remote----> Forward::request --> serve.rs on the leader --> its logs
+//!   Queries, PositionStore, a fetch --> RemoteReader --> Forward::request --> MemberServer on the leader --> its logs
 //! ```
 //!
 //! Only the leader reads; a local replica never answers in its place. If the leader is unknown, unreachable or deposed,
@@ -12,20 +11,23 @@ mod messages;
 mod serve;
 #[cfg(test)]
 mod tests;
+mod wait;
+
+pub(super) use serve::MemberServer;
 
 use super::batch_run::{BatchQuery, BatchRun};
 use super::fetch::{FetchFrom, Fetched};
 use super::offset_query::{OffsetQueryResult, PartitionQuery};
-use super::{AccessError, Broker, PositionError};
+use super::ranges::Ranges;
+use super::{AccessError, PositionError};
 use cluster::catalog::Topic;
-use cluster::forward::{AnswerStream, ForwardError};
+use cluster::forward::{AnswerStream, Forward, ForwardError};
 use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{
     BatchRead, BatchReads, CompactionQuery, FetchedRecords, OffsetQueries, OffsetQuery, PositionQuery, PositionRow,
 };
-use cluster::planted::{self, Bug};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use messages::PartitionResult;
@@ -104,30 +106,20 @@ impl RemoteFetch {
     }
 }
 
-impl Broker {
-    pub(super) fn leads(&self, topic: &Topic, index: u32) -> bool {
-        let range = topic.partitions.get(index as usize);
-        range.is_some_and(|range| self.ranges.leadership(*range).is_some_and(|now| now.here))
-    }
+/// Reads from the other members. Cheap to clone.
+#[derive(Clone)]
+pub struct RemoteReader {
+    pub(super) ranges: Arc<Ranges>,
+    forward: Forward,
+}
 
-    /// The other member that leads a partition, if it is known.
-    pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
-        if planted::has(Bug::ReadWithoutLead) {
-            return None;
-        }
-        self.remote_range_leader(*topic.partitions.get(index as usize)?)
-    }
-
-    pub(super) fn remote_range_leader(&self, range: RangeId) -> Option<NodeId> {
-        if self.ranges.leadership(range).is_some_and(|now| now.here) {
-            return None;
-        }
-        let leader = self.routes.table().range(range)?;
-        (leader.node != self.node).then_some(leader.node)
+impl RemoteReader {
+    pub(super) fn new(ranges: Arc<Ranges>, forward: Forward) -> Self {
+        Self { ranges, forward }
     }
 
     /// Sends a fetch to `node`, which leads its partitions.
-    pub async fn fetch_remote(&self, node: NodeId, requested: RemoteFetchRequest) -> Result<RemoteFetch, ForwardError> {
+    pub async fn fetch(&self, node: NodeId, requested: RemoteFetchRequest) -> Result<RemoteFetch, ForwardError> {
         let (count, within) = (requested.parts.len(), requested.wait.saturating_add(FETCH_GRACE));
         let answer = self
             .forward
@@ -157,7 +149,7 @@ impl Broker {
     }
 
     /// Fills in the answers of queries to partitions that other members lead.
-    pub(super) async fn query_remote(
+    pub(super) async fn query_offsets(
         &self,
         queries: &[PartitionQuery],
         answers: Vec<Result<OffsetQueryResult, AccessError>>,
@@ -179,7 +171,7 @@ impl Broker {
     }
 
     /// The same for reads of batches.
-    pub(super) async fn read_batch_runs_remote(
+    pub(super) async fn read_batch_runs(
         &self,
         queries: &[BatchQuery],
         answers: Vec<Result<BatchRun, AccessError>>,
@@ -208,7 +200,7 @@ impl Broker {
         let mut leaders: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         for (place, ((topic, index), answer)) in partitions.zip(answers).enumerate() {
             if matches!(answer, Err(AccessError::NotLeader))
-                && let Some(node) = self.remote_leader(topic, index)
+                && let Some(node) = self.ranges.remote_leader(topic, index)
             {
                 leaders.entry(node).or_default().push(place);
             }
@@ -222,18 +214,18 @@ impl Broker {
         mut answers: Vec<Result<T, AccessError>>,
         requests: Vec<(NodeId, Vec<usize>, Request)>,
     ) -> Vec<Result<T, AccessError>> {
-        let requested = requests.into_iter().map(|(node, places, request)| async move {
+        let calls = requests.into_iter().map(|(node, places, request)| async move {
             let remote = self.read_remote(node, request, places.len()).await;
             places.into_iter().zip(remote)
         });
-        for (place, remote) in join_all(requested).await.into_iter().flatten() {
+        for (place, remote) in join_all(calls).await.into_iter().flatten() {
             answers[place] = remote;
         }
         answers
     }
 
     /// The offsets up to which `node` has compacted its copies of these partitions. `None` if it does not answer.
-    pub(super) async fn compacted_ends_remote(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
+    pub(super) async fn compacted_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
         let (topics, indexes) = partitions.iter().map(|id| (id.topic.0, id.index)).unzip();
         let request = Request::Compaction(CompactionQuery { topics, indexes });
         match self.forward.request(node, request, ANSWER_TIMEOUT).await {
@@ -242,7 +234,7 @@ impl Broker {
         }
     }
 
-    pub(super) async fn list_positions_remote(
+    pub(super) async fn list_positions(
         &self,
         node: NodeId,
         query: PositionQuery,

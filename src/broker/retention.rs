@@ -1,14 +1,14 @@
 //! Retention: periodically trims old records in the ranges that this node leads. It also finishes the removal of
 //! dropped topics that a crash or an unreachable range interrupted.
 
-use super::Broker;
-use super::ranges::partitions_of;
-use cluster::catalog::CatalogState;
+use super::ranges::{Ranges, partitions_of};
+use cluster::catalog::{Catalog, CatalogState};
+use cluster::clock::Clock;
 use cluster::ids::{PartitionId, RangeId};
 use partition_log::{Logs, Offset, PartitionLog};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
 
 /// Maximal number of partitions that one command trims.
 const TRIMS: usize = 1000;
@@ -16,22 +16,26 @@ const TRIMS: usize = 1000;
 /// Minimal number of segments in a topic's retention time and bytes.
 pub(super) const ROLLS: u64 = 8;
 
-pub(super) async fn run(broker: Weak<Broker>, stop: CancellationToken) {
-    let Some(interval) = broker.upgrade().map(|b| b.config.retention_interval) else {
-        return;
-    };
-    let mut ticks = tokio::time::interval(interval.max(std::time::Duration::from_millis(1)));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        let Some(broker) = broker.upgrade() else { return };
-        stop.run_until_cancelled(broker.apply_retention(broker.passed_ms()))
-            .await;
-    }
+/// Deletes the records that are too old or too many.
+pub(super) struct Retention {
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
 }
 
-impl Broker {
+impl Retention {
+    /// Runs until it is dropped.
+    pub async fn run(self, interval: Duration, clock: Arc<Clock>) {
+        let mut ticks = tokio::time::interval(interval.max(Duration::from_millis(1)));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.apply(clock.surely_passed_ms()).await;
+        }
+    }
+
     /// One retention run at time `now_ms`.
-    pub(super) async fn apply_retention(&self, now_ms: i64) {
+    pub async fn apply(&self, now_ms: i64) {
         let catalog = self.catalog.view();
         // Only whole segments are deleted. Every member closes its active one before it outlives its records by far.
         for range in self.ranges.all().keys() {
@@ -41,12 +45,12 @@ impl Broker {
                 log.roll_if(now_ms, age, bytes.map(|bytes| bytes / ROLLS));
             }
         }
-        for (range, held) in self.ranges.led() {
+        for (range, held) in self.ranges.led_here() {
             let mut topics = held.view.topics.lock().clone();
             topics.extend(held.view.positions.lock().topics());
             // Dropped topics that still have data in the range.
             for topic in topics.into_iter().filter(|topic| catalog.was_dropped(*topic)) {
-                self.drop_in_range(range, topic).await;
+                self.ranges.drop_in_range(range, topic).await;
             }
             if self.expired(range, now_ms).await.is_empty() {
                 continue;
@@ -57,7 +61,7 @@ impl Broker {
                 continue;
             }
             for trims in self.expired(range, now_ms).await.chunks(TRIMS) {
-                if let Err(error) = self.trim(range, trims.to_vec()).await {
+                if let Err(error) = self.ranges.trim(range, trims.to_vec()).await {
                     tracing::info!(%range, %error, "retention failed, will retry");
                     break;
                 }

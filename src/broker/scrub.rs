@@ -1,7 +1,6 @@
 //! The scrubber reads all records of this member at a low rate, followers' too. It finds damage while the other copies
 //! can still repair it.
 
-use super::Broker;
 use cluster::planted::{self, Bug};
 use cluster::threads;
 use metrics::BrokerMetrics;
@@ -66,22 +65,13 @@ impl ScrubProgress {
 }
 
 pub(super) struct Scrubber {
-    logs: Weak<Logs>,
-    config: ScrubConfig,
-    metrics: Arc<BrokerMetrics>,
-    progress: Arc<ScrubProgress>,
+    pub logs: Weak<Logs>,
+    pub config: ScrubConfig,
+    pub metrics: Arc<BrokerMetrics>,
+    pub progress: Arc<ScrubProgress>,
 }
 
 impl Scrubber {
-    pub fn of(broker: &Broker) -> Self {
-        Self {
-            logs: Arc::downgrade(&broker.logs),
-            config: broker.config.scrub,
-            metrics: broker.metrics.clone(),
-            progress: broker.scrub_progress.clone(),
-        }
-    }
-
     /// Scrubs until it is dropped.
     pub async fn run(self) {
         sleep(self.config.pause / 2).await;

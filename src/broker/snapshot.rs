@@ -12,7 +12,7 @@ use super::checkpoint::save_fetched_logs;
 use super::encoding::{BinaryValue, Malformed, decode};
 use super::machine::{MachineParts, RangeView};
 use bytes::Bytes;
-use cluster::ids::PartitionId;
+use cluster::ids::{PartitionId, RangeId};
 use cluster::machine::{BulkFetcher, BulkSource};
 use partition_log::{LogCheckpoint, Logs, Offset, PartitionLog};
 use std::collections::BTreeMap;
@@ -47,6 +47,7 @@ impl BulkSource for BatchSource {
 
 /// The receiving side. It saves its progress now and then, so that a restart goes on from there.
 pub(super) struct Transfer {
+    range: RangeId,
     parts: MachineParts,
     fetch: Box<dyn BulkFetcher>,
     /// The logs that have grown since the progress was saved, and by how many bytes.
@@ -54,9 +55,14 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub fn new(parts: MachineParts, fetch: Box<dyn BulkFetcher>) -> Self {
+    pub fn new(range: RangeId, parts: MachineParts, fetch: Box<dyn BulkFetcher>) -> Self {
         let unsaved = Default::default();
-        Self { parts, fetch, unsaved }
+        Self {
+            range,
+            parts,
+            fetch,
+            unsaved,
+        }
     }
 
     /// Fetches batches until the log reaches the snapshot's end. Blocks.
@@ -93,17 +99,11 @@ impl Transfer {
     }
 
     fn save_progress(&mut self) -> io::Result<()> {
-        let MachineParts {
-            range,
-            logs,
-            meta,
-            stop,
-            ..
-        } = &self.parts;
+        let MachineParts { logs, meta, stop, .. } = &self.parts;
         let (grown, _) = std::mem::take(&mut self.unsaved);
         let checkpoints: Vec<_> = grown.iter().map(|(id, log)| (*id, log.checkpoint())).collect();
         logs.sync_job(grown.into_keys().collect())()?;
-        save_fetched_logs(meta, *range, &checkpoints, stop)
+        save_fetched_logs(meta, self.range, &checkpoints, stop)
     }
 }
 

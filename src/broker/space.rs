@@ -4,9 +4,10 @@
 //! full disk takes no records, so it never gets to the deletions behind them. It therefore deletes what is known to be
 //! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
 
-use super::{Broker, OffsetQuery, PartitionQuery};
-use partition_log::Offset;
-use std::sync::{Arc, Weak};
+use super::{OffsetQuery, PartitionQuery, Queries, Ranges};
+use cluster::catalog::Catalog;
+use partition_log::{Logs, Offset};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest pause between two looks at the disk.
@@ -15,42 +16,35 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Most partitions in one query.
 const QUERIES: usize = 1000;
 
-/// Runs until it is dropped. Also tells the logs which topics are compacted, which keeps room for their compaction.
-pub(super) async fn run(broker: Weak<Broker>) {
-    let Some((catalog, interval)) = broker
-        .upgrade()
-        .map(|b| (b.catalog.clone(), b.config.retention_interval))
-    else {
-        return;
-    };
-    let (mut changed, mut known) = (catalog.changed(), Arc::default());
-    while let Some(broker) = broker.upgrade() {
-        let view = catalog.view();
-        if !view.has_topics_of(&known) {
-            let compacted = view.topics().filter(|topic| topic.cleanup.policy.compacts());
-            broker.logs.set_compacted(compacted.map(|topic| topic.id).collect());
-            known = view;
-        }
-        if broker.is_disk_full() {
-            broker.delete_ahead().await;
-        }
-        drop(broker);
-        if let Ok(Err(_)) = tokio::time::timeout(interval.min(INTERVAL), changed.changed()).await {
-            return;
-        }
-    }
+/// Watches the disk of this member.
+pub(super) struct SpaceWatch {
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
+    pub queries: Queries,
 }
 
-impl Broker {
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.ranges
-            .all()
-            .values()
-            .next()
-            .is_some_and(|held| held.range.space().full)
+impl SpaceWatch {
+    /// Runs until it is dropped. Also tells the logs which topics are compacted, which keeps room for their compaction.
+    pub async fn run(self, interval: Duration) {
+        let (mut changed, mut known) = (self.catalog.changed(), Arc::default());
+        loop {
+            let view = self.catalog.view();
+            if !view.has_topics_of(&known) {
+                let compacted = view.topics().filter(|topic| topic.cleanup.policy.compacts());
+                self.logs.set_compacted(compacted.map(|topic| topic.id).collect());
+                known = view;
+            }
+            if self.ranges.is_disk_full() {
+                self.delete_ahead().await;
+            }
+            if let Ok(Err(_)) = tokio::time::timeout(interval.min(INTERVAL), changed.changed()).await {
+                return;
+            }
+        }
     }
 
-    async fn delete_ahead(self: &Arc<Self>) {
+    async fn delete_ahead(&self) {
         let (catalog, mut followed) = (self.catalog.view(), Vec::new());
         for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
             let id = log.id();
@@ -65,6 +59,7 @@ impl Broker {
         }
         for partitions in followed.chunks(QUERIES) {
             let answers = self
+                .queries
                 .query_offsets(partitions.iter().map(|(_, query)| query.clone()).collect())
                 .await;
             for ((log, _), answer) in partitions.iter().zip(answers) {

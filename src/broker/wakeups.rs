@@ -102,7 +102,7 @@ impl Wakeups {
     }
 }
 
-/// See [`Broker::subscribe`](super::Broker::subscribe). Dropping it unsubscribes.
+/// See [`LocalReader::subscribe`](super::LocalReader::subscribe). Dropping it unsubscribes.
 pub struct Subscription {
     wakeups: Arc<Wakeups>,
     notify: Arc<Notify>,

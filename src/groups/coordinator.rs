@@ -197,7 +197,11 @@ impl Coordinator {
             return self.term(None).map(|_| GroupLookup::Stored(None));
         };
         // This also waits, briefly, for a range that is starting.
-        let reader = self.broker.reader(namespace, &reader_name(&address.group)).await?;
+        let reader = self
+            .broker
+            .positions
+            .reader(namespace, &reader_name(&address.group))
+            .await?;
         let is_known = !reader.is_empty();
         Ok(GroupLookup::Stored(is_known.then(|| reader.group.unwrap_or_default())))
     }
@@ -347,7 +351,7 @@ impl Coordinator {
         };
         tokio::spawn(async move {
             let (reader, change) = (reader_name(&key.1), vec![PositionChange::SetGroup(metadata)]);
-            let outcome = me.broker.change_positions_in(term, namespace, &reader, change).await;
+            let outcome = me.broker.positions.change_in(term, namespace, &reader, change).await;
             let outcome = outcome.map_err(GroupError::from);
             if let Err(refusal) = outcome {
                 tracing::info!(group = %key.1, generation, %refusal, "can't store the group's generation: its members will rejoin");

@@ -52,7 +52,7 @@ pub(super) async fn run(groups: Weak<Coordinator>, retention: Duration) {
 impl Coordinator {
     /// Deletes the groups of a namespace that have no members and no activity since `before_ms`.
     pub(super) async fn expire(&self, namespace: NamespaceId, term: u64, before_ms: i64) {
-        for reader in self.broker.readers_before(namespace, before_ms) {
+        for reader in self.broker.positions.readers_before(namespace, before_ms) {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
                 continue;
             };
@@ -94,7 +94,7 @@ impl Coordinator {
         may: impl Fn(&Reader) -> bool,
     ) -> Result<bool, PositionError> {
         let name = reader_name(group);
-        let stored = self.broker.reader(namespace, &name).await?;
+        let stored = self.broker.positions.reader(namespace, &name).await?;
         if !may(&stored) {
             return Ok(false);
         }
@@ -107,7 +107,7 @@ impl Coordinator {
             changes.push(PositionChange::SetGroupIf(metadata.generation, metadata));
             changes.push(PositionChange::DeleteGroup);
         }
-        match self.broker.change_positions_in(term, namespace, &name, changes).await {
+        match self.broker.positions.change_in(term, namespace, &name, changes).await {
             Err(PositionError::Moved) => return Ok(false),
             changed => changed?,
         }
@@ -123,13 +123,13 @@ impl Coordinator {
         tokio::spawn(async move {
             let reader = reader_name(&group);
             let recorded = async {
-                let Some(mut stored) = me.broker.reader(namespace, &reader).await?.group else {
+                let Some(mut stored) = me.broker.positions.reader(namespace, &reader).await?.group else {
                     return Ok(());
                 };
                 stored.active_ms = me.broker.now_ms();
                 // The group may have been deleted meanwhile, or have a new generation.
                 let change = vec![PositionChange::SetGroupIf(stored.generation, stored)];
-                me.broker.change_positions_in(term, namespace, &reader, change).await
+                me.broker.positions.change_in(term, namespace, &reader, change).await
             };
             match recorded.await {
                 Ok(()) | Err(PositionError::Moved) => {}

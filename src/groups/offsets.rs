@@ -102,7 +102,7 @@ impl Coordinator {
         // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
         let broker = self.broker.clone();
         let work = tokio::spawn(async move {
-            let changed = broker.change_positions_in(term, namespace, &reader, changes).await;
+            let changed = broker.positions.change_in(term, namespace, &reader, changes).await;
             drop(begun);
             changed
         });
@@ -114,7 +114,7 @@ impl Coordinator {
         let term = self.term(namespace);
         match self.coordinator_range(namespace) {
             Some(range) if namespace.is_some() && term == Err(GroupError::CoordinatorLoading) => {
-                self.broker.wait_for_local_lead(range).await?;
+                self.broker.ranges.wait_for_local_lead(range).await?;
                 self.term(namespace)
             }
             _ => term,
@@ -128,7 +128,11 @@ impl Coordinator {
             return Ok(BTreeMap::new());
         };
         self.commits.settled(namespace, &address.group).await;
-        let positions = self.broker.positions(namespace, &reader_name(&address.group)).await?;
+        let positions = self
+            .broker
+            .positions
+            .of_reader(namespace, &reader_name(&address.group))
+            .await?;
         Ok(positions.into_iter().collect())
     }
 
@@ -187,7 +191,7 @@ impl Coordinator {
     /// The groups of a namespace with stored offsets. Fails if this node does not coordinate it.
     async fn stored_groups(&self, namespace: NamespaceId) -> Result<Vec<ListedGroup>, GroupError> {
         self.term(Some(namespace))?;
-        let readers = self.broker.readers(namespace).await?.into_iter();
+        let readers = self.broker.positions.readers(namespace).await?.into_iter();
         let groups = readers.filter_map(|(reader, metadata)| {
             Some(ListedGroup {
                 group: group_of_reader(&reader)?.into(),
@@ -251,7 +255,8 @@ impl Coordinator {
         let reader = reader_name(&address.group);
         Ok(self
             .broker
-            .change_positions_in(term, namespace, &reader, changes)
+            .positions
+            .change_in(term, namespace, &reader, changes)
             .await?)
     }
 }

@@ -100,7 +100,7 @@ impl Coordinator {
             let offsets = match rows[0].namespace {
                 Some(namespace) => {
                     let names: Vec<String> = rows.iter().map(|row| reader_name(&row.group)).collect();
-                    self.broker.offsets_of(namespace, &names, left).await?
+                    self.broker.positions.offsets_of(namespace, &names, left).await?
                 }
                 // Without a namespace, nothing is stored.
                 None => vec![Vec::new(); rows.len()],

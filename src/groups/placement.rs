@@ -122,7 +122,7 @@ impl Coordinator {
     /// an unneeded record is harmless.
     async fn may_exist(&self, group: &Arc<str>, namespace: NamespaceId) -> bool {
         let is_stored = async {
-            let reader = self.broker.reader(namespace, &reader_name(group)).await;
+            let reader = self.broker.positions.reader(namespace, &reader_name(group)).await;
             !reader.is_ok_and(|reader| reader.is_empty())
         };
         self.is_in_memory(namespace, group) || is_stored.await

@@ -173,7 +173,7 @@ impl KafkaCall {
     /// The other member to which requests for a partition are forwarded. `None` if this node answers them, with an
     /// error if it does not lead the partition.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
-        let leader = self.broker().remote_leader(topic, index)?;
+        let leader = self.broker().ranges.remote_leader(topic, index)?;
         (!self.must_redirect(leader)).then_some(leader)
     }
 

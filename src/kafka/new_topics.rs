@@ -117,7 +117,10 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         return not_created;
     }
     let command = Box::new(CatalogCommand::Batch(commands));
-    let declared = call.broker().declare(CatalogCommand::WithTopicLimit { max, command });
+    let declared = call
+        .broker()
+        .declarations
+        .declare(CatalogCommand::WithTopicLimit { max, command });
     match timeout(CREATE_TIMEOUT, declared).await {
         Ok(Ok(_)) => {
             tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created by their first use")

@@ -44,6 +44,8 @@ pub struct Repair {
     rest: Range<Offset>,
     /// Only the index has the append times. Without it, all batches come from other members.
     has_index: bool,
+    /// Set by [`Self::distrust_own`].
+    replaces_earlier: bool,
     /// Append time of the last batch so far.
     append_ms: i64,
 }
@@ -86,6 +88,7 @@ impl PartitionLog {
             marks,
             rest,
             has_index: old.is_some_and(|id| self.verify_files(id).is_ok()),
+            replaces_earlier: false,
             append_ms: i64::MAX,
         })))
     }
@@ -127,7 +130,8 @@ impl Repair {
     /// `InvalidData` if the chunk is malformed.
     pub fn is_overtaken_by(&self, chunk: Bytes) -> io::Result<bool> {
         let log = &self.log;
-        if !log.shared.compacted.load().contains(&log.id.topic) || self.rest.start <= log.log_start() {
+        let keeps_earlier = !self.replaces_earlier && self.rest.start > log.log_start();
+        if !keeps_earlier || !log.shared.compacted.load().contains(&log.id.topic) {
             return Ok(false);
         }
         let compacted_end = log.compacted_end();
@@ -140,9 +144,10 @@ impl Repair {
         Ok(false)
     }
 
-    /// Takes no own batches from now on. Returns the offset after the segment.
+    /// Takes no own batches from now on. The earlier segments must have been replaced like this. Returns the offset
+    /// after the segment.
     pub fn distrust_own(&mut self) -> Offset {
-        self.has_index = false;
+        (self.has_index, self.replaces_earlier) = (false, true);
         self.rest.end
     }
 

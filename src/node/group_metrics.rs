@@ -121,11 +121,12 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
 fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
     let (mut groups, mut left_out, mut series, mut count) = (Vec::new(), 0, 0, 0);
     let catalog = broker.catalog().view();
-    for (namespace, reader) in broker.led_readers() {
+    for (namespace, reader) in broker.positions.led_readers() {
         let Some(group) = group_of_reader(&reader) else {
             continue;
         };
-        let commits: HashMap<PartitionId, Offset> = broker.led_offsets(namespace, &reader).into_iter().collect();
+        let commits: HashMap<PartitionId, Offset> =
+            broker.positions.led_offsets(namespace, &reader).into_iter().collect();
         let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
         let size = |topic| catalog.topic_by_id(topic).map_or(0, |topic| topic.partitions.len());
         let partitions: usize = topics.iter().copied().map(size).sum();
@@ -165,7 +166,7 @@ async fn ends(
         Some((id, query))
     };
     let (ids, queries): (Vec<PartitionId>, Vec<PartitionQuery>) = partitions.into_iter().filter_map(query).unzip();
-    let answers = ids.into_iter().zip(broker.query_offsets(queries).await);
+    let answers = ids.into_iter().zip(broker.queries.query_offsets(queries).await);
     answers
         .filter_map(|(id, answer)| Some((id, answer.ok()?.marks)))
         .collect()
@@ -212,12 +213,14 @@ mod tests {
         let broker = &cluster.get(1).broker;
         let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
         broker
-            .change_positions(topic.namespace, "kafka:billing", changes)
+            .positions
+            .change(topic.namespace, "kafka:billing", changes)
             .await
             .unwrap();
         let other = vec![commit(indexes[0], 0)];
         broker
-            .change_positions(topic.namespace, "no group", other)
+            .positions
+            .change(topic.namespace, "no group", other)
             .await
             .unwrap();
 
@@ -230,7 +233,7 @@ mod tests {
         for id in [1, 2, 3] {
             let broker = &cluster.get(id).broker;
             let labels = r#"group="billing",topic="shop.orders.paid""#;
-            if broker.leadership(coordinator).is_none() {
+            if broker.ranges.leadership(coordinator).is_none() {
                 assert_eq!(lags(broker, false).await, [""; 0]);
                 continue;
             }
@@ -244,7 +247,8 @@ mod tests {
                 );
             }
             broker
-                .change_positions(topic.namespace, "kafka:billing", vec![PositionChange::DeleteAll])
+                .positions
+                .change(topic.namespace, "kafka:billing", vec![PositionChange::DeleteAll])
                 .await
                 .unwrap();
             assert_eq!(lags(broker, false).await, [""; 0]);
@@ -260,7 +264,7 @@ mod tests {
             index: 0,
         };
         let change = vec![PositionChange::Set(partition, Position::default())];
-        let changed = store.broker.change_positions(topic.namespace, "kafka:billing", change);
+        let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
         changed.await.unwrap();
         let monitor = LagMonitor::start(store.broker.clone(), false);
         let names: Names = vec![("group", "billing".into()), ("topic", "shop.orders.paid".into())];

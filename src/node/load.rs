@@ -83,7 +83,7 @@ impl LoadMeter {
             host,
             logs: Arc::downgrade(logs),
             clock,
-            appends: broker.append_totals(),
+            appends: broker.appender.totals.clone(),
             metrics: broker.metrics().clone(),
             catalog: broker.catalog().clone(),
             scrub: broker.scrub_progress(),

@@ -28,7 +28,7 @@ pub async fn start_all(
         let how = match known.contains(&row.id) {
             // The range may have moved away. Its leader will say so.
             true => Start::Restart,
-            false if row.voters.contains(&node) => start_mode(row, node, broker.was_given_up(row.id)?),
+            false if row.voters.contains(&node) => start_mode(row, node, broker.hosting.was_given_up(row.id)?),
             false => continue,
         };
         start(host, broker, row, how)
@@ -49,9 +49,9 @@ fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
 }
 
 async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) -> anyhow::Result<()> {
-    let machine = broker.machine(row.id)?;
+    let machine = broker.hosting.machine(row.id)?;
     let range = host.start(row.id, Box::new(machine), how).await?;
-    broker.add_range(row.id, range);
+    broker.hosting.add_range(row.id, range);
     Ok(())
 }
 
@@ -154,10 +154,10 @@ impl MovedRanges {
     async fn remove(&mut self, host: &RangeHost, broker: &Arc<Broker>) -> anyhow::Result<()> {
         for id in self.removing.clone() {
             tracing::info!(range = %id, "removing the local data of a range that was moved to other members");
-            broker.give_up(id)?;
+            broker.hosting.give_up(id)?;
             host.forget(id).await?;
             let broker = broker.clone();
-            cluster::threads::blocking(move || broker.forget_range(id)).await??;
+            cluster::threads::blocking(move || broker.hosting.forget_range(id)).await??;
             self.removing.remove(&id);
         }
         Ok(())

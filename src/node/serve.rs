@@ -237,7 +237,7 @@ impl ClientPorts {
                 acceptor(tls, None)?,
                 settings::resp(config, &self.budget),
                 broker.clone(),
-                engine.clone(),
+                engine.writer.clone(),
                 auth.clone(),
             );
             collectors.push(server.collector());

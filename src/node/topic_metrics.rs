@@ -76,9 +76,18 @@ mod tests {
         let topic = store.topic("paid", partitions(2)).await;
         let batch = batch_at(&[5; 3]);
         let batches = vec![to(&topic, 0, batch.clone()), to(&topic, 1, batch.clone())];
-        assert!(store.broker.append(batches).await.await.iter().all(Result::is_ok));
-        let (_, slice) = store.broker.read(&topic, 1, 0, 1 << 20, true).unwrap();
-        let size = |index| store.broker.marks(&topic, index).unwrap().size;
+        assert!(
+            store
+                .broker
+                .appender
+                .append(batches)
+                .await
+                .await
+                .iter()
+                .all(Result::is_ok)
+        );
+        let (_, slice) = store.broker.local.read(&topic, 1, 0, 1 << 20, true).unwrap();
+        let size = |index| store.broker.local.marks(&topic, index).unwrap().size;
         let (sent, read) = (batch.len(), slice.bytes);
         assert_eq!(
             lines(&store, false),
@@ -108,7 +117,7 @@ mod tests {
                 "{each:?}"
             );
         }
-        store.broker.drop_topic(topic, None).await.unwrap();
+        store.broker.deleter.drop_topic(topic, None).await.unwrap();
         assert_eq!(lines(&store, false), ["tessaridb_topics_left_out 0"]);
     }
 
@@ -117,7 +126,16 @@ mod tests {
         let store = Store::new().await;
         let topic = store.topic("paid", partitions(2)).await;
         let batches = vec![to(&topic, 0, batch_at(&[5; 3])), to(&topic, 1, batch_at(&[5; 3]))];
-        assert!(store.broker.append(batches).await.await.iter().all(Result::is_ok));
+        assert!(
+            store
+                .broker
+                .appender
+                .append(batches)
+                .await
+                .await
+                .iter()
+                .all(Result::is_ok)
+        );
         let moved = PartitionId {
             topic: topic.id,
             index: 0,

@@ -29,7 +29,7 @@ mod wait;
 #[cfg(test)]
 mod tests;
 
-pub use append::{AppendedMessage, Prepared, too_large};
+pub use append::{AppendedMessage, MessageWriter, Prepared, too_large};
 pub use outcome::{Note, Outcome, ResultRecord};
 
 use super::ast::{Administration, LocatedStatement, Statement};
@@ -45,27 +45,18 @@ use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
 use declare::DeclarationGroup;
 use futures::FutureExt;
+use groups::GroupDirectory;
 use leader_retry::{retry_without_leader, with_commit_timeout};
-use placement::Placement;
+use members::MemberDirectory;
+use read::MessageReader;
 use rights::Rights;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum size of the messages and information in the response to a script.
 pub const ANSWER_BYTES: usize = 16 * 1024 * 1024;
-
-/// Maximum size of the batches that a search looks at.
-const SEARCH_BYTES: usize = 64 * 1024 * 1024;
-
-/// Maximum duration of a search.
-const SEARCH_TIME: Duration = Duration::from_secs(2);
-
-/// Maximum number of searches that read and decode batches at the same time, which takes threads and memory. Further
-/// ones take turns with them.
-const MAX_SEARCHES: usize = 8;
 
 /// Maximum number of partitions for which all READs with WAIT wait. Each takes some 200 bytes, here and on its leader.
 const MAX_WAITING_PARTITIONS: usize = 500_000;
@@ -128,22 +119,17 @@ impl Scripts for Engine {
     }
 }
 
-/// Runs scripts. It has no state of its own per script.
+/// Runs scripts. It hands each statement to one of its parts, and has no state of its own per script.
 pub struct Engine {
     broker: Arc<Broker>,
     auth: Arc<Auth>,
-    groups: Arc<Coordinator>,
     settings: Settings,
-    placement: Placement,
-    members: Option<Membership>,
-    load: Option<LoadSource>,
+    /// Appends messages, also for other ports.
+    pub writer: Arc<MessageWriter>,
+    reader: MessageReader,
+    groups: GroupDirectory,
+    members: MemberDirectory,
     answer_bytes: usize,
-    /// Maximum size of the batches that a READ with WHERE looks at.
-    search_bytes: usize,
-    /// Maximum duration of such a READ.
-    search_time: Duration,
-    /// Turns of such READs.
-    searches: Semaphore,
     /// The number of partitions for which further READs can wait.
     waits: Semaphore,
     /// Ends the wait of READ with WAIT.
@@ -178,46 +164,31 @@ impl ResultBudget {
 impl Engine {
     /// `auth` hashes passwords and writes the audit log. `groups` describes Kafka consumer groups.
     pub fn new(broker: Arc<Broker>, auth: Arc<Auth>, groups: Arc<Coordinator>, settings: Settings) -> Self {
+        let groups = GroupDirectory::new(broker.clone(), groups, settings.kafka_names.clone());
         Self {
+            writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
+            reader: MessageReader::new(broker.clone(), groups.clone()),
+            members: MemberDirectory::new(settings.node),
+            groups,
             broker,
             auth,
-            groups,
             settings,
-            placement: Placement::default(),
-            members: None,
-            load: None,
             answer_bytes: ANSWER_BYTES,
-            search_bytes: SEARCH_BYTES,
-            search_time: SEARCH_TIME,
-            searches: Semaphore::new(MAX_SEARCHES),
             waits: Semaphore::new(MAX_WAITING_PARTITIONS),
             stopping: CancellationToken::new(),
         }
     }
 
     /// Adds the load of this node, and access to the other members of the store if it can have some.
-    pub fn with_members(self, members: Option<Membership>, load: LoadSource) -> Self {
-        Self {
-            members,
-            load: Some(load),
-            ..self
-        }
+    pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
+        self.members.observe(members, load);
+        self
     }
 
     /// Answers statements that wait for messages. Call this when the node stops, before its ports wait for their
     /// requests.
     pub fn stop_waiting(&self) {
         self.stopping.cancel();
-    }
-
-    /// Checks that this member has the role `writable`.
-    fn check_writable(&self) -> Result<(), ErrorKind> {
-        let view = self.broker.catalog().view();
-        let member = view.member(self.settings.node);
-        match member.is_none_or(|member| member.roles.writable) {
-            true => Ok(()),
-            false => Err(ErrorKind::NotWritable),
-        }
     }
 }
 
@@ -248,11 +219,11 @@ impl ScriptRun<'_> {
             Statement::Use { namespace, database } => self.session = rights.select(namespace.as_deref(), database)?,
             Statement::Append { topic, messages } => {
                 let topic = rights.topic(&topic, Action::Write)?;
-                return engine.append(topic, messages).await;
+                return engine.writer.append(topic, messages).await;
             }
             Statement::Produce(record) => {
                 let topic = rights.topic(&record.topic, Action::Write)?;
-                return engine.produce(topic, record).await;
+                return engine.writer.produce(topic, record).await;
             }
             Statement::Read(read) => {
                 // Check this before a reader's position moves.
@@ -266,18 +237,23 @@ impl ScriptRun<'_> {
                 }
                 return Ok(outcome);
             }
-            Statement::Reset(reset) => return engine.reset(&reset, &rights).boxed().await.map(Outcome::Value),
+            Statement::Reset(group) => {
+                let reset = reset::reset(&engine.broker, &engine.groups, &group, &rights);
+                return reset.boxed().await.map(Outcome::Value);
+            }
             Statement::Info(info) => {
-                let value = engine.info(info, &rights).boxed().await?;
+                let value = info::info(engine, info, &rights).boxed().await?;
                 return match self.answer.take(value.to_string().len()) {
                     true => Ok(Outcome::Value(value)),
                     false => Err(ErrorKind::AnswerTooLarge(engine.answer_bytes)),
                 };
             }
             Statement::Declare(declaration) => {
-                engine.check_stored_keys(&declaration, &rights).boxed().await?;
+                compaction::check_stored_keys(&engine.broker, &declaration, &rights)
+                    .boxed()
+                    .await?;
                 let command = rights.declare(declaration, &engine.settings.kafka_names)?;
-                engine.check_writable()?;
+                check_writable(&engine.broker)?;
                 match &mut self.group {
                     Some(group) => group.add(command)?,
                     None => self.propose(by, command).await?,
@@ -285,10 +261,10 @@ impl ScriptRun<'_> {
             }
             Statement::Administer(change) => {
                 let line = self.session.audit_line(change.clone());
-                let command = rights.administer(change, engine).await?;
+                let command = rights.administer(change, &engine.broker, &engine.auth).await?;
                 // Changes of members need no writable member, otherwise the store could become read-only for good.
                 if !matches!(command, CatalogCommand::Member(_)) {
-                    engine.check_writable()?;
+                    check_writable(&engine.broker)?;
                 }
                 match &mut self.group {
                     Some(group) => {
@@ -343,8 +319,10 @@ impl ScriptRun<'_> {
         retry_without_leader(broker, || async {
             let done = match &dropped {
                 // This also deletes the data.
-                Some(topic) => with_commit_timeout(broker.drop_topic(topic.clone(), by)).await?,
-                None => with_commit_timeout(broker.declare(command.clone())).await?.map(drop),
+                Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
+                None => with_commit_timeout(broker.declarations.declare(command.clone()))
+                    .await?
+                    .map(drop),
             };
             if let Err(CatalogFailure::Refused(CatalogError::RequesterChanged)) = done {
                 access_rights(&broker.catalog().view(), &self.caller.subject)?;
@@ -390,6 +368,15 @@ fn audit_outcome(result: &Result<(), ErrorKind>) -> Option<&'static str> {
         Err(ErrorKind::OutcomeUnknown(_)) => Some("unknown"),
         Err(_) => None,
     }
+}
+
+/// Checks that this member has the role `writable`.
+fn check_writable(broker: &Broker) -> Result<(), ErrorKind> {
+    let view = broker.catalog().view();
+    if view.member(broker.node()).is_some_and(|member| !member.roles.writable) {
+        return Err(ErrorKind::NotWritable);
+    }
+    Ok(())
 }
 
 fn now_ms() -> i64 {

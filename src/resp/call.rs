@@ -14,7 +14,7 @@ use cluster::catalog::{CatalogState, Topic};
 use connections::{BytePool, DenialLog, ResponseMemory, ResponseQuota};
 use metrics::RespMetrics;
 use parking_lot::Mutex;
-use ql::exec::Engine;
+use ql::exec::MessageWriter;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -27,7 +27,7 @@ pub(crate) struct RespContext {
     pub names: TopicNames,
     pub broker: Arc<Broker>,
     /// Appends messages, as CREATE does.
-    pub engine: Arc<Engine>,
+    pub writer: Arc<MessageWriter>,
     pub auth: Arc<Auth>,
     /// Memory for incomplete commands.
     pub arriving: Arc<BytePool>,

@@ -49,7 +49,7 @@ impl StreamPartition {
                 max_bytes: FEW_BYTES,
                 backwards: true,
             };
-            let run = call.shared.broker.read_batch_runs(vec![query]).await.pop();
+            let run = call.shared.broker.queries.read_batch_runs(vec![query]).await.pop();
             let run = run.unwrap_or(Err(AccessError::NotLeader))?;
             if run.batches.is_empty() {
                 return Ok(range.start);

@@ -63,7 +63,7 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
         });
     }
     let mut length = 0;
-    for result in call.shared.broker.query_offsets(queries).await {
+    for result in call.shared.broker.queries.query_offsets(queries).await {
         let marks = result?.marks;
         length += marks.high_watermark - marks.log_start;
     }
@@ -75,6 +75,7 @@ async fn marks(call: &RespCall<'_>, stream: &StreamPartition) -> Result<Partitio
     let result = call
         .shared
         .broker
+        .queries
         .query_offset(&stream.topic, stream.index, OffsetQuery::Marks)
         .await?;
     Ok(result.marks)

@@ -9,7 +9,7 @@ use auth::Auth;
 use broker::Broker;
 use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream, TrafficMeter};
 use metrics::{Collector, RespMetrics};
-use ql::exec::Engine;
+use ql::exec::MessageWriter;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -29,14 +29,14 @@ impl RespServer {
         acceptor: Acceptor,
         config: RespConfig,
         broker: Arc<Broker>,
-        engine: Arc<Engine>,
+        writer: Arc<MessageWriter>,
         auth: Arc<Auth>,
     ) -> Self {
         let limits = config.port.clone();
         let shared = Arc::new(RespContext {
             names: config.names.clone(),
             broker,
-            engine,
+            writer,
             auth,
             arriving: limits.budget.arriving.clone(),
             memory: limits.budget.memory.clone(),

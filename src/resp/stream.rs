@@ -96,7 +96,13 @@ impl StreamPartition {
     /// Waits briefly until the partition has a leader: a new topic may have none for a moment.
     pub(crate) async fn wait_for_leader(&self, shared: &RespContext) -> Result<(), RespError> {
         match self.topic.partitions.get(self.index as usize) {
-            Some(range) => shared.broker.led(*range).await.map(drop).map_err(RespError::from),
+            Some(range) => shared
+                .broker
+                .ranges
+                .led(*range)
+                .await
+                .map(drop)
+                .map_err(RespError::from),
             None => Err(RespError::try_again("the topic has changed")),
         }
     }
@@ -122,6 +128,7 @@ impl StreamPartition {
             quota.grow(permit, before + taken.size() + bytes_wanted, most).await;
             let run = shared
                 .broker
+                .queries
                 .read_batches(&self.topic, self.index, taken.next, bytes_wanted)
                 .await?;
             // Skip offsets that retention has removed.

@@ -32,7 +32,7 @@ async fn open(trio: &SpreadCluster, config: RespConfig) -> RespServer {
     };
     let engine = Arc::new(Engine::new(broker.clone(), auth.clone(), groups, settings));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    RespServer::start(listener, Acceptor::plain(), config, broker, engine, auth)
+    RespServer::start(listener, Acceptor::plain(), config, broker, engine.writer.clone(), auth)
 }
 
 struct Client(TcpStream);
@@ -142,14 +142,14 @@ async fn blocked_reads_wake_for_appends_on_any_member() {
         let keys = keys.collect::<Vec<_>>().join(" ");
         reader.send(&format!("XREAD BLOCK 0 STREAMS {keys} $ $ $ $ $ $")).await;
         // Only a wait at the leader can be woken by the append.
-        until("the read waits at its leader", || broker.waiting() > 0).await;
+        until("the read waits at its leader", || broker.local.waiting() > 0).await;
         let id = format!("1-{index}");
         let key = format!("{}/{index}", topic.full_name());
         writer.ask(&format!("XADD {key} * a x"), &format!("$3 {id}")).await;
         let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&id, "x"));
         reader.answer(&reported).await;
         until("no client waits", || {
-            (1..=3).all(|member| trio.get(member).broker.waiting() == 0)
+            (1..=3).all(|member| trio.get(member).broker.local.waiting() == 0)
         })
         .await;
     }
@@ -169,12 +169,12 @@ async fn a_read_that_waits_ends_with_its_client_and_with_the_port() {
     );
     let mut gone = Client::new(&server).await;
     gone.send(&wait).await;
-    until("it waits", || broker.waiting() > 0).await;
+    until("it waits", || broker.local.waiting() > 0).await;
     drop(gone);
-    until("it waits no more", || broker.waiting() == 0).await;
+    until("it waits no more", || broker.local.waiting() == 0).await;
     let mut stays = Client::new(&server).await;
     stays.send(&wait).await;
-    until("it waits", || broker.waiting() > 0).await;
+    until("it waits", || broker.local.waiting() > 0).await;
     server.stop().await;
     stays.answer("*-1").await;
     stays.is_closed().await;

@@ -73,13 +73,13 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
             Some(key.stream_of(&topic)?)
         }
     };
-    let limit = call.shared.engine.max_message_bytes(&topic);
+    let limit = call.shared.writer.max_message_bytes(&topic);
     if least_json(command.from(at + 1)) > limit {
         return Err(too_large(&topic, limit).into());
     }
     let (value, byte_names) = object(fields)?;
-    let engine = &call.shared.engine;
-    let message = engine.prepare(&topic, partition, value, byte_names).await?;
+    let writer = &call.shared.writer;
+    let message = writer.prepare(&topic, partition, value, byte_names).await?;
     Ok(Some(PreparedEntry { topic, message, trim }))
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn append(
         .into_iter()
         .map(|entry| ((entry.topic, entry.trim), entry.message));
     let (whereto, messages): (Vec<_>, Vec<_>) = parts.unzip();
-    let placed = shared.engine.submit(messages).await;
+    let placed = shared.writer.submit(messages).await;
     let shared = shared.clone();
     async move {
         // If several entries trim one stream, the last one trims most.
@@ -119,6 +119,7 @@ pub(crate) async fn append(
         for (stream, to) in starts.into_values() {
             let removed = shared
                 .broker
+                .deleter
                 .delete_records(&stream.topic, stream.index, Some(to))
                 .await;
             // The entry is stored, so its id is returned. The next XADD repeats the trim.
@@ -179,13 +180,14 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     stream.wait_for_leader(call.shared).await?;
     let broker = &call.shared.broker;
     let marks = broker
+        .queries
         .query_offset(&stream.topic, index, OffsetQuery::Marks)
         .await?
         .marks;
     let Some(to) = trim.start(stream.ids(), (marks.log_start, marks.high_watermark)) else {
         return Ok(Reply::Int(0));
     };
-    let now = broker.delete_records(&stream.topic, index, Some(to)).await?;
+    let now = broker.deleter.delete_records(&stream.topic, index, Some(to)).await?;
     Ok(Reply::Int(now.saturating_sub(marks.log_start).max(0)))
 }
 

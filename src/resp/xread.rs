@@ -153,7 +153,7 @@ pub(crate) async fn xread(
         let streams = || places.iter().filter_map(|place| place.at.as_ref());
         let partitions: Vec<PartitionId> = streams().map(|(stream, _)| stream.partition()).collect();
         // Subscribe before reading, so that no append is missed in between.
-        let mut subscription = shared.broker.subscribe(&partitions);
+        let mut subscription = shared.broker.local.subscribe(&partitions);
         let found = read(call, requested, &mut places, permit).await?;
         if !found.is_empty() {
             return Ok(written(&found, protocol));
@@ -170,7 +170,7 @@ pub(crate) async fn xread(
         }
         let ends = places.iter().filter_map(|place| place.at.as_ref());
         let ends = ends.map(|(stream, next)| (stream.topic.clone(), stream.index, *next));
-        let remote = shared.broker.wait_for_remote_records(ends.collect(), left);
+        let remote = shared.broker.remote.wait_for_records(ends.collect(), left);
         tokio::select! {
             () = subscription.changed() => {}
             () = remote => {}
@@ -214,6 +214,7 @@ impl StreamCursor<'_> {
                 let result = call
                     .shared
                     .broker
+                    .queries
                     .query_offset(&topic, index, OffsetQuery::Marks)
                     .await?;
                 let end = result.marks.high_watermark;

@@ -3,13 +3,14 @@
 use super::RemoteFetchRequest;
 use super::messages::{self, PartitionResult, encode, partition};
 use crate::batch_run::BatchQuery;
+use crate::compaction::compacted_end;
 use crate::declare::DeclarationTarget;
 use crate::fetch::Fetched;
 use crate::offset_query::PartitionQuery;
-use crate::{AccessError, Broker, ColdRead, DiskAccess, MAX_WARM_PASSES, read_chunk};
+use crate::{AccessError, ColdRead, Declarations, DiskAccess, LocalReader, MAX_WARM_PASSES, PositionStore, read_chunk};
 use bytes::{Bytes, BytesMut};
-use cluster::catalog::Topic;
-use cluster::forward::{AnswerSender, ForwardEndpoint, HandlerError};
+use cluster::catalog::{Catalog, Topic};
+use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
 use cluster::ids::{PartitionId, TopicId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
@@ -18,23 +19,35 @@ use partition_log::Piece;
 use std::io;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 /// Maximal bytes of records in one part of an answer.
 const PART: usize = 256 << 10;
 /// Records of at least this size are sent as they are; smaller ones are combined.
 const WHOLE: usize = 64 << 10;
 
-impl Broker {
-    /// Answers requests from other members until the node stops.
-    pub(crate) fn serve_members(self: &Arc<Self>) {
-        let broker = Arc::downgrade(self);
-        self.forward.open(ForwardEndpoint::Broker, move |request, answer| {
-            let broker = broker.upgrade();
+/// Answers the requests of other members.
+pub(crate) struct MemberServer {
+    pub catalog: Catalog,
+    pub local: Arc<LocalReader>,
+    pub positions: Arc<PositionStore>,
+    pub declarations: Arc<Declarations>,
+    pub stop: CancellationToken,
+}
+
+impl MemberServer {
+    /// Answers for as long as the result is kept.
+    pub fn open(self, forward: &Forward) -> Arc<Self> {
+        let server = Arc::new(self);
+        let weak = Arc::downgrade(&server);
+        forward.open(ForwardEndpoint::Broker, move |request, answer| {
+            let server = weak.upgrade();
             async move {
-                let broker = broker.ok_or_else(|| HandlerError("this node is stopping".into()))?;
-                broker.answer(request, &answer).await
+                let server = server.ok_or_else(|| HandlerError("this node is stopping".into()))?;
+                server.answer(request, &answer).await
             }
         });
+        server
     }
 
     async fn answer(self: &Arc<Self>, request: Request, answer: &AnswerSender) -> Result<(), HandlerError> {
@@ -45,50 +58,54 @@ impl Broker {
                 let queries = offsets.queries.into_iter();
                 let queries = queries.map(|query| Some((partition(query.topic, query.index), query.find?.into())));
                 let queries: Vec<_> = queries.collect::<Option<_>>().ok_or_else(unknown)?;
-                let query = move |broker: &Broker| {
+                let query = move |server: &Self| {
                     let find = |(id, query): (PartitionId, _)| {
-                        let (topic, index) = (broker.topic(id)?, id.index);
-                        broker.query_offset_local(&PartitionQuery { topic, index, query })
+                        let (topic, index) = (server.topic(id)?, id.index);
+                        server.local.query_offset(&PartitionQuery { topic, index, query })
                     };
                     queries.into_iter().map(find).collect()
                 };
                 self.read_partitions(query).await?
             }
             Request::Batches(BatchReads { reads }) => {
-                let read = move |broker: &Broker| {
+                let read = move |server: &Self| {
                     let query = |read: BatchRead| {
                         let id = partition(read.topic, read.index);
                         Ok(BatchQuery {
-                            topic: broker.topic(id)?,
+                            topic: server.topic(id)?,
                             index: id.index,
                             offset: read.offset,
                             max_bytes: messages::size(read.max_bytes),
                             backwards: read.backwards,
                         })
                     };
-                    broker.read_batch_runs_local(reads.into_iter().map(query).collect())
+                    server.local.read_batch_runs(reads.into_iter().map(query).collect())
                 };
                 self.read_partitions(read).await?
             }
             Request::Positions(query) => {
-                let rows = self.list_positions_local(&query).await;
+                let rows = self.positions.list_local(&query).await;
                 let rows = rows.map_err(|error| HandlerError(error.to_string()))?;
                 Part::Positions(PositionList { rows })
             }
             Request::Declaration(declared) => {
                 let topics = declared.topics.into_iter().map(TopicId).collect();
                 let index = declared.index;
-                Part::Known(self.wait_until_applied(DeclarationTarget { index, topics }).await)
+                Part::Known(
+                    self.declarations
+                        .wait_until_applied(DeclarationTarget { index, topics })
+                        .await,
+                )
             }
             Request::Compaction(query) => {
                 let partitions = query.topics.into_iter().zip(query.indexes);
-                let ends = partitions.map(|(topic, index)| self.compacted_end(partition(topic, index)));
+                let ends = partitions.map(|(topic, index)| compacted_end(&self.local.logs, partition(topic, index)));
                 Part::Compacted(CompactedEnds {
                     offsets: ends.collect(),
                 })
             }
             Request::Chunk(query) => {
-                let logs = self.logs.clone();
+                let logs = self.local.logs.clone();
                 let read = cluster::threads::blocking(move || read_chunk(&logs, query)).await;
                 // An error would look like a fault of the network.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
@@ -102,10 +119,10 @@ impl Broker {
     /// Reads on a blocking thread, as the data may have to come from the disk.
     async fn read_partitions<T: PartitionResult + Send + 'static>(
         self: &Arc<Self>,
-        read: impl FnOnce(&Broker) -> Vec<Result<T, AccessError>> + Send + 'static,
+        read: impl FnOnce(&Self) -> Vec<Result<T, AccessError>> + Send + 'static,
     ) -> Result<Part, HandlerError> {
-        let broker = self.clone();
-        let read = move || read(&broker).iter().map(encode).collect();
+        let server = self.clone();
+        let read = move || read(&server).iter().map(encode).collect();
         let partitions = cluster::threads::blocking(read).await.map_err(failed)?;
         Ok(Part::Partitions(PartitionAnswers { partitions }))
     }
@@ -133,7 +150,7 @@ impl Broker {
         let until = Instant::now() + requested.wait;
         // Subscribe before the first read, so that no append between them is missed.
         let partitions: Vec<_> = requested.parts.iter().map(|(partition, _)| *partition).collect();
-        let mut subscription = self.subscribe(&partitions);
+        let mut subscription = self.local.subscribe(&partitions);
         let is_enough = |pass: &ReadPass| pass.failed || pass.seen.available >= requested.min_bytes;
         let first = self.read_pass(&requested).await;
         let mut over = is_enough(&first);
@@ -165,7 +182,7 @@ impl Broker {
             if pass.cold.is_empty() {
                 return pass;
             }
-            self.warm(pass.cold).await;
+            self.local.warm(pass.cold).await;
         }
         self.pass(requested, DiskAccess::Wait)
     }
@@ -178,7 +195,7 @@ impl Broker {
             let first_whole = requested.first_whole && bytes == 0;
             let read = self
                 .topic(*partition)
-                .and_then(|topic| self.fetch(&topic, partition.index, from, left, first_whole, disk));
+                .and_then(|topic| self.local.fetch(&topic, partition.index, from, left, first_whole, disk));
             let reported = match read {
                 Ok(Some(fetched)) => {
                     pass.failed |= fetched.diverging.is_some();

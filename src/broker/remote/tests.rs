@@ -46,7 +46,7 @@ async fn pass(fetch: &mut RemoteFetch) -> Option<Result<Fetched, AccessError>> {
 }
 
 async fn first(trio: &SpreadCluster, by: u128, node: NodeId, ask: RemoteFetchRequest) -> Result<Fetched, AccessError> {
-    let mut fetch = trio.get(by).broker.fetch_remote(node, ask).await.unwrap();
+    let mut fetch = trio.get(by).broker.remote.fetch(node, ask).await.unwrap();
     pass(&mut fetch).await.expect("a first pass")
 }
 
@@ -60,10 +60,10 @@ async fn remote_reads_equal_local_reads() {
     }
     trio.append(&topic, index, &[40; 300]).await;
     let (there, here) = (&trio.get(2).broker, &trio.get(1).broker);
-    assert_eq!(here.remote_leader(&topic, index), Some(NodeId(2)));
-    assert!(matches!(here.marks(&topic, index), Err(AccessError::NotLeader)));
+    assert_eq!(here.ranges.remote_leader(&topic, index), Some(NodeId(2)));
+    assert!(matches!(here.local.marks(&topic, index), Err(AccessError::NotLeader)));
 
-    let (marks, slice) = there.read(&topic, index, 7, 1 << 20, true).unwrap();
+    let (marks, slice) = there.local.read(&topic, index, 7, 1 << 20, true).unwrap();
     let files = |piece: &Piece| matches!(piece, Piece::File { .. });
     assert!(slice.bytes > 3000, "over several segments");
     let fetched = first(&trio, 1, NodeId(2), requested(&topic, index, 7, 0, 1))
@@ -88,11 +88,11 @@ async fn remote_reads_equal_local_reads() {
             index,
             query,
         };
-        let result = here.query_offset(&topic, index, query).await.unwrap();
-        assert_eq!(result, there.query_offset_local(&partition).unwrap(), "{query:?}");
+        let result = here.queries.query_offset(&topic, index, query).await.unwrap();
+        assert_eq!(result, there.local.query_offset(&partition).unwrap(), "{query:?}");
     }
-    let run = here.read_batches(&topic, index, 12, 600).await.unwrap();
-    let same = there.read_batches(&topic, index, 12, 600).await.unwrap();
+    let run = here.queries.read_batches(&topic, index, 12, 600).await.unwrap();
+    let same = there.queries.read_batches(&topic, index, 12, 600).await.unwrap();
     assert_eq!((run.from, run.marks), (12, marks));
     assert_eq!(run.batches, same.batches);
     assert!(run.batches.len() > 1);
@@ -124,7 +124,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
     };
     let broker = &trio.get(1).broker;
     let is_consecutive = |offsets: &[Offset]| offsets.windows(2).all(|pair| pair[1] == pair[0] + 5);
-    let runs = broker.read_batch_runs(queries(12, false)).await;
+    let runs = broker.queries.read_batch_runs(queries(12, false)).await;
     assert_eq!(runs.len(), topic.partitions.len());
     for run in runs {
         let run = run.unwrap();
@@ -147,7 +147,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
             max_bytes: 600,
             backwards: true,
         };
-        let run = broker.read_batch_runs(vec![query]).await.remove(0).unwrap();
+        let run = broker.queries.read_batch_runs(vec![query]).await.remove(0).unwrap();
         let found = offsets(&run);
         assert!(is_consecutive(&found), "{found:?}");
         assert_eq!(found.first(), Some(&run.from));
@@ -163,7 +163,7 @@ async fn errors_of_the_remote_leader_are_returned_unchanged() {
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 3);
     trio.append(&topic, index, &[1; 5]).await;
-    let epoch = trio.get(3).broker.marks(&topic, index).unwrap().leader_epoch;
+    let epoch = trio.get(3).broker.local.marks(&topic, index).unwrap().leader_epoch;
     let ask = |offset, leader_epoch| {
         let mut ask = requested(&topic, index, offset, 30_000, 1 << 20);
         ask.parts[0].1.leader_epoch = leader_epoch;
@@ -192,14 +192,15 @@ async fn requests_are_not_forwarded_twice() {
     trio.append(&topic, index, &[1]).await;
     // A member that takes another one for the leader.
     let (range, lost) = (topic.partitions[index as usize], &trio.get(1).broker);
-    let term = trio.get(2).broker.marks(&topic, index).unwrap().leader_epoch as u64;
+    let term = trio.get(2).broker.local.marks(&topic, index).unwrap().leader_epoch as u64;
     lost.routes().hear(range, term + 1, Some(NodeId(3)));
-    assert_eq!(lost.remote_leader(&topic, index), Some(NodeId(3)));
-    let result = lost.query_offset(&topic, index, OffsetQuery::Marks).await;
+    assert_eq!(lost.ranges.remote_leader(&topic, index), Some(NodeId(3)));
+    let result = lost.queries.query_offset(&topic, index, OffsetQuery::Marks).await;
     assert!(matches!(result, Err(AccessError::NotLeader)));
     lost.routes().hear(range, term + 2, Some(NodeId(2)));
     assert_eq!(
-        lost.query_offset(&topic, index, OffsetQuery::Marks)
+        lost.queries
+            .query_offset(&topic, index, OffsetQuery::Marks)
             .await
             .unwrap()
             .marks
@@ -216,7 +217,7 @@ async fn a_waiting_remote_fetch_is_woken_by_appends() {
     let one = batch_at(&[5; 3]).len();
     let broker = &trio.get(1).broker;
     let ask = requested(&topic, index, 0, 60_000, 2 * one);
-    let mut fetch = broker.fetch_remote(NodeId(2), ask).await.unwrap();
+    let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     let empty = pass(&mut fetch).await.unwrap().unwrap();
     assert_eq!((empty.slice.bytes, empty.marks.high_watermark), (0, 0));
     trio.append(&topic, index, &[5; 3]).await;
@@ -234,7 +235,7 @@ async fn a_remote_fetch_without_new_data_ends_without_a_second_pass() {
     let index = trio.partition_of(&topic, 2);
     let broker = &trio.get(1).broker;
     let ask = requested(&topic, index, 0, 50, 1);
-    let mut fetch = broker.fetch_remote(NodeId(2), ask).await.unwrap();
+    let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());
     assert!(matches!(fetch.next().await, Ok(None)));
 }
@@ -246,11 +247,11 @@ async fn dropping_a_remote_fetch_ends_its_wait_on_the_leader() {
     let index = trio.partition_of(&topic, 2);
     let (there, here) = (trio.get(2).broker.clone(), &trio.get(1).broker);
     let ask = requested(&topic, index, 0, 600_000, 1);
-    let mut fetch = here.fetch_remote(NodeId(2), ask).await.unwrap();
+    let mut fetch = here.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());
-    until("it waits", || there.wakeups.waiting() == 1).await;
+    until("it waits", || there.local.waiting() == 1).await;
     drop(fetch);
-    until("no fetch waits", || there.wakeups.waiting() == 0).await;
+    until("no fetch waits", || there.local.waiting() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -260,7 +261,7 @@ async fn a_remote_fetch_ends_when_the_leader_dies() {
     let index = trio.partition_of(&topic, 2);
     let broker = trio.get(1).broker.clone();
     let ask = requested(&topic, index, 0, 600_000, 1);
-    let mut fetch = broker.fetch_remote(NodeId(2), ask).await.unwrap();
+    let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());
     trio.kill(2).await;
     let ended = tokio::time::timeout(Duration::from_secs(60), async {
@@ -268,7 +269,7 @@ async fn a_remote_fetch_ends_when_the_leader_dies() {
         while let Ok(Some(_)) = fetch.next().await {}
     });
     ended.await.expect("an end");
-    let result = broker.query_offset(&topic, index, OffsetQuery::Marks).await;
+    let result = broker.queries.query_offset(&topic, index, OffsetQuery::Marks).await;
     assert!(matches!(result, Err(AccessError::NotLeader)));
 }
 
@@ -291,27 +292,31 @@ async fn positions_are_the_same_from_every_member() {
     let namespace = topic.namespace;
     trio.get(3)
         .broker
-        .change_positions(namespace, "r", change)
+        .positions
+        .change(namespace, "r", change)
         .await
         .unwrap();
     let mut leaders = 0;
     for member in [1, 2, 3].map(|id| &trio.get(id).broker) {
-        let positions = member.positions(namespace, "r").await.unwrap();
+        let positions = member.positions.of_reader(namespace, "r").await.unwrap();
         assert_eq!(positions, [(id, position.clone())]);
-        assert_eq!(member.positions(namespace, "nobody").await.unwrap(), []);
+        assert_eq!(member.positions.of_reader(namespace, "nobody").await.unwrap(), []);
         // Only the leader of the coordinator range lists readers.
-        if let Ok(readers) = member.readers(namespace).await {
+        if let Ok(readers) = member.positions.readers(namespace).await {
             assert_eq!(readers, [("r".to_owned(), None)]);
             leaders += 1;
         }
-        let all = member.positions_in(&topic).await.unwrap();
+        let all = member.positions.in_topic(&topic).await.unwrap();
         assert_eq!(all, [("r".to_owned(), 1, position.clone())]);
-        let (kept, missed) = member.stored_positions(&[namespace].into(), topic.id).await;
+        let (kept, missed) = member.positions.in_namespaces(&[namespace].into(), topic.id).await;
         assert_eq!(
             (kept, missed),
             (vec![(namespace, "r".to_owned(), 1, position.clone())], None)
         );
-        let (others, _) = member.stored_positions(&[NamespaceId(99)].into(), topic.id).await;
+        let (others, _) = member
+            .positions
+            .in_namespaces(&[NamespaceId(99)].into(), topic.id)
+            .await;
         assert_eq!(others, []);
     }
     assert_eq!(leaders, 1);
@@ -324,9 +329,9 @@ async fn records_are_deleted_from_any_member() {
     let index = trio.partition_of(&topic, 2);
     trio.append(&topic, index, &[1; 9]).await;
     let broker = &trio.get(1).broker;
-    assert_eq!(broker.delete_records(&topic, index, Some(4)).await.unwrap(), 4);
-    assert!(broker.delete_records(&topic, index, Some(10)).await.is_err());
-    assert_eq!(broker.delete_records(&topic, index, None).await.unwrap(), 9);
+    assert_eq!(broker.deleter.delete_records(&topic, index, Some(4)).await.unwrap(), 4);
+    assert!(broker.deleter.delete_records(&topic, index, Some(10)).await.is_err());
+    assert_eq!(broker.deleter.delete_records(&topic, index, None).await.unwrap(), 9);
 }
 
 fn marks() -> impl Strategy<Value = PartitionOffsets> {

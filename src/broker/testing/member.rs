@@ -128,15 +128,15 @@ impl TestMember {
 
     /// Starts a range on this member, unless it is running.
     pub async fn serve_range(&self, id: RangeId, how: Start) {
-        if self.broker.leadership(id).is_none() {
-            let machine = self.broker.machine(id).unwrap();
+        if self.broker.ranges.leadership(id).is_none() {
+            let machine = self.broker.hosting.machine(id).unwrap();
             let range = self.host.start(id, Box::new(machine), how).await.unwrap();
-            self.broker.add_range(id, range);
+            self.broker.hosting.add_range(id, range);
         }
     }
 
     pub fn leads(&self, range: RangeId) -> bool {
-        self.serving.is_some() && self.broker.leadership(range).is_some_and(|l| l.borrow().here)
+        self.serving.is_some() && self.broker.ranges.leadership(range).is_some_and(|l| l.borrow().here)
     }
 
     /// Stops the member: peers can't reach it, and its ranges stop.

@@ -59,7 +59,7 @@ impl ReplicatedCluster {
             view.ranges().map(|row| row.id).collect()
         };
         for range in ranges {
-            if self.member(1).broker.leadership(range).is_some() {
+            if self.member(1).broker.ranges.leadership(range).is_some() {
                 continue;
             }
             self.member(1).serve_range(range, Start::Bootstrap).await;
@@ -97,7 +97,7 @@ impl ReplicatedCluster {
     /// The member that leads a data range and is ready to answer.
     pub fn leader(&self, range: RangeId) -> Option<u128> {
         let leading = self.members.iter().filter(|m| m.leads(range)).map(|m| {
-            let term = m.broker.leadership(range).map(|l| l.borrow().term);
+            let term = m.broker.ranges.leadership(range).map(|l| l.borrow().term);
             (term, m.id.0)
         });
         leading.max().map(|(_, id)| id)

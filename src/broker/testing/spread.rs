@@ -83,12 +83,12 @@ impl SpreadCluster {
     /// Starts a range on its member, and reports the leader to the others.
     async fn serve(&self, id: RangeId) {
         let leader = self.get(leads(id));
-        if leader.broker.leadership(id).is_some() {
+        if leader.broker.ranges.leadership(id).is_some() {
             return;
         }
         leader.serve_range(id, Start::Bootstrap).await;
-        leader.broker.wait_for_local_lead(id).await.unwrap();
-        let term = leader.broker.leadership(id).unwrap().borrow().term;
+        leader.broker.ranges.wait_for_local_lead(id).await.unwrap();
+        let term = leader.broker.ranges.leadership(id).unwrap().borrow().term;
         for member in self.members.values() {
             member.broker.routes().hear(id, term, Some(leader.id));
         }
@@ -97,7 +97,13 @@ impl SpreadCluster {
     /// Appends a batch with these timestamps on the partition's leader.
     pub async fn append(&self, topic: &Topic, index: u32, timestamps: &[i64]) {
         let batch = to(topic, index, batch_at(timestamps));
-        let answers = self.leader(topic, index).broker.append(vec![batch]).await.await;
+        let answers = self
+            .leader(topic, index)
+            .broker
+            .appender
+            .append(vec![batch])
+            .await
+            .await;
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     }
 

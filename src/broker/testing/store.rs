@@ -98,10 +98,10 @@ impl Store {
     }
 
     pub async fn serve_range(&self, id: RangeId) {
-        if self.broker.leadership(id).is_none() {
-            let machine = self.broker.machine(id).unwrap();
+        if self.broker.ranges.leadership(id).is_none() {
+            let machine = self.broker.hosting.machine(id).unwrap();
             let range = self.host.start(id, Box::new(machine), Start::Bootstrap).await.unwrap();
-            self.broker.add_range(id, range);
+            self.broker.hosting.add_range(id, range);
         }
     }
 

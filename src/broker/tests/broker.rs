@@ -20,32 +20,35 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
     assert_ne!(topic.partitions[0], topic.partitions[1], "over two ranges");
     let order = [3, 0, 1, 0, 2, 3, 3];
     let batches = order.map(|index| to(&topic, index, batch_at(&[5; 2]))).to_vec();
-    let answers = store.broker.append(batches).await.await;
+    let answers = store.broker.appender.append(batches).await.await;
     let offsets: Vec<_> = answers.into_iter().map(|a| a.unwrap().base_offset).collect();
     assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4]);
-    let (marks, slice) = store.broker.read(&topic, 3, 0, 1 << 20, true).unwrap();
+    let (marks, slice) = store.broker.local.read(&topic, 3, 0, 1 << 20, true).unwrap();
     assert_eq!((marks.log_start, marks.high_watermark, marks.log_end), (0, 6, 6));
     assert_eq!((slice.next, slice.bytes as u64), (6, marks.size));
     let header = BatchHeader::parse(&content(&slice)).unwrap();
     assert_eq!(header.leader_epoch, marks.leader_epoch);
     assert!(matches!(
-        store.broker.read(&topic, 3, 7, 1, true),
+        store.broker.local.read(&topic, 3, 7, 1, true),
         Err(AccessError::Read(ReadError::OutOfRange { requested: 7, .. }))
     ));
-    assert!(store.broker.append(Vec::new()).await.await.is_empty());
+    assert!(store.broker.appender.append(Vec::new()).await.await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_untouched_partition_reads_as_empty() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    let (marks, slice) = store.broker.read(&topic, 0, 0, 1 << 20, true).unwrap();
+    let (marks, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20, true).unwrap();
     assert_eq!((marks.log_end, slice.bytes), (0, 0));
-    assert!(store.broker.read(&topic, 0, 1, 1, true).is_err());
-    assert!(matches!(store.broker.marks(&topic, 1), Err(AccessError::NotLeader)));
-    assert_eq!(store.broker.offset_by_timestamp(&topic, 0, 0).unwrap(), None);
-    assert_eq!(store.broker.offset_of_max_timestamp(&topic, 0).unwrap(), None);
-    assert_eq!(store.broker.epoch_end(&topic, 0, 0).unwrap(), None);
+    assert!(store.broker.local.read(&topic, 0, 1, 1, true).is_err());
+    assert!(matches!(
+        store.broker.local.marks(&topic, 1),
+        Err(AccessError::NotLeader)
+    ));
+    assert_eq!(store.broker.local.offset_by_timestamp(&topic, 0, 0).unwrap(), None);
+    assert_eq!(store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(), None);
+    assert_eq!(store.broker.local.epoch_end(&topic, 0, 0).unwrap(), None);
     assert!(
         store
             .logs
@@ -63,7 +66,7 @@ async fn pipelined_appends_keep_their_order() {
     let topic = store.topic("t", partitions(1)).await;
     let mut answers = Vec::new();
     for _ in 0..200 {
-        answers.push(store.broker.append(vec![to(&topic, 0, batch_at(&[5]))]).await);
+        answers.push(store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await);
     }
     for (n, answer) in answers.into_iter().enumerate() {
         assert_eq!(answer.await[0].as_ref().unwrap().base_offset, n as i64);
@@ -76,7 +79,15 @@ async fn pipelined_appends_keep_their_order() {
 async fn appends_are_counted_once_also_after_a_restart() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    assert!(store.broker.append(vec![to(&topic, 0, batch_at(&[5; 3]))]).await.await[0].is_ok());
+    assert!(
+        store
+            .broker
+            .appender
+            .append(vec![to(&topic, 0, batch_at(&[5; 3]))])
+            .await
+            .await[0]
+            .is_ok()
+    );
     let counted = |store: &Store| {
         let log = store
             .logs
@@ -95,7 +106,7 @@ async fn appends_are_counted_once_also_after_a_restart() {
     assert_eq!(store.broker.routes().elections_won(), ranges + 1, "and the catalog's");
     // The write-ahead log is applied again.
     let store = store.crash().await;
-    assert_eq!(store.broker.marks(&topic, 0).unwrap().log_end, 3);
+    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_end, 3);
     assert_eq!(counted(&store), (0, 0));
 }
 
@@ -109,19 +120,24 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
     let topic = store.topic("t", spec).await;
     let before = own_ms();
     let sent = batch_of(BatchBuilder::new().producer(9, 0, 0), &[5, 7]);
-    let answer = store.broker.append(vec![to(&topic, 0, sent.clone())]).await.await;
+    let answer = store
+        .broker
+        .appender
+        .append(vec![to(&topic, 0, sent.clone())])
+        .await
+        .await;
     let appended = answer[0].clone().unwrap();
     assert!((before..=own_ms()).contains(&appended.log_append_time));
-    let (_, slice) = store.broker.read(&topic, 0, 0, 1, true).unwrap();
+    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1, true).unwrap();
     let stored = content(&slice);
     let header = BatchHeader::parse(&stored).unwrap();
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(header.max_timestamp, appended.log_append_time);
     assert_eq!(header.crc, batch_crc(&stored));
     // A repeat returns the append time of the original.
-    let again = store.broker.append(vec![to(&topic, 0, sent)]).await.await;
+    let again = store.broker.appender.append(vec![to(&topic, 0, sent)]).await.await;
     assert_eq!(again[0], Ok(appended));
-    let found = store.broker.offset_by_timestamp(&topic, 0, before).unwrap();
+    let found = store.broker.local.offset_by_timestamp(&topic, 0, before).unwrap();
     assert_eq!(found, Some((0, appended.log_append_time, header.leader_epoch)));
 }
 
@@ -132,15 +148,16 @@ async fn acknowledged_batches_and_producers_survive_a_crash() {
     let sent = |sequence| batch_of(BatchBuilder::new().producer(9, 0, sequence), &[5]);
     for sequence in 0..4 {
         let batches = (0..3).map(|index| to(&topic, index, sent(sequence))).collect();
-        for answer in store.broker.append(batches).await.await {
+        for answer in store.broker.appender.append(batches).await.await {
             assert_eq!(answer.unwrap().base_offset, i64::from(sequence));
         }
     }
     let store = store.crash().await;
     for index in 0..3 {
-        assert_eq!(store.broker.marks(&topic, index).unwrap().log_end, 4);
+        assert_eq!(store.broker.local.marks(&topic, index).unwrap().log_end, 4);
         let answers = store
             .broker
+            .appender
             .append(vec![
                 to(&topic, index, sent(3)),
                 to(&topic, index, sent(5)),
@@ -164,9 +181,12 @@ async fn an_append_waits_for_a_range_that_is_starting() {
     let store = Store::open_without_ranges(files, config()).await;
     let broker = store.broker.clone();
     let batches = vec![to(&topic, 0, batch_at(&[5]))];
-    let mut append = Box::pin(async move { broker.append(batches).await.await });
+    let mut append = Box::pin(async move { broker.appender.append(batches).await.await });
     assert!(append.as_mut().now_or_never().is_none());
-    assert!(matches!(store.broker.marks(&topic, 0), Err(AccessError::NotLeader)));
+    assert!(matches!(
+        store.broker.local.marks(&topic, 0),
+        Err(AccessError::NotLeader)
+    ));
     store.serve().await;
     assert_eq!(append.await[0].as_ref().unwrap().base_offset, 0);
 }
@@ -181,7 +201,12 @@ async fn a_range_that_does_not_start_is_reported_as_not_leader() {
     let topic = store.topic("t", partitions(1)).await;
     let files = MemoryFs::new(2);
     let empty = Store::open_without_ranges(files, impatient).await;
-    let answers = empty.broker.append(vec![to(&topic, 0, batch_at(&[5]))]).await.await;
+    let answers = empty
+        .broker
+        .appender
+        .append(vec![to(&topic, 0, batch_at(&[5]))])
+        .await
+        .await;
     let not_leader = ProposeError::NotLeader {
         range: topic.partitions[0],
         leader: None,
@@ -196,15 +221,16 @@ async fn records_are_found_by_time() {
     for timestamps in [[2, 4], [6, 8], [7, 3]] {
         store
             .broker
+            .appender
             .append(vec![to(&topic, 0, batch_at(&timestamps))])
             .await
             .await[0]
             .clone()
             .unwrap();
     }
-    let epoch = store.broker.marks(&topic, 0).unwrap().leader_epoch;
+    let epoch = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
     let found = |timestamp| {
-        let found = store.broker.offset_by_timestamp(&topic, 0, timestamp).unwrap();
+        let found = store.broker.local.offset_by_timestamp(&topic, 0, timestamp).unwrap();
         found.map(|(offset, timestamp, leader_epoch)| {
             assert_eq!(leader_epoch, epoch);
             (offset, timestamp)
@@ -225,22 +251,31 @@ async fn records_are_found_by_time() {
     }
     assert_eq!(found(9), None);
     assert_eq!(
-        store.broker.offset_of_max_timestamp(&topic, 0).unwrap(),
+        store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(),
         Some((3, 8, epoch))
     );
-    let append_ms = store.broker.append_ms(&topic, 0, 3).unwrap();
+    let append_ms = store.broker.local.append_ms(&topic, 0, 3).unwrap();
     assert!(append_ms.unwrap() > 1_000_000_000_000);
     // Deleted records are not found, even if their batch is still stored.
-    assert_eq!(store.broker.delete_records(&topic, 0, Some(1)).await.unwrap(), 1);
+    assert_eq!(
+        store.broker.deleter.delete_records(&topic, 0, Some(1)).await.unwrap(),
+        1
+    );
     assert_eq!(found(1), Some((1, 4)));
-    assert_eq!(store.broker.delete_records(&topic, 0, Some(4)).await.unwrap(), 4);
+    assert_eq!(
+        store.broker.deleter.delete_records(&topic, 0, Some(4)).await.unwrap(),
+        4
+    );
     assert_eq!(found(1), Some((4, 7)));
     assert_eq!(found(8), None);
     assert_eq!(
-        store.broker.offset_of_max_timestamp(&topic, 0).unwrap(),
+        store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(),
         Some((4, 7, epoch))
     );
-    assert_eq!(store.broker.delete_records(&topic, 0, Some(5)).await.unwrap(), 5);
+    assert_eq!(
+        store.broker.deleter.delete_records(&topic, 0, Some(5)).await.unwrap(),
+        5
+    );
     assert_eq!(found(4), None);
     assert_eq!(found(3), Some((5, 3)));
 }
@@ -249,10 +284,15 @@ async fn records_are_found_by_time() {
 async fn records_are_deleted_up_to_the_high_watermark() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    store.broker.append(vec![to(&topic, 0, batch_at(&[5; 4]))]).await.await[0]
+    store
+        .broker
+        .appender
+        .append(vec![to(&topic, 0, batch_at(&[5; 4]))])
+        .await
+        .await[0]
         .clone()
         .unwrap();
-    let beyond = store.broker.delete_records(&topic, 0, Some(5)).await;
+    let beyond = store.broker.deleter.delete_records(&topic, 0, Some(5)).await;
     assert!(matches!(
         beyond,
         Err(DeleteError::Access(AccessError::Read(ReadError::OutOfRange {
@@ -260,11 +300,17 @@ async fn records_are_deleted_up_to_the_high_watermark() {
             ..
         })))
     ));
-    assert_eq!(store.broker.delete_records(&topic, 0, Some(2)).await.unwrap(), 2);
-    assert_eq!(store.broker.delete_records(&topic, 0, Some(1)).await.unwrap(), 2);
-    assert_eq!(store.broker.delete_records(&topic, 0, None).await.unwrap(), 4);
+    assert_eq!(
+        store.broker.deleter.delete_records(&topic, 0, Some(2)).await.unwrap(),
+        2
+    );
+    assert_eq!(
+        store.broker.deleter.delete_records(&topic, 0, Some(1)).await.unwrap(),
+        2
+    );
+    assert_eq!(store.broker.deleter.delete_records(&topic, 0, None).await.unwrap(), 4);
     let store = store.crash().await;
-    assert_eq!(store.broker.marks(&topic, 0).unwrap().log_start, 4);
+    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_start, 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -272,25 +318,37 @@ async fn epochs_end_where_the_next_begins() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
     let batch = || vec![to(&topic, 0, batch_at(&[5; 3]))];
-    store.broker.append(batch()).await.await[0].clone().unwrap();
-    let first = store.broker.marks(&topic, 0).unwrap().leader_epoch;
-    assert_eq!(store.broker.epoch_end(&topic, 0, first).unwrap(), Some((first, 3)));
-    let store = store.crash().await;
-    let second = store.broker.marks(&topic, 0).unwrap().leader_epoch;
-    assert!(second > first);
-    assert_eq!(store.broker.epoch_end(&topic, 0, first).unwrap(), Some((first, 3)));
+    store.broker.appender.append(batch()).await.await[0].clone().unwrap();
+    let first = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
     assert_eq!(
-        store.broker.epoch_end(&topic, 0, second).unwrap(),
+        store.broker.local.epoch_end(&topic, 0, first).unwrap(),
+        Some((first, 3))
+    );
+    let store = store.crash().await;
+    let second = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
+    assert!(second > first);
+    assert_eq!(
+        store.broker.local.epoch_end(&topic, 0, first).unwrap(),
+        Some((first, 3))
+    );
+    assert_eq!(
+        store.broker.local.epoch_end(&topic, 0, second).unwrap(),
         Some((second, 3)),
         "led, nothing written yet"
     );
-    store.broker.append(batch()).await.await[0].clone().unwrap();
-    assert_eq!(store.broker.epoch_end(&topic, 0, first).unwrap(), Some((first, 3)));
-    assert_eq!(store.broker.epoch_end(&topic, 0, second).unwrap(), Some((second, 6)));
-    assert_eq!(store.broker.epoch_end(&topic, 0, second + 1).unwrap(), None);
+    store.broker.appender.append(batch()).await.await[0].clone().unwrap();
+    assert_eq!(
+        store.broker.local.epoch_end(&topic, 0, first).unwrap(),
+        Some((first, 3))
+    );
+    assert_eq!(
+        store.broker.local.epoch_end(&topic, 0, second).unwrap(),
+        Some((second, 6))
+    );
+    assert_eq!(store.broker.local.epoch_end(&topic, 0, second + 1).unwrap(), None);
     // As in Kafka, an epoch before the first one ends where the first begins.
     assert_eq!(
-        store.broker.epoch_end(&topic, 0, first - 1).unwrap(),
+        store.broker.local.epoch_end(&topic, 0, first - 1).unwrap(),
         Some((first - 1, 0))
     );
 }
@@ -300,11 +358,11 @@ async fn a_subscription_wakes_after_an_append_and_finds_it() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(2)).await;
     let id = |index| PartitionId { topic: topic.id, index };
-    let mut waiting = store.broker.subscribe(&[id(0)]);
-    let mut other = store.broker.subscribe(&[id(1)]);
-    let append = store.broker.append(vec![to(&topic, 0, batch_at(&[5]))]).await;
+    let mut waiting = store.broker.local.subscribe(&[id(0)]);
+    let mut other = store.broker.local.subscribe(&[id(1)]);
+    let append = store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await;
     waiting.changed().await;
-    assert_eq!(store.broker.marks(&topic, 0).unwrap().high_watermark, 1);
+    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().high_watermark, 1);
     append.await[0].clone().unwrap();
     assert!(other.changed().now_or_never().is_none());
 }
@@ -330,21 +388,35 @@ async fn positions_are_kept_per_reader_and_survive() {
         PositionChange::SetIf(id(1), None, position(4)),
     ];
     broker
-        .change_positions(topic.namespace, "kafka:billing", set.clone())
+        .positions
+        .change(topic.namespace, "kafka:billing", set.clone())
         .await
         .unwrap();
-    let moved = broker.change_positions(topic.namespace, "kafka:billing", set).await;
+    let moved = broker.positions.change(topic.namespace, "kafka:billing", set).await;
     assert_eq!(moved, Err(PositionError::Moved));
-    let readers = broker.readers(topic.namespace).await.unwrap();
+    let readers = broker.positions.readers(topic.namespace).await.unwrap();
     assert_eq!(readers, [("kafka:billing".to_owned(), None)]);
-    let nowhere = broker.positions(NamespaceId(99), "kafka:billing").await;
+    let nowhere = broker.positions.of_reader(NamespaceId(99), "kafka:billing").await;
     assert_eq!(nowhere, Err(PositionError::NoNamespace));
     let store = store.crash().await;
-    let found = store.broker.positions(topic.namespace, "kafka:billing").await.unwrap();
+    let found = store
+        .broker
+        .positions
+        .of_reader(topic.namespace, "kafka:billing")
+        .await
+        .unwrap();
     assert_eq!(found, [(id(0), position(3)), (id(1), position(4))]);
-    let found = store.broker.positions_in(&topic).await.unwrap();
+    let found = store.broker.positions.in_topic(&topic).await.unwrap();
     assert_eq!(found[1], ("kafka:billing".to_owned(), 1, position(4)));
-    assert_eq!(store.broker.positions(topic.namespace, "other").await.unwrap(), []);
+    assert_eq!(
+        store
+            .broker
+            .positions
+            .of_reader(topic.namespace, "other")
+            .await
+            .unwrap(),
+        []
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -354,10 +426,11 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
     let kept = store.topic("kept", partitions(1)).await;
     let broker = &store.broker;
     let batches = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
-    broker.append(batches).await.await[0].clone().unwrap();
+    broker.appender.append(batches).await.await[0].clone().unwrap();
     let positions = [&topic, &kept].map(|t| PositionChange::Set(PartitionId { topic: t.id, index: 0 }, position(1)));
     broker
-        .change_positions(topic.namespace, "r", positions.to_vec())
+        .positions
+        .change(topic.namespace, "r", positions.to_vec())
         .await
         .unwrap();
     let dropped_user = Requester::User {
@@ -366,16 +439,16 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
         role: Role::Owner,
         granted: false,
     };
-    let refused = broker.drop_topic(topic.clone(), Some(dropped_user)).await;
+    let refused = broker.deleter.drop_topic(topic.clone(), Some(dropped_user)).await;
     assert_eq!(refused, Err(CatalogFailure::Refused(CatalogError::RequesterChanged)));
-    broker.drop_topic(topic.clone(), None).await.unwrap();
+    broker.deleter.drop_topic(topic.clone(), None).await.unwrap();
     let late = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
-    for answer in broker.append(late).await.await {
+    for answer in broker.appender.append(late).await.await {
         assert_eq!(answer, Err(AppendError::Gone));
     }
-    let left = broker.positions(topic.namespace, "r").await.unwrap();
+    let left = broker.positions.of_reader(topic.namespace, "r").await.unwrap();
     assert_eq!(left.iter().map(|(id, _)| id.topic).collect::<Vec<_>>(), [kept.id]);
-    assert!(broker.drop_topic(topic, None).await.is_err(), "it is not there");
+    assert!(broker.deleter.drop_topic(topic, None).await.is_err(), "it is not there");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -383,7 +456,7 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(4)).await;
     let batches = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
-    store.broker.append(batches).await.await[0].clone().unwrap();
+    store.broker.appender.append(batches).await.await[0].clone().unwrap();
     let set = vec![PositionChange::Set(
         PartitionId {
             topic: topic.id,
@@ -391,17 +464,20 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
         },
         position(1),
     )];
-    store.broker.change_positions(topic.namespace, "r", set).await.unwrap();
+    store.broker.positions.change(topic.namespace, "r", set).await.unwrap();
     // Drop only the catalog row.
     let drop = cluster::catalog::CatalogCommand::DropTopic { topic: topic.id };
     store.broker.catalog().propose(drop).await.unwrap();
     let store = store.crash().await;
-    store.broker.apply_retention(own_ms()).await;
+    store.broker.retention().apply(own_ms()).await;
     let late = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
-    for answer in store.broker.append(late).await.await {
+    for answer in store.broker.appender.append(late).await.await {
         assert_eq!(answer, Err(AppendError::Gone));
     }
-    assert_eq!(store.broker.positions(topic.namespace, "r").await.unwrap(), []);
+    assert_eq!(
+        store.broker.positions.of_reader(topic.namespace, "r").await.unwrap(),
+        []
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -415,15 +491,20 @@ async fn retention_lets_old_records_go_and_nothing_else() {
     let short = store.topic("short", spec).await;
     let kept = store.topic("kept", partitions(1)).await;
     for topic in [&short, &kept] {
-        store.broker.append(vec![to(topic, 0, batch_at(&[5; 3]))]).await.await[0]
+        store
+            .broker
+            .appender
+            .append(vec![to(topic, 0, batch_at(&[5; 3]))])
+            .await
+            .await[0]
             .clone()
             .unwrap();
     }
     let now = own_ms();
-    let start = |topic| store.broker.marks(topic, 0).unwrap().log_start;
-    store.broker.apply_retention(now + hour_ms as i64 / 2).await;
+    let start = |topic| store.broker.local.marks(topic, 0).unwrap().log_start;
+    store.broker.retention().apply(now + hour_ms as i64 / 2).await;
     assert_eq!((start(&short), start(&kept)), (0, 0));
-    store.broker.apply_retention(now + 2 * hour_ms as i64).await;
+    store.broker.retention().apply(now + 2 * hour_ms as i64).await;
     assert_eq!((start(&short), start(&kept)), (3, 0));
 }
 
@@ -436,14 +517,19 @@ async fn retention_by_bytes_keeps_the_configured_size() {
     };
     let topic = store.topic("t", spec).await;
     for _ in 0..300 {
-        store.broker.append(vec![to(&topic, 0, batch_at(&[5; 3]))]).await.await[0]
+        store
+            .broker
+            .appender
+            .append(vec![to(&topic, 0, batch_at(&[5; 3]))])
+            .await
+            .await[0]
             .clone()
             .unwrap();
     }
-    let before = store.broker.marks(&topic, 0).unwrap();
+    let before = store.broker.local.marks(&topic, 0).unwrap();
     assert!(before.size > 20_000);
-    store.broker.apply_retention(own_ms()).await;
-    let after = store.broker.marks(&topic, 0).unwrap();
+    store.broker.retention().apply(own_ms()).await;
+    let after = store.broker.local.marks(&topic, 0).unwrap();
     assert!((10_000..=14_000).contains(&after.size), "{}", after.size);
     assert_eq!(after.log_end, before.log_end);
 }
@@ -454,7 +540,7 @@ async fn producer_ids_are_never_given_twice() {
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..3 {
         for _ in 0..1500 {
-            assert!(seen.insert(store.broker.producer_id().await.unwrap()));
+            assert!(seen.insert(store.broker.producer_ids.issue().await.unwrap()));
         }
         store = store.crash().await;
     }
@@ -468,10 +554,15 @@ async fn a_retry_is_recognised_while_clocks_disagree() {
     let bytes = batch_of(BatchBuilder::new().producer(7, 0, 0), &[1]);
     let mut offsets = Vec::new();
     for _ in 0..2 {
-        let appended = store.broker.append(vec![to(&topic, 0, bytes.clone())]).await.await;
+        let appended = store
+            .broker
+            .appender
+            .append(vec![to(&topic, 0, bytes.clone())])
+            .await
+            .await;
         offsets.push(appended.into_iter().next().unwrap().unwrap().base_offset);
         let month = 30 * 24 * 60 * 60 * 1000;
-        store.broker.clock.compare(&[own_ms() + month]);
+        store.broker.parts.clock.compare(&[own_ms() + month]);
     }
     assert_eq!(offsets, [0, 0]);
 }

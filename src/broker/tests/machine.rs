@@ -118,15 +118,17 @@ impl Node {
         let logs = Logs::open(shared, config, log_checkpoints(&meta).unwrap()).unwrap();
         let (wakeups, metrics) = (Arc::<Wakeups>::default(), Arc::<BrokerMetrics>::default());
         let stop = CancellationToken::new();
-        let machine = PartitionMachine::open(MachineParts {
-            transfer_step_bytes: 1,
-            range: RANGE,
-            logs: logs.clone(),
-            meta: meta.clone(),
-            wakeups: wakeups.clone(),
-            metrics: metrics.clone(),
-            stop: stop.clone(),
-        })
+        let machine = PartitionMachine::open(
+            RANGE,
+            MachineParts {
+                transfer_step_bytes: 1,
+                logs: logs.clone(),
+                meta: meta.clone(),
+                wakeups: wakeups.clone(),
+                metrics: metrics.clone(),
+                stop: stop.clone(),
+            },
+        )
         .unwrap();
         let leadership = watch::Sender::default();
         let _ = machine.view().leadership.set((ME, leadership.subscribe()));

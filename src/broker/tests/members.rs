@@ -60,15 +60,17 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
     let host = RangeHost::open_with_peers(shared, Path::new("/data/wal"), id, config, Some(peers))
         .await
         .unwrap();
-    let machine = PartitionMachine::open(MachineParts {
-        transfer_step_bytes: 1 << 20,
-        range: RANGE,
-        logs: logs.clone(),
-        meta,
-        wakeups: Arc::default(),
-        metrics: Arc::default(),
-        stop: CancellationToken::new(),
-    })
+    let machine = PartitionMachine::open(
+        RANGE,
+        MachineParts {
+            transfer_step_bytes: 1 << 20,
+            logs: logs.clone(),
+            meta,
+            wakeups: Arc::default(),
+            metrics: Arc::default(),
+            stop: CancellationToken::new(),
+        },
+    )
     .unwrap();
     let range = host.start(RANGE, Box::new(machine), how).await.unwrap();
     let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));

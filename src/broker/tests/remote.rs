@@ -25,7 +25,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
     let (mut next, mut on_their_way) = (0, VecDeque::new());
     loop {
         while on_their_way.len() < 5 && !stop.is_cancelled() {
-            on_their_way.push_back((next, broker.append(batch(next)).await));
+            on_their_way.push_back((next, broker.appender.append(batch(next)).await));
             next += 1;
         }
         let Some((sequence, answer)) = on_their_way.pop_front() else {
@@ -47,7 +47,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
                 join_all(behind.into_iter().map(|(_, answer)| answer)).await;
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 for sequence in again {
-                    on_their_way.push_back((sequence, broker.append(batch(sequence)).await));
+                    on_their_way.push_back((sequence, broker.appender.append(batch(sequence)).await));
                 }
             }
             Err(error) => panic!("{error}"),
@@ -59,7 +59,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
 fn stored(broker: &Broker, topic: &Topic) -> Vec<(i64, i32)> {
     let (mut all, mut at) = (Vec::new(), 0);
     loop {
-        let (_, slice) = broker.read(topic, 0, at, 1 << 20, true).unwrap();
+        let (_, slice) = broker.local.read(topic, 0, at, 1 << 20, true).unwrap();
         let bytes = content(&slice);
         if bytes.is_empty() {
             return all;
@@ -88,13 +88,19 @@ async fn producers_on_any_member_lose_and_duplicate_nothing_during_leader_change
             let topic = topic.clone();
             let stop = stop.clone();
             tokio::spawn(async move {
-                let producer = broker.producer_id().await.unwrap();
+                let producer = broker.producer_ids.issue().await.unwrap();
                 (producer, produce(broker, topic, producer, stop).await)
             })
         })
         .collect();
     for round in 0..6u128 {
-        let end = |id: u128| many.member(id).broker.marks(&topic, 0).map_or(0, |m| m.high_watermark);
+        let end = |id: u128| {
+            many.member(id)
+                .broker
+                .local
+                .marks(&topic, 0)
+                .map_or(0, |m| m.high_watermark)
+        };
         let before = (1..=3).map(end).max().unwrap();
         until("more is stored", || (1..=3).map(end).any(|end| end > before + 60)).await;
         many.hand_over(range, round % 3 + 1).await;
@@ -142,7 +148,12 @@ async fn a_declaration_is_answered_once_every_member_knows_it() {
     };
     for round in 0..10 {
         for at in 1..=3u128 {
-            let declared = many.member(at).broker.declare(define(format!("t_{round}_{at}"))).await;
+            let declared = many
+                .member(at)
+                .broker
+                .declarations
+                .declare(define(format!("t_{round}_{at}")))
+                .await;
             let Ok(CatalogReply::Topic(topic)) = declared else {
                 panic!("{declared:?}")
             };
@@ -155,7 +166,12 @@ async fn a_declaration_is_answered_once_every_member_knows_it() {
             }
         }
     }
-    many.member(3).broker.drop_topic(first.clone(), None).await.unwrap();
+    many.member(3)
+        .broker
+        .deleter
+        .drop_topic(first.clone(), None)
+        .await
+        .unwrap();
     for id in 1..=3 {
         assert!(
             many.member(id).broker.catalog().view().topic_by_id(first.id).is_none(),
@@ -170,6 +186,7 @@ async fn a_declaration_is_answered_once_every_member_knows_it() {
         declared = many
             .member(2)
             .broker
+            .declarations
             .declare(define(format!("after_{n}")))
             .await
             .map_err(|_| ());
@@ -197,11 +214,17 @@ async fn requests_move_to_the_next_leader_when_one_stops() {
             batch_of(BatchBuilder::new().producer(7, 0, sequence), &[1]),
         )]
     };
-    assert_eq!(three.append(batch(0)).await.await[0].as_ref().unwrap().base_offset, 0);
+    assert_eq!(
+        three.appender.append(batch(0)).await.await[0]
+            .as_ref()
+            .unwrap()
+            .base_offset,
+        0
+    );
     many.stop(2).await;
     let mut offset = None;
     for _ in 0..200 {
-        match three.append(batch(1)).await.await.remove(0) {
+        match three.appender.append(batch(1)).await.await.remove(0) {
             Ok(appended) => {
                 offset = Some(appended.base_offset);
                 break;
@@ -238,13 +261,13 @@ async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_
     };
     let set = |offset| vec![PositionChange::Set(partition, position(offset))];
     let (one, three) = (&many.member(1).broker, &many.member(3).broker);
-    three.change_positions(namespace, "r", set(5)).await.unwrap();
-    assert_eq!(one.positions(namespace, "r").await.unwrap()[0].1.offset, 5);
-    let term = one.leadership(coordinator_range).unwrap().borrow().term;
-    one.change_positions_in(term, namespace, "r", set(6)).await.unwrap();
+    three.positions.change(namespace, "r", set(5)).await.unwrap();
+    assert_eq!(one.positions.of_reader(namespace, "r").await.unwrap()[0].1.offset, 5);
+    let term = one.ranges.leadership(coordinator_range).unwrap().borrow().term;
+    one.positions.change_in(term, namespace, "r", set(6)).await.unwrap();
     for (broker, term) in [(one, term + 1), (three, term)] {
-        let refused = broker.change_positions_in(term, namespace, "r", set(9)).await;
+        let refused = broker.positions.change_in(term, namespace, "r", set(9)).await;
         assert!(refused.is_err());
     }
-    assert_eq!(one.positions(namespace, "r").await.unwrap()[0].1.offset, 6);
+    assert_eq!(one.positions.of_reader(namespace, "r").await.unwrap()[0].1.offset, 6);
 }

@@ -34,7 +34,7 @@ async fn a_stalled_range_does_not_block_other_ranges() {
         let batch = AppendBatch {
             ..to(&topic, index, large.clone())
         };
-        one.broker.append(vec![batch])
+        one.broker.appender.append(vec![batch])
     };
     let mut submitted = Vec::new();
     // Write until the followers' files and the range's in-flight budget are full, and the range counts as stalled.

@@ -542,7 +542,7 @@ async fn offsets_of_groups_without_members_expire() {
         instance: None,
     }];
     groups.leave(&busy, &leaving).await.unwrap()[0].unwrap();
-    let reported = || store.broker.readers_before(topic.namespace, left).is_empty();
+    let reported = || store.broker.positions.readers_before(topic.namespace, left).is_empty();
     until("the time at which the last member left is stored", reported).await;
     drop(std::mem::take(&mut *groups.groups.lock()));
     groups.expire(topic.namespace, term, left).await;
@@ -706,7 +706,8 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
         };
         let change = vec![PositionChange::Set(id, position)];
         broker
-            .change_positions(topic.namespace, &reader_name(&format!("g{n}")), change)
+            .positions
+            .change(topic.namespace, &reader_name(&format!("g{n}")), change)
             .await
     });
     for committed in futures::future::join_all(commits).await {
@@ -758,7 +759,8 @@ async fn other_readers_leave_room_for_new_groups() {
     for n in 0..100 {
         outcome = store
             .broker
-            .change_positions(topic.namespace, &format!("reader {n}"), vec![set.clone()])
+            .positions
+            .change(topic.namespace, &format!("reader {n}"), vec![set.clone()])
             .await;
     }
     assert_eq!(outcome, Err(broker::PositionError::NoRoom));

@@ -75,7 +75,7 @@ pub(crate) async fn create_topics(call: &KafkaCall, request: CreateTopicsRequest
     let (topics, declared): (_, Vec<_>) = join_all(work).await.into_iter().unzip();
     // Wait until all members know the topics, so that the client can use any of them.
     if let Some(declared) = declared.into_iter().flatten().reduce(DeclarationTarget::and) {
-        call.broker().wait_for_members(declared).await;
+        call.broker().declarations.wait_for_members(declared).await;
     }
     CreateTopicsResponse::default().with_topics(topics)
 }
@@ -149,7 +149,7 @@ async fn create(
         return Ok((result, None));
     }
     let command = new_topics::define(access, parts, spec, IfExists::Refuse);
-    let (reply, declared) = call.broker().declare_local(command).await?;
+    let (reply, declared) = call.broker().declarations.declare_local(command).await?;
     if let CatalogReply::Together(replies) = reply
         && let Some(CatalogReply::Topic(topic)) = replies.last()
     {
@@ -276,7 +276,7 @@ pub(crate) async fn delete_topics(call: &KafkaCall, request: DeleteTopicsRequest
             Ok(topic) => {
                 result.name = result.name.or_else(|| access.listed_name(topic));
                 result.topic_id = topic.uuid;
-                let dropped = call.broker().drop_topic(topic.clone(), None).await;
+                let dropped = call.broker().deleter.drop_topic(topic.clone(), None).await;
                 dropped.map_err(AdminError::from)
             }
             Err(error) => Err(error),
@@ -346,7 +346,7 @@ async fn grow(
             topic: topic.id,
             changes: vec![TopicChange::Partitions(wanted as u32)],
         };
-        call.broker().declare(command).await?;
+        call.broker().declarations.declare(command).await?;
     }
     Ok(())
 }
@@ -391,7 +391,7 @@ async fn trim(
         0.. => Some(offset),
         _ => return Err(ResponseError::OffsetOutOfRange),
     };
-    let trimmed = call.shared.broker.delete_records(topic, index, to).await;
+    let trimmed = call.shared.broker.deleter.delete_records(topic, index, to).await;
     trimmed.map_err(|e| errors::delete(&e))
 }
 

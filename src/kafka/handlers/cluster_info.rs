@@ -78,7 +78,7 @@ pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirs
         let all = requested.unwrap_or_else(|| (0..topic.partitions.len() as i32).collect());
         let partitions = all.into_iter().filter_map(|partition| {
             let index = partitions::index(topic, partition).ok()?;
-            let size = call.broker().replica_size(topic, index)?;
+            let size = call.broker().local.replica_size(topic, index)?;
             Some(
                 DescribeLogDirsPartition::default()
                     .with_partition_index(partition)

@@ -274,6 +274,7 @@ async fn alter(
     if !validate_only && !changes.is_empty() {
         let topic = topic.id;
         call.broker()
+            .declarations
             .declare(CatalogCommand::AlterTopic { topic, changes })
             .await?;
     }

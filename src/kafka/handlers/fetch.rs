@@ -182,7 +182,7 @@ impl Topics {
             if pass.disk_reads.is_empty() {
                 return pass;
             }
-            call.broker().warm(pass.disk_reads).await;
+            call.broker().local.warm(pass.disk_reads).await;
         }
         self.pass(call, wants, bounds, &which, DiskAccess::Wait)
     }
@@ -236,7 +236,7 @@ impl Topics {
                 Ok((topic, index)) => {
                     let first_whole = bounds.first_whole && pass.bytes == 0;
                     let from = wanted.from;
-                    match call.broker().fetch(topic, index, &from, left, first_whole, disk) {
+                    match call.broker().local.fetch(topic, index, &from, left, first_whole, disk) {
                         Ok(Some(fetched)) => {
                             pass.available += fetched.available(from.max_bytes);
                             answer(wanted, fetched)

@@ -60,7 +60,7 @@ async fn query_partitions<P>(
         let partitions: Vec<_> = partitions.collect();
         requested.push((name, partitions));
     }
-    let mut results = call.shared.broker.query_offsets(queries).await.into_iter();
+    let mut results = call.shared.broker.queries.query_offsets(queries).await.into_iter();
     let mut next = |epoch| -> Result<OffsetQueryResult, AccessError> {
         let result = results.next().unwrap_or(Err(AccessError::NotLeader))?;
         result.marks.check_epoch(epoch)?;

@@ -144,7 +144,7 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
     let outcomes = validate(&call, received).await;
     let producers = outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok());
     let next_producer_id = match producers.map(|batch| batch.header.producer_id).max() {
-        Some(highest) if highest >= state.next_producer_id() => call.broker().next_producer_id(highest).await,
+        Some(highest) if highest >= state.next_producer_id() => call.broker().producer_ids.next(highest).await,
         _ => state.next_producer_id(),
     };
     // Topic ids begin at 1, so 0 stands for the earlier store.
@@ -174,7 +174,10 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
             .flatten()
             .find(|earlier| batch.header.producer_id < earlier.producers);
         let known = &call.peer.refused_batches;
-        let leader = call.broker().remote_leader(&target.topic, target.partition.index);
+        let leader = call
+            .broker()
+            .ranges
+            .remote_leader(&target.topic, target.partition.index);
         if leader.is_some_and(|leader| call.must_redirect(leader)) {
             sequenced.into_iter().for_each(|batch| known.refused(batch));
             refuse(&call, &mut response, &target, ResponseError::NotLeaderOrFollower.into());
@@ -199,7 +202,7 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
     // `None` if there was no room for the batches in time.
     let answers = match batches.is_empty() {
         true => None,
-        false => timeout_at(deadline, call.broker().append(batches)).await.ok(),
+        false => timeout_at(deadline, call.broker().appender.append(batches)).await.ok(),
     };
     let answer = async move {
         if !submitted.is_empty() {
@@ -437,7 +440,7 @@ fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &Target, err
     let answer = target.answer(response);
     answer.error_code = error.code.code();
     if error.is_of_partition()
-        && let Ok(marks) = call.broker().marks(&target.topic, target.partition.index)
+        && let Ok(marks) = call.broker().local.marks(&target.topic, target.partition.index)
     {
         answer.log_start_offset = marks.log_start;
     }

@@ -34,7 +34,7 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
             ResponseError::ClusterAuthorizationFailed,
         ));
     }
-    match call.broker().producer_id().await {
+    match call.broker().producer_ids.issue().await {
         Ok(id) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(id))
             .with_producer_epoch(0),

@@ -1,4 +1,4 @@
-//! CREATE and INSERT, and appends by other ports ([`Engine::prepare`], [`Engine::submit`]).
+//! CREATE and INSERT, and appends by other ports ([`MessageWriter::prepare`], [`MessageWriter::submit`]).
 //!
 //! The messages of a statement are appended with one command per partition, so their positions are consecutive. They
 //! form one batch, or several if one would exceed the topic's limit.
@@ -6,11 +6,13 @@
 use super::super::error::ErrorKind;
 use super::super::json::{Document, TYPES_HEADER};
 use super::super::value::{Object, Value, prune};
+use super::check_writable;
 use super::compaction::message_key;
 use super::leader_retry::{LeaderRetry, with_commit_timeout};
+use super::now_ms;
 use super::outcome::{Outcome, ResultRecord};
-use super::{Engine, now_ms};
-use broker::{AppendBatch, AppendError, Appended};
+use super::placement::Placement;
+use broker::{AppendBatch, AppendError, Appended, Broker};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
@@ -30,10 +32,27 @@ const MAX_BATCH_LIMIT: usize = 16 << 20;
 /// Maximum overhead of a record besides its key, value and types: lengths, numbers, and the name of the types header.
 const RECORD: usize = 64;
 
-impl Engine {
+/// Turns values into batches, and appends them.
+pub struct MessageWriter {
+    pub(super) broker: Arc<Broker>,
+    pub(super) placement: Placement,
+    /// The limit for topics without their own.
+    max_message_bytes: u32,
+}
+
+impl MessageWriter {
+    pub(super) fn new(broker: Arc<Broker>, max_message_bytes: u32) -> Self {
+        let placement = Placement::default();
+        Self {
+            broker,
+            placement,
+            max_message_bytes,
+        }
+    }
+
     /// Appends messages and returns them with their positions, in the order given.
     pub(super) async fn append(&self, topic: &Topic, mut values: Vec<Object>) -> Result<Outcome, ErrorKind> {
-        self.check_writable()?;
+        check_writable(&self.broker)?;
         let limit = self.max_message_bytes(topic);
         // Batches and their partitions. Those of one partition are in message order.
         let mut builders: Vec<(u32, BatchBuilder)> = Vec::new();
@@ -63,7 +82,7 @@ impl Engine {
         let partitions: Vec<u32> = builders.iter().map(|(partition, _)| *partition).collect();
         let batches = builders
             .into_iter()
-            .map(|(index, builder)| batch(topic, index, builder, true));
+            .map(|(index, builder)| batch(topic, index, builder));
         let batches = batches.collect::<Result<_, _>>()?;
         let answers = with_commit_timeout(self.append_with_retry(batches)).await?;
         if let Some(failure) = failure(&partitions, &answers) {
@@ -93,11 +112,76 @@ impl Engine {
         })
     }
 
+    /// Maximum size of a message of this topic, as JSON.
+    pub fn max_message_bytes(&self, topic: &Topic) -> usize {
+        topic.max_bytes.unwrap_or(self.max_message_bytes) as usize
+    }
+
+    /// Prepares a message like CREATE does, for the given partition or for the one that its value determines. The
+    /// caller has checked the right to append. `byte_names` are the fields named by [`byte_name`].
+    ///
+    /// [`byte_name`]: crate::json::byte_name
+    ///
+    /// # Errors
+    /// The message is too large or lacks its key, this node takes no writes, or the partition does not exist.
+    pub async fn prepare(
+        &self,
+        topic: &Arc<Topic>,
+        partition: Option<u32>,
+        mut value: Object,
+        byte_names: Vec<String>,
+    ) -> Result<Prepared, ErrorKind> {
+        check_writable(&self.broker)?;
+        prune(&mut value);
+        let large = texts(&value) > LARGE;
+        let limit = self.max_message_bytes(topic);
+        let key = message_key(topic, &value)?;
+        let partition = partition.unwrap_or_else(|| self.placement.partition(topic, key.as_deref(), &value));
+        let topic = topic.clone();
+        let encode = move || {
+            let mut builder = documents();
+            let document = document(&topic, limit, &value, &byte_names)?;
+            push(&mut builder, key.as_deref(), &document)?;
+            batch(&topic, partition, builder)
+        };
+        let batch = match large {
+            false => encode(),
+            true => {
+                let encoded = cluster::threads::blocking(encode).await;
+                encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
+            }
+        };
+        Ok(Prepared { batch: batch? })
+    }
+
+    /// Submits messages. On return, their order among the caller's appends is fixed. The future resolves with one
+    /// result per message, once they are durable. Messages for one partition are stored atomically, with consecutive
+    /// offsets.
+    pub async fn submit(
+        &self,
+        messages: Vec<Prepared>,
+    ) -> impl Future<Output = Vec<Result<AppendedMessage, ErrorKind>>> + Send + use<> {
+        let partitions: Vec<u32> = messages.iter().map(|message| message.batch.partition.index).collect();
+        let batches = messages.into_iter().map(|message| message.batch).collect();
+        let appended = self.broker.appender.append(batches).await;
+        async move {
+            let placed = |(partition, appended): (u32, Result<Appended, AppendError>)| {
+                let appended = appended?;
+                Ok(AppendedMessage {
+                    partition,
+                    offset: appended.base_offset,
+                    log_start: appended.log_start,
+                })
+            };
+            partitions.into_iter().zip(appended.await).map(placed).collect()
+        }
+    }
+
     /// Appends batches, and retries those that were refused for lack of a leader. Batches of one partition
     /// are refused together, so they keep their order.
     pub(super) async fn append_with_retry(&self, batches: Vec<AppendBatch>) -> Vec<Result<Appended, AppendError>> {
         let mut elections = LeaderRetry::new(&self.broker);
-        let mut answers = self.broker.append(batches.clone()).await.await;
+        let mut answers = self.broker.appender.append(batches.clone()).await.await;
         loop {
             let refused =
                 |at: &usize| matches!(answers[*at], Err(AppendError::Propose(ProposeError::NotLeader { .. })));
@@ -109,7 +193,7 @@ impl Engine {
                 return answers;
             }
             let again = left.iter().filter_map(|at| batches.get(*at).cloned()).collect();
-            for (at, answer) in left.iter().zip(self.broker.append(again).await.await) {
+            for (at, answer) in left.iter().zip(self.broker.appender.append(again).await.await) {
                 answers[*at] = answer;
             }
         }
@@ -159,73 +243,6 @@ pub struct AppendedMessage {
     pub log_start: Offset,
 }
 
-impl Engine {
-    /// Maximum size of a message of this topic, as JSON.
-    pub fn max_message_bytes(&self, topic: &Topic) -> usize {
-        topic.max_bytes.unwrap_or(self.settings.max_message_bytes) as usize
-    }
-
-    /// Prepares a message like CREATE does, for the given partition or for the one that its value determines. The
-    /// caller has checked the right to append. `byte_names` are the fields named by [`byte_name`].
-    ///
-    /// [`byte_name`]: crate::json::byte_name
-    ///
-    /// # Errors
-    /// The message is too large or lacks its key, this node takes no writes, or the partition does not exist.
-    pub async fn prepare(
-        &self,
-        topic: &Arc<Topic>,
-        partition: Option<u32>,
-        mut value: Object,
-        byte_names: Vec<String>,
-    ) -> Result<Prepared, ErrorKind> {
-        self.check_writable()?;
-        prune(&mut value);
-        let large = texts(&value) > LARGE;
-        let limit = self.max_message_bytes(topic);
-        let key = message_key(topic, &value)?;
-        let partition = partition.unwrap_or_else(|| self.placement.partition(topic, key.as_deref(), &value));
-        let topic = topic.clone();
-        let encode = move || {
-            let mut builder = documents();
-            let document = document(&topic, limit, &value, &byte_names)?;
-            push(&mut builder, key.as_deref(), &document)?;
-            batch(&topic, partition, builder, true)
-        };
-        let batch = match large {
-            false => encode(),
-            true => {
-                let encoded = cluster::threads::blocking(encode).await;
-                encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
-            }
-        };
-        Ok(Prepared { batch: batch? })
-    }
-
-    /// Submits messages. On return, their order among the caller's appends is fixed. The future resolves with one
-    /// result per message, once they are durable. Messages for one partition are stored atomically, with consecutive
-    /// offsets.
-    pub async fn submit(
-        &self,
-        messages: Vec<Prepared>,
-    ) -> impl Future<Output = Vec<Result<AppendedMessage, ErrorKind>>> + Send + use<> {
-        let partitions: Vec<u32> = messages.iter().map(|message| message.batch.partition.index).collect();
-        let batches = messages.into_iter().map(|message| message.batch).collect();
-        let appended = self.broker.append(batches).await;
-        async move {
-            let placed = |(partition, appended): (u32, Result<Appended, AppendError>)| {
-                let appended = appended?;
-                Ok(AppendedMessage {
-                    partition,
-                    offset: appended.base_offset,
-                    log_start: appended.log_start,
-                })
-            };
-            partitions.into_iter().zip(appended.await).map(placed).collect()
-        }
-    }
-}
-
 /// The stored form of a message, unless it exceeds `limit` bytes.
 fn document(topic: &Topic, limit: usize, value: &Object, byte_names: &[String]) -> Result<Document, ErrorKind> {
     Document::encode(value, byte_names, limit).ok_or_else(|| too_large(topic, limit))
@@ -269,13 +286,8 @@ fn push(builder: &mut BatchBuilder, key: Option<&[u8]>, document: &Document) -> 
         .map_err(|error| ErrorKind::InvalidValue(error.to_string()))
 }
 
-/// `log_append_time`: the records get the time of their append.
-pub(super) fn batch(
-    topic: &Topic,
-    index: u32,
-    builder: BatchBuilder,
-    log_append_time: bool,
-) -> Result<AppendBatch, ErrorKind> {
+/// A batch whose records get the time of their append.
+pub(super) fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<AppendBatch, ErrorKind> {
     let internal = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("the batch was not built: {error}"));
     let range = topic.partitions.get(index as usize).copied();
     let bytes = builder.build().map_err(|error| internal(&error))?;
@@ -284,7 +296,7 @@ pub(super) fn batch(
         range: range.ok_or_else(|| internal(&"no such partition"))?,
         header: BatchHeader::parse(&bytes).map_err(|error| internal(&error))?,
         bytes,
-        log_append_time,
+        log_append_time: true,
         resumes: false,
     })
 }

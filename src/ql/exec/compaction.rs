@@ -3,12 +3,11 @@
 use super::super::ast::Declaration;
 use super::super::error::ErrorKind;
 use super::super::value::{Object, Value};
-use super::Engine;
-use super::leader_retry::retry_without_leader;
+use super::leader_retry::{retry_without_leader, wait_for_leaders};
 use super::message::key_bytes;
 use super::rights::Rights;
 use auth::Action;
-use broker::BatchQuery;
+use broker::{BatchQuery, Broker};
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
 use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
@@ -86,68 +85,66 @@ pub(super) fn describe(cleanup: &Cleanup) -> Value {
     ])
 }
 
-impl Engine {
-    /// Refuses ALTER TOPIC .. COMPACT if the topic holds messages without keys, because compaction would delete them.
-    /// Looks only at the first and the last batch of each partition.
-    pub(super) async fn check_stored_keys(
-        &self,
-        declaration: &Declaration,
-        rights: &Rights<'_>,
-    ) -> Result<(), ErrorKind> {
-        let Declaration::AlterTopic {
-            name,
-            change: TopicChange::Cleanup(CleanupChange::Policy(CleanupPolicy::Compact)),
-        } = declaration
-        else {
-            return Ok(());
-        };
-        let topic = rights.topic(name, Action::Declare)?;
-        // A topic that was declared since BEGIN has no partitions to read yet.
-        if topic.cleanup.policy.compacts() || self.broker.catalog().view().topic_by_id(topic.id).is_none() {
-            return Ok(());
-        }
-        for index in 0..topic.partitions.len() as u32 {
-            if !retry_without_leader(&self.broker, || self.ends_have_keys(topic, index)).await? {
-                return Err(ErrorKind::InvalidValue(format!(
-                    "partition {index} of {} holds messages without a key, which compaction would delete; declare a new \
-                     topic with COMPACT and copy the messages",
-                    topic.name
-                )));
-            }
-        }
-        Ok(())
+/// Refuses ALTER TOPIC .. COMPACT if the topic holds messages without keys, because compaction would delete them.
+/// Looks only at the first and the last batch of each partition.
+pub(super) async fn check_stored_keys(
+    broker: &Broker,
+    declaration: &Declaration,
+    rights: &Rights<'_>,
+) -> Result<(), ErrorKind> {
+    let Declaration::AlterTopic {
+        name,
+        change: TopicChange::Cleanup(CleanupChange::Policy(CleanupPolicy::Compact)),
+    } = declaration
+    else {
+        return Ok(());
+    };
+    let topic = rights.topic(name, Action::Declare)?;
+    // A topic that was declared since BEGIN has no partitions to read yet.
+    if topic.cleanup.policy.compacts() || broker.catalog().view().topic_by_id(topic.id).is_none() {
+        return Ok(());
     }
-
-    async fn ends_have_keys(&self, topic: &Arc<Topic>, index: u32) -> Result<bool, ErrorKind> {
-        self.wait_for_leaders(topic, index..index + 1).await?;
-        let mut batches = Vec::new();
-        for (offset, backwards) in [(0, false), (Offset::MAX, true)] {
-            let query = BatchQuery {
-                topic: topic.clone(),
-                index,
-                offset,
-                max_bytes: 1,
-                backwards,
-            };
-            for run in self.broker.read_batch_runs(vec![query]).await {
-                batches.extend(run?.batches);
-            }
+    for index in 0..topic.partitions.len() as u32 {
+        if !retry_without_leader(broker, || ends_have_keys(broker, topic, index)).await? {
+            return Err(ErrorKind::InvalidValue(format!(
+                "partition {index} of {} holds messages without a key, which compaction would delete; declare a new \
+                     topic with COMPACT and copy the messages",
+                topic.name
+            )));
         }
-        let check = move || {
-            for (_, batch) in &batches {
-                let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
-                while let Some(record) = records.next()? {
-                    if record.key.is_none() {
-                        return Ok(false);
-                    }
+    }
+    Ok(())
+}
+
+async fn ends_have_keys(broker: &Broker, topic: &Arc<Topic>, index: u32) -> Result<bool, ErrorKind> {
+    wait_for_leaders(broker, topic, index..index + 1).await?;
+    let mut batches = Vec::new();
+    for (offset, backwards) in [(0, false), (Offset::MAX, true)] {
+        let query = BatchQuery {
+            topic: topic.clone(),
+            index,
+            offset,
+            max_bytes: 1,
+            backwards,
+        };
+        for run in broker.queries.read_batch_runs(vec![query]).await {
+            batches.extend(run?.batches);
+        }
+    }
+    let check = move || {
+        for (_, batch) in &batches {
+            let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
+            while let Some(record) = records.next()? {
+                if record.key.is_none() {
+                    return Ok(false);
                 }
             }
-            Ok::<_, BatchDecodeError>(true)
-        };
-        let failed = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
-        let checked = cluster::threads::blocking(check)
-            .await
-            .map_err(|error| failed(&error))?;
-        checked.map_err(|error| failed(&error))
-    }
+        }
+        Ok::<_, BatchDecodeError>(true)
+    };
+    let failed = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
+    let checked = cluster::threads::blocking(check)
+        .await
+        .map_err(|error| failed(&error))?;
+    checked.map_err(|error| failed(&error))
 }

@@ -2,11 +2,14 @@
 
 use super::super::ast::{Administration, AlterUserClause, Credential, Declaration, Grant, SecretText};
 use super::super::error::ErrorKind;
+use super::check_writable;
 use super::compaction::topic_changes;
+use super::now_ms;
 use super::rights::Rights;
-use super::{Engine, now_ms};
+use auth::Auth;
 use auth::topic_names::{TopicNames, is_part};
 use auth::{AccessTarget, Action, parse_hash};
+use broker::Broker;
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
 };
@@ -152,7 +155,8 @@ impl Rights<'_> {
     pub(super) async fn administer(
         &self,
         change: Administration,
-        engine: &Engine,
+        broker: &Broker,
+        auth: &Auth,
     ) -> Result<CatalogCommand, ErrorKind> {
         Ok(match change {
             Administration::DefineReplica { if_not_exists, spec } => {
@@ -161,7 +165,7 @@ impl Rights<'_> {
             Administration::AlterReplica { name, change } => self.member(MemberCommand::Alter { name, change })?,
             Administration::DropReplica(name) => self.member(MemberCommand::Drop { name })?,
             Administration::NodeRoles(roles) => {
-                let node = engine.settings.node;
+                let node = broker.node();
                 self.member(MemberCommand::NodeRoles { node, roles })?
             }
             Administration::DefineUser {
@@ -176,7 +180,7 @@ impl Rights<'_> {
                     return Err(ErrorKind::FirstUserNotOwner);
                 }
                 let hash = match credential {
-                    Credential::Password(password) => engine.hash(&password).await?,
+                    Credential::Password(password) => hash(broker, auth, &password).await?,
                     Credential::Hash(hash) => {
                         parse_hash(hash.expose()).map_err(|error| ErrorKind::InvalidValue(error.to_string()))?
                     }
@@ -197,7 +201,7 @@ impl Rights<'_> {
                 },
                 AlterUserClause::Password(password) => CatalogCommand::AlterUser {
                     user: reference(self.own_user(&name)?),
-                    change: catalog::UserChange::Password(engine.hash(&password).await?),
+                    change: catalog::UserChange::Password(hash(broker, auth, &password).await?),
                 },
             },
             Administration::DropUser(name) => CatalogCommand::DropUser {
@@ -235,12 +239,10 @@ impl Rights<'_> {
     }
 }
 
-impl Engine {
-    /// Hashes a password for a change. This is expensive, so it first checks that this member takes changes.
-    async fn hash(&self, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
-        self.check_writable()?;
-        Ok(self.auth.hash(password.expose().as_bytes()).await?)
-    }
+/// Hashes a password for a change. This is expensive, so it first checks that this member takes changes.
+async fn hash(broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
+    check_writable(broker)?;
+    Ok(auth.hash(password.expose().as_bytes()).await?)
 }
 
 fn reference(user: &User) -> UserRef {

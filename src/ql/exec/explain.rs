@@ -42,7 +42,7 @@ impl ScriptRun<'_> {
             // Users with grants get this for missing topics, too.
             ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &rights)),
             ErrorKind::NoSuchGroup(name) => {
-                let groups = timeout(GROUPS_TIMEOUT, self.engine.group_names(&rights)).await;
+                let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&rights)).await;
                 (group_name(name), groups.unwrap_or_default())
             }
             _ => return None,

@@ -3,16 +3,17 @@
 use super::super::error::ErrorKind;
 use super::super::nearest::MAX_CANDIDATES;
 use super::super::value::Value;
-use super::Engine;
+use super::ANSWER_BYTES;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
+use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
-use broker::{OffsetQuery, OffsetQueryResult, PartitionQuery};
+use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Namespace, Topic};
 use cluster::ids::{NamespaceId, TopicId};
 use consumer_groups::{
-    DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, group_of_reader, reader_name,
-    subscription,
+    Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, group_of_reader,
+    reader_name, subscription,
 };
 use partition_log::Offset;
 use std::collections::BTreeMap;
@@ -59,7 +60,26 @@ fn unlisted(why: GroupError) -> ErrorKind {
     ErrorKind::NoLeader(format!("can't list the consumer groups: {why}"))
 }
 
-impl Engine {
+/// Finds and describes the consumer groups that a caller may know. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct GroupDirectory {
+    broker: Arc<Broker>,
+    pub(super) coordinator: Arc<Coordinator>,
+    kafka_names: TopicNames,
+    /// Limit on the size of a list, in bytes.
+    pub(super) max_list_bytes: usize,
+}
+
+impl GroupDirectory {
+    pub(super) fn new(broker: Arc<Broker>, coordinator: Arc<Coordinator>, kafka_names: TopicNames) -> Self {
+        Self {
+            broker,
+            coordinator,
+            kafka_names,
+            max_list_bytes: ANSWER_BYTES,
+        }
+    }
+
     /// Describes a group. The one in the selected namespace is preferred.
     pub(super) async fn info_group(&self, name: &str, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
         let found = retry_without_leader(&self.broker, || self.find_group(name, None, rights)).await?;
@@ -117,7 +137,7 @@ impl Engine {
     pub(super) async fn group_rows(&self, rights: &Rights<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
         let selected = selected_namespace(rights);
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        let mut pages = self.groups.pages(None).map_err(unlisted)?;
+        let mut pages = self.coordinator.pages(None).map_err(unlisted)?;
         while let Some(mut groups) = pages.next().await.map_err(unlisted)? {
             groups.retain(|group| {
                 let is_selected = selected.is_none_or(|selected| group.namespace == Some(selected.0));
@@ -139,8 +159,8 @@ impl Engine {
                     bytes += MIN_GROUP_BYTES + row.topics.iter().map(String::len).sum::<usize>();
                     rows.push(row);
                 }
-                if bytes > self.answer_bytes {
-                    return Err(ErrorKind::AnswerTooLarge(self.answer_bytes));
+                if bytes > self.max_list_bytes {
+                    return Err(ErrorKind::AnswerTooLarge(self.max_list_bytes));
                 }
                 rest = &rest[backlogs.len()..];
             }
@@ -151,7 +171,7 @@ impl Engine {
     /// The names of the groups that the caller may know, as far as their coordinators answer.
     pub(super) async fn group_names(&self, rights: &Rights<'_>) -> Vec<String> {
         let mut names = Vec::new();
-        let Ok(mut pages) = self.groups.pages(None) else {
+        let Ok(mut pages) = self.coordinator.pages(None) else {
             return names;
         };
         while names.len() < MAX_CANDIDATES
@@ -173,7 +193,7 @@ impl Engine {
     ) -> Result<GroupSummary, ErrorKind> {
         let group = group_name(name);
         let mut found = Vec::new();
-        let mut pages = self.groups.pages(Some(group)).map_err(unlisted)?;
+        let mut pages = self.coordinator.pages(Some(group)).map_err(unlisted)?;
         while let Some(groups) = pages.next().await.map_err(unlisted)? {
             found.extend(groups.into_iter().filter(|group| is_listed(group, rights)));
         }
@@ -217,7 +237,7 @@ impl Engine {
             user: None,
         };
         retry_without_leader(&self.broker, || async {
-            match self.groups.describe_anywhere(&address).await {
+            match self.coordinator.describe_anywhere(&address).await {
                 Err(GroupError::InvalidGroupId) => Ok(None),
                 described => {
                     described.map_err(|why| ErrorKind::NoLeader(format!("can't describe the group {group}: {why}")))
@@ -260,7 +280,7 @@ impl Engine {
             query: OffsetQuery::AppendTime(part.position.unwrap_or(0)),
         };
         let queries = backlogs.iter().map(query).collect();
-        let results = self.broker.query_offsets(queries).await;
+        let results = self.broker.queries.query_offsets(queries).await;
         for (part, result) in backlogs.into_iter().zip(results) {
             if let Ok(OffsetQueryResult { marks, found }) = result {
                 let lag = marks.unread(part.position);
@@ -272,7 +292,7 @@ impl Engine {
 
     /// Finds a topic by its name in a subscription.
     fn topic_called<'s>(&self, state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
-        self.settings.kafka_names.topic(state, name).ok()
+        self.kafka_names.topic(state, name).ok()
     }
 
     fn is_visible(&self, group: &GroupSummary, rights: &Rights<'_>) -> bool {

@@ -1,12 +1,12 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operations.md explains more.
 
 use super::super::value::Value;
-use super::Engine;
-use super::groups::GroupRow;
-use super::members::{ObservedMember, member_name};
+use super::groups::{GroupDirectory, GroupRow};
+use super::members::{MemberDirectory, ObservedMember, member_name};
 use super::rights::Rights;
 use super::topics::RangeReplicas;
 use auth::{AccessTarget, Action};
+use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::{NodeId, RangeId};
 use cluster::membership::MemberState;
@@ -42,97 +42,100 @@ struct Problem {
     advice: &'static str,
 }
 
-impl Engine {
-    /// Callers learn only about members, topics and groups that they may see.
-    pub(super) async fn info_health(&self, rights: &Rights<'_>) -> Value {
-        let no_majority = self.broker.routes().members().no_majority.clone();
-        let mut problems = self.partition_problems(rights);
-        let observed = self.observed_members(rights.state);
-        let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
-        let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
-        members.extend(flag_problems(&observed));
-        members.extend(observed_problems(rights.state, &self.broker.routes().members()));
-        let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
-            (Some(_), _) => "down",
-            (None, true) => "ok",
-            (None, false) => "degraded",
-        };
-        if rights.access.may(Action::Describe, AccessTarget::Store) {
-            problems.extend(members);
-        }
-        match no_majority {
-            Some(missing) => problems.push(Problem {
-                severity: CRITICAL,
-                subject: "store".to_owned(),
-                what: format!("there is no majority, so nothing can be stored: {missing}"),
-                advice: "Start the missing members, or repair the network between them.",
-            }),
-            // The store is well even if a consumer is not.
-            None => problems.extend(self.group_problems(rights).await),
-        }
-        // "critical" is before "warning".
-        problems.sort_by_key(|problem| problem.severity);
-        let problems = problems.into_iter().map(|problem| {
-            Value::object([
-                ("advice", problem.advice.into()),
-                ("severity", problem.severity.into()),
-                ("subject", problem.subject.into()),
-                ("what", problem.what.into()),
-            ])
-        });
-        Value::object([("problems", Value::Array(problems.collect())), ("state", state.into())])
+/// Callers learn only about members, topics and groups that they may see.
+pub(super) async fn info_health(
+    broker: &Broker,
+    members: &MemberDirectory,
+    groups: &GroupDirectory,
+    rights: &Rights<'_>,
+) -> Value {
+    let no_majority = broker.routes().members().no_majority.clone();
+    let mut problems = partition_problems(broker, rights);
+    let observed = members.observed_members(rights.state);
+    let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
+    let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
+    members.extend(flag_problems(&observed));
+    members.extend(observed_problems(rights.state, &broker.routes().members()));
+    let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
+        (Some(_), _) => "down",
+        (None, true) => "ok",
+        (None, false) => "degraded",
+    };
+    if rights.access.may(Action::Describe, AccessTarget::Store) {
+        problems.extend(members);
     }
+    match no_majority {
+        Some(missing) => problems.push(Problem {
+            severity: CRITICAL,
+            subject: "store".to_owned(),
+            what: format!("there is no majority, so nothing can be stored: {missing}"),
+            advice: "Start the missing members, or repair the network between them.",
+        }),
+        // The store is well even if a consumer is not.
+        None => problems.extend(group_problems(broker, groups, rights).await),
+    }
+    // "critical" is before "warning".
+    problems.sort_by_key(|problem| problem.severity);
+    let problems = problems.into_iter().map(|problem| {
+        Value::object([
+            ("advice", problem.advice.into()),
+            ("severity", problem.severity.into()),
+            ("subject", problem.subject.into()),
+            ("what", problem.what.into()),
+        ])
+    });
+    Value::object([("problems", Value::Array(problems.collect())), ("state", state.into())])
+}
 
-    fn partition_problems(&self, rights: &Rights<'_>) -> Vec<Problem> {
-        let state = rights.state;
-        let routes = self.broker.routes().table();
-        let (mut leaderless, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
-        for range in state.ranges().map(|row| row.id) {
-            let replicas = RangeReplicas::new(range, state, &routes);
-            if replicas.leader.is_none() {
-                leaderless.insert(range);
-            } else if replicas.is_under_replicated() {
-                incomplete.insert(range);
-            }
+fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
+    let state = rights.state;
+    let routes = broker.routes().table();
+    let (mut leaderless, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+    for range in state.ranges().map(|row| row.id) {
+        let replicas = RangeReplicas::new(range, state, &routes);
+        if replicas.leader.is_none() {
+            leaderless.insert(range);
+        } else if replicas.is_under_replicated() {
+            incomplete.insert(range);
         }
-        let count = |ranges: &BTreeSet<RangeId>| {
-            if ranges.is_empty() {
-                return 0;
-            }
-            let may_see = |topic: &&Arc<Topic>| rights.access.may(Action::Describe, AccessTarget::Topic(topic));
-            let partitions = state.topics().filter(may_see).flat_map(|topic| &topic.partitions);
-            partitions.filter(|range| ranges.contains(*range)).count()
-        };
-        let problem = |severity, count: usize, what: &str, advice| {
-            let partitions = if count == 1 { "partition" } else { "partitions" };
-            (count > 0).then(|| Problem {
-                severity,
-                subject: "partitions".to_owned(),
-                what: format!("{count} {partitions} {what}"),
-                advice,
-            })
-        };
-        let leaderless = problem(
-            CRITICAL,
-            count(&leaderless),
-            "without a leader, which clients can't use",
-            "Start the unreachable members. If all copies of a topic are lost, declare it again.",
-        );
-        let incomplete = problem(
-            WARNING,
-            count(&incomplete),
-            "with a copy that is unreachable or behind",
-            "Do not stop another member until the copies are complete again.",
-        );
-        leaderless.into_iter().chain(incomplete).collect()
     }
+    let count = |ranges: &BTreeSet<RangeId>| {
+        if ranges.is_empty() {
+            return 0;
+        }
+        let may_see = |topic: &&Arc<Topic>| rights.access.may(Action::Describe, AccessTarget::Topic(topic));
+        let partitions = state.topics().filter(may_see).flat_map(|topic| &topic.partitions);
+        partitions.filter(|range| ranges.contains(*range)).count()
+    };
+    let problem = |severity, count: usize, what: &str, advice| {
+        let partitions = if count == 1 { "partition" } else { "partitions" };
+        (count > 0).then(|| Problem {
+            severity,
+            subject: "partitions".to_owned(),
+            what: format!("{count} {partitions} {what}"),
+            advice,
+        })
+    };
+    let leaderless = problem(
+        CRITICAL,
+        count(&leaderless),
+        "without a leader, which clients can't use",
+        "Start the unreachable members. If all copies of a topic are lost, declare it again.",
+    );
+    let incomplete = problem(
+        WARNING,
+        count(&incomplete),
+        "with a copy that is unreachable or behind",
+        "Do not stop another member until the copies are complete again.",
+    );
+    leaderless.into_iter().chain(incomplete).collect()
+}
 
-    /// Groups whose positions are unknown at the moment are left out.
-    async fn group_problems(&self, rights: &Rights<'_>) -> Vec<Problem> {
-        let rows = tokio::time::timeout(GROUPS_TIMEOUT, self.group_rows(rights)).await;
-        let rows = rows.ok().and_then(Result::ok).unwrap_or_default();
-        late_groups(rows, self.broker.now_ms())
-    }
+/// Groups whose positions are unknown at the moment are left out.
+async fn group_problems(broker: &Broker, groups: &GroupDirectory, rights: &Rights<'_>) -> Vec<Problem> {
+    let rows = tokio::time::timeout(GROUPS_TIMEOUT, groups.group_rows(rights)).await;
+    let rows = rows.ok().and_then(Result::ok).unwrap_or_default();
+    late_groups(rows, broker.now_ms())
 }
 
 /// The groups that are furthest behind.

@@ -5,7 +5,9 @@ use super::super::error::ErrorKind;
 use super::super::print_statement::{privilege_names, role_name};
 use super::super::value::Value;
 use super::Engine;
+use super::health::info_health;
 use super::rights::{Rights, database_by_id};
+use super::topics::{info_topic, info_topics};
 use auth::{AccessTarget, Action};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{Acknowledge, CatalogState, Scope, User};
@@ -14,65 +16,70 @@ fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     Value::Array(names.map(|name| Value::String(name.clone())).collect())
 }
 
-impl Engine {
-    /// What the caller may know about an object.
-    pub(super) async fn info(&self, info: Info, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let sees = |on| rights.access.may(Action::Describe, on);
-        Ok(match info {
-            Info::Store => {
-                let namespaces = rights.state.namespaces();
-                let seen = namespaces.filter(|one| sees(AccessTarget::Namespace(one)));
-                Value::object([
-                    ("namespaces", names(seen.map(|namespace| &namespace.name))),
-                    ("node", self.settings.node.to_string().into()),
-                    ("version", env!("CARGO_PKG_VERSION").into()),
-                ])
-            }
-            Info::Namespace => {
-                let namespace = rights.selected_namespace()?;
-                let acknowledge = match namespace.acknowledge {
-                    Acknowledge::Majority => "majority",
-                    Acknowledge::Leader => "leader",
-                };
-                let databases = rights.state.databases(namespace.id);
-                let seen = databases.filter(|one| sees(AccessTarget::Database(one)));
-                Value::object([
-                    ("acknowledge", acknowledge.into()),
-                    ("databases", names(seen.map(|database| &database.name))),
-                    ("name", namespace.name.as_str().into()),
-                    ("replication", namespace.replication.map(u32::from).into()),
-                ])
-            }
-            Info::Database => {
-                let (namespace, database) = rights.selected_database()?;
-                let topics = rights.state.topics_in(database.id);
-                let seen = topics.filter(|one| sees(AccessTarget::Topic(one)));
-                Value::object([
-                    ("name", database.name.as_str().into()),
-                    ("namespace", namespace.name.as_str().into()),
-                    ("topics", names(seen.map(|topic| &topic.name))),
-                ])
-            }
-            Info::Topic(name) => {
-                let topic = rights.topic(&name, Action::Describe)?;
-                self.info_topic(topic, rights).await?
-            }
-            Info::Topics => self.info_topics(rights).await?,
-            Info::Node => {
-                rights.may(Action::Describe, AccessTarget::Store, "the store")?;
-                self.info_node(rights.state)
-            }
-            Info::Health => self.info_health(rights).await,
-            Info::Users => {
-                rights.administers_users("users")?;
-                let users = rights.state.users().filter(|user| rights.administers(user));
-                Value::Array(users.map(|user| describe_user(user, rights.state)).collect())
-            }
-            Info::User(name) => describe_user(rights.own_user(&name)?, rights.state),
-            Info::Groups => self.info_groups(rights).await?,
-            Info::Group(name) => self.info_group(&name, rights).await?,
-        })
-    }
+/// What the caller may know about an object.
+pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
+    let Engine {
+        broker,
+        settings,
+        groups,
+        members,
+        ..
+    } = engine;
+    let sees = |on| rights.access.may(Action::Describe, on);
+    Ok(match info {
+        Info::Store => {
+            let namespaces = rights.state.namespaces();
+            let seen = namespaces.filter(|one| sees(AccessTarget::Namespace(one)));
+            Value::object([
+                ("namespaces", names(seen.map(|namespace| &namespace.name))),
+                ("node", settings.node.to_string().into()),
+                ("version", env!("CARGO_PKG_VERSION").into()),
+            ])
+        }
+        Info::Namespace => {
+            let namespace = rights.selected_namespace()?;
+            let acknowledge = match namespace.acknowledge {
+                Acknowledge::Majority => "majority",
+                Acknowledge::Leader => "leader",
+            };
+            let databases = rights.state.databases(namespace.id);
+            let seen = databases.filter(|one| sees(AccessTarget::Database(one)));
+            Value::object([
+                ("acknowledge", acknowledge.into()),
+                ("databases", names(seen.map(|database| &database.name))),
+                ("name", namespace.name.as_str().into()),
+                ("replication", namespace.replication.map(u32::from).into()),
+            ])
+        }
+        Info::Database => {
+            let (namespace, database) = rights.selected_database()?;
+            let topics = rights.state.topics_in(database.id);
+            let seen = topics.filter(|one| sees(AccessTarget::Topic(one)));
+            Value::object([
+                ("name", database.name.as_str().into()),
+                ("namespace", namespace.name.as_str().into()),
+                ("topics", names(seen.map(|topic| &topic.name))),
+            ])
+        }
+        Info::Topic(name) => {
+            let topic = rights.topic(&name, Action::Describe)?;
+            info_topic(broker, topic, engine.writer.max_message_bytes(topic), rights).await?
+        }
+        Info::Topics => info_topics(broker, rights).await?,
+        Info::Node => {
+            rights.may(Action::Describe, AccessTarget::Store, "the store")?;
+            members.info_node(rights.state, broker.routes(), &settings.kafka_names)
+        }
+        Info::Health => info_health(broker, members, groups, rights).await,
+        Info::Users => {
+            rights.administers_users("users")?;
+            let users = rights.state.users().filter(|user| rights.administers(user));
+            Value::Array(users.map(|user| describe_user(user, rights.state)).collect())
+        }
+        Info::User(name) => describe_user(rights.own_user(&name)?, rights.state),
+        Info::Groups => groups.info_groups(rights).await?,
+        Info::Group(name) => groups.info_group(&name, rights).await?,
+    })
 }
 
 /// Information about a user, without the hash. Scopes and topics are printed as the `ON` clause takes them.

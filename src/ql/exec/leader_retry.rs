@@ -4,7 +4,10 @@
 
 use super::super::error::ErrorKind;
 use broker::Broker;
+use cluster::catalog::Topic;
+use std::collections::BTreeSet;
 use std::future::Future;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -63,4 +66,14 @@ impl LeaderRetry {
         // The watch channel closes when the node stops.
         !matches!(timeout_at(now + RETRY_DELAY, self.news.changed()).await, Ok(Err(_)))
     }
+}
+
+/// Waits briefly until the partitions have leaders: a new topic may have none for a moment.
+pub(super) async fn wait_for_leaders(broker: &Broker, topic: &Topic, partitions: Range<u32>) -> Result<(), ErrorKind> {
+    let partitions = partitions.start as usize..partitions.end as usize;
+    let ranges: BTreeSet<_> = topic.partitions[partitions].iter().collect();
+    for range in ranges {
+        broker.ranges.led(*range).await?;
+    }
+    Ok(())
 }

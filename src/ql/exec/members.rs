@@ -1,11 +1,12 @@
 //! INFO FOR NODE: the members of the store, and their state.
 
 use super::super::value::Value;
-use super::Engine;
+use auth::topic_names::TopicNames;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::ids::NodeId;
-use cluster::membership::{MemberState, Overview};
+use cluster::membership::{LoadSource, MemberState, Membership, Overview};
 use cluster::peer::proto::MemberLoad;
+use cluster::routes::Routes;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,14 +25,31 @@ pub(super) fn member_name(view: &CatalogState, node: NodeId) -> String {
     name.unwrap_or_else(|| node.to_string())
 }
 
-impl Engine {
+/// Knows the state and the load of the members.
+pub(super) struct MemberDirectory {
+    node: NodeId,
+    /// `None`: this node has no peers.
+    members: Option<Membership>,
+    load: Option<LoadSource>,
+}
+
+impl MemberDirectory {
+    pub(super) fn new(node: NodeId) -> Self {
+        let (members, load) = (None, None);
+        Self { node, members, load }
+    }
+
+    pub(super) fn observe(&mut self, members: Option<Membership>, load: LoadSource) {
+        (self.members, self.load) = (members, Some(load));
+    }
+
     pub(super) fn observed_members(&self, view: &CatalogState) -> Vec<ObservedMember> {
         let overview = self.members.as_ref().map(|members| members.overview(view));
         let mut overview = overview.into_iter().flatten();
         let observe = |member: &Arc<Member>| {
             // Both are in the order of the catalog.
             let observed = overview.next();
-            let load = match member.node == Some(self.settings.node) {
+            let load = match member.node == Some(self.node) {
                 // The last report may be old: a lone member sends none.
                 true => self.load.as_ref().map(|load| load()),
                 false => observed.as_ref().and_then(|observed| observed.load.clone()),
@@ -45,18 +63,18 @@ impl Engine {
         view.members().map(observe).collect()
     }
 
-    pub(super) fn info_node(&self, view: &CatalogState) -> Value {
+    pub(super) fn info_node(&self, view: &CatalogState, routes: &Routes, kafka_names: &TopicNames) -> Value {
         let members = self.observed_members(view);
-        let no_majority = self.broker.routes().members().no_majority.is_some();
+        let no_majority = routes.members().no_majority.is_some();
         let members = members.iter().map(|member| describe(member, no_majority)).collect();
-        let broker = view.member(self.settings.node).map(|member| i64::from(member.broker.0));
-        let plain = self.settings.kafka_names.plain_database();
+        let broker = view.member(self.node).map(|member| i64::from(member.broker.0));
+        let plain = kafka_names.plain_database();
         let plain = plain.map(|(namespace, database)| format!("{namespace}.{database}"));
         Value::object([
             ("broker", broker.into()),
             ("kafka_plain_names", plain.into()),
             ("members", Value::Array(members)),
-            ("node", self.settings.node.to_string().into()),
+            ("node", self.node.to_string().into()),
             ("store_version", view.store_version().into()),
             ("version", env!("CARGO_PKG_VERSION").into()),
         ])

@@ -9,7 +9,7 @@ use super::leader_retry::with_commit_timeout;
 use super::message::{key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
-use super::{Engine, now_ms, too_large};
+use super::{MessageWriter, check_writable, now_ms, too_large};
 use cluster::catalog::Topic;
 use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
 
@@ -24,10 +24,10 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-impl Engine {
+impl MessageWriter {
     /// Appends a record and returns it with its position.
     pub(super) async fn produce(&self, topic: &Topic, record: Produce) -> Result<Outcome, ErrorKind> {
-        self.check_writable()?;
+        check_writable(&self.broker)?;
         let compacts = topic.cleanup.policy.compacts();
         let key = match compacts && topic.by.is_some() {
             // A tombstone must have the same key as the message of a CREATE.
@@ -60,7 +60,8 @@ impl Engine {
         };
         let invalid = |error: &dyn std::fmt::Display| ErrorKind::InvalidValue(error.to_string());
         builder.push(new).map_err(|error| invalid(&error))?;
-        let batch = batch(topic, partition, builder, topic.log_append_time)?;
+        let mut batch = batch(topic, partition, builder)?;
+        batch.log_append_time = topic.log_append_time;
         let limit = self.max_message_bytes(topic);
         if batch.bytes.len() > limit {
             return Err(too_large(topic, limit));

@@ -8,16 +8,18 @@
 
 use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
-use super::leader_retry::{retry_without_leader, with_commit_timeout};
+use super::check_writable;
+use super::groups::GroupDirectory;
+use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
-use super::readers::visible_namespaces;
+use super::readers::{position_namespace, visible_namespaces};
 use super::rights::Rights;
-use super::scan::Scan;
-use super::start::{offset, partitions};
-use super::{Engine, ResultBudget, now_ms};
+use super::scan::{Scan, Scanner};
+use super::start::{offset, partitions, start_offsets};
+use super::{ResultBudget, now_ms};
 use auth::{AccessTarget, Action};
-use broker::{Account, Position, PositionChange, PositionError};
+use broker::{Account, Broker, Position, PositionChange, PositionError};
 use cluster::catalog::Topic;
 use cluster::ids::{NamespaceId, PartitionId};
 use consumer_groups::{MAX_READER_NAME, group_of_reader};
@@ -51,7 +53,23 @@ impl Read {
     }
 }
 
-impl Engine {
+/// Runs READ statements once, without waiting for messages.
+pub(super) struct MessageReader {
+    broker: Arc<Broker>,
+    groups: GroupDirectory,
+    pub(super) scanner: Scanner,
+}
+
+impl MessageReader {
+    pub(super) fn new(broker: Arc<Broker>, groups: GroupDirectory) -> Self {
+        let scanner = Scanner::new(broker.queries.clone());
+        Self {
+            broker,
+            groups,
+            scanner,
+        }
+    }
+
     pub(super) async fn read(
         &self,
         read: &Read,
@@ -68,7 +86,7 @@ impl Engine {
                 let message = format!("a reader's name has 1 to {MAX_READER_NAME} bytes");
                 return Err(ErrorKind::InvalidValue(message));
             }
-            self.check_writable()?;
+            check_writable(&self.broker)?;
         }
         let others = visible_namespaces(rights, topic);
         let work = TopicRead {
@@ -86,18 +104,18 @@ impl Engine {
     /// `others`: further namespaces that may store the reader's positions.
     async fn read_once(&self, work: &TopicRead<'_>, others: &BTreeSet<NamespaceId>) -> Result<Answer, ErrorKind> {
         let (topic, partitions) = (work.topic, work.partitions.clone());
-        self.wait_for_leaders(topic, partitions.clone()).await?;
+        wait_for_leaders(&self.broker, topic, partitions.clone()).await?;
         let start = match &work.read.start {
-            Some(start) => Some(self.start_offsets(topic, partitions.clone(), start).await?),
+            Some(start) => Some(start_offsets(&self.broker, topic, partitions.clone(), start).await?),
             None => None,
         };
         let Some(consumer) = &work.read.consumer else {
             let start = start.unwrap_or_else(|| vec![0; partitions.len()]);
-            let scan = self.scan(work.scan(start)).await?;
+            let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.answer(scan, Vec::new()));
         };
-        let namespace = self.position_namespace(consumer, topic, others).await?;
-        self.check_movable(consumer, namespace).await?;
+        let namespace = position_namespace(&self.broker, consumer, topic, others).await?;
+        self.groups.check_movable(consumer, namespace).await?;
         for _ in 0..MAX_MOVE_RETRIES {
             if let Some(answer) = self.advance(work, start.as_deref(), namespace, consumer).await? {
                 return Ok(answer);
@@ -117,7 +135,7 @@ impl Engine {
         namespace: NamespaceId,
         consumer: &str,
     ) -> Result<Option<Answer>, ErrorKind> {
-        let positions = self.broker.positions(namespace, consumer).await?;
+        let positions = self.broker.positions.of_reader(namespace, consumer).await?;
         let positions = positions.into_iter().filter(|(id, _)| id.topic == work.topic.id);
         let seen: BTreeMap<u32, Offset> = positions.map(|(id, position)| (id.index, position.offset)).collect();
         let stored = work
@@ -125,7 +143,7 @@ impl Engine {
             .clone()
             .map(|index| seen.get(&index).copied().unwrap_or(0));
         let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
-        let scan = self.scan(work.scan(from)).await?;
+        let scan = self.scanner.scan(work.scan(from)).await?;
 
         let commit_ms = now_ms();
         let (mut changes, mut notes) = (Vec::new(), Vec::new());
@@ -175,21 +193,11 @@ impl Engine {
             }
         }
         changes.extend((!changes.is_empty()).then_some(PositionChange::ChargeTo(work.account)));
-        match with_commit_timeout(self.broker.change_positions(namespace, consumer, changes)).await? {
+        match with_commit_timeout(self.broker.positions.change(namespace, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.answer(scan, notes))),
             Err(PositionError::Moved) => Ok(None),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Waits briefly until the partitions have leaders: a new topic may have none for a moment.
-    pub(super) async fn wait_for_leaders(&self, topic: &Topic, partitions: Range<u32>) -> Result<(), ErrorKind> {
-        let partitions = partitions.start as usize..partitions.end as usize;
-        let ranges: BTreeSet<_> = topic.partitions[partitions].iter().collect();
-        for range in ranges {
-            self.broker.led(*range).await?;
-        }
-        Ok(())
     }
 }
 

@@ -5,10 +5,10 @@
 //! one. The group may read topics of other namespaces.
 
 use super::super::error::ErrorKind;
-use super::Engine;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use auth::{AccessTarget, Action};
+use broker::Broker;
 use cluster::catalog::Topic;
 use cluster::ids::NamespaceId;
 use consumer_groups::group_of_reader;
@@ -26,65 +26,63 @@ pub(super) fn visible_namespaces(rights: &Rights<'_>, topic: &Topic) -> BTreeSet
     seen.map(|row| row.id).collect()
 }
 
-impl Engine {
-    /// The readers of a topic; `None` if its namespace has no leader. If several namespaces know a name, the topic's
-    /// own takes precedence.
-    pub(super) async fn readers_of(
-        &self,
-        topic: &Topic,
-        others: &BTreeSet<NamespaceId>,
-    ) -> Result<Option<Readers>, ErrorKind> {
-        let own = || async { Ok(self.broker.positions_in(topic).await?) };
-        let own = match retry_without_leader(&self.broker, own).await {
-            Err(ErrorKind::NoLeader(why)) => {
-                tracing::debug!(why, "the information about a topic is incomplete");
-                return Ok(None);
-            }
-            own => own?.into_iter(),
-        };
-        let (mut abroad, missed) = self.broker.stored_positions(others, topic.id).await;
-        if let Some(why) = missed {
-            tracing::debug!(%why, "the information about a topic is incomplete");
+/// The readers of a topic; `None` if its namespace has no leader. If several namespaces know a name, the topic's
+/// own takes precedence.
+pub(super) async fn readers_of(
+    broker: &Broker,
+    topic: &Topic,
+    others: &BTreeSet<NamespaceId>,
+) -> Result<Option<Readers>, ErrorKind> {
+    let own = || async { Ok(broker.positions.in_topic(topic).await?) };
+    let own = match retry_without_leader(broker, own).await {
+        Err(ErrorKind::NoLeader(why)) => {
+            tracing::debug!(why, "the information about a topic is incomplete");
+            return Ok(None);
         }
-        abroad.sort_by_key(|(namespace, ..)| *namespace);
-        let own = own.map(|(reader, partition, position)| (topic.namespace, reader, partition, position));
-        let mut readers = Readers::new();
-        let mut keepers = BTreeMap::new();
-        for (namespace, reader, partition, position) in own.chain(abroad) {
-            if *keepers.entry(reader.clone()).or_insert(namespace) == namespace {
-                readers.entry(reader).or_default().insert(partition, position.offset);
-            }
-        }
-        Ok(Some(readers))
+        own => own?.into_iter(),
+    };
+    let (mut in_others, missed) = broker.positions.in_namespaces(others, topic.id).await;
+    if let Some(why) = missed {
+        tracing::debug!(%why, "the information about a topic is incomplete");
     }
-
-    /// The namespace that stores the reader's positions in the topic, or will store them.
-    pub(super) async fn position_namespace(
-        &self,
-        reader: &str,
-        topic: &Topic,
-        others: &BTreeSet<NamespaceId>,
-    ) -> Result<NamespaceId, ErrorKind> {
-        let own = topic.namespace;
-        let Some(group) = group_of_reader(reader).filter(|_| !others.is_empty()) else {
-            return Ok(own);
-        };
-        let here = self.broker.positions(own, reader).await?;
-        if here.iter().any(|(partition, _)| partition.topic == topic.id) {
-            return Ok(own);
+    in_others.sort_by_key(|(namespace, ..)| *namespace);
+    let own = own.map(|(reader, partition, position)| (topic.namespace, reader, partition, position));
+    let mut readers = Readers::new();
+    let mut namespace_of = BTreeMap::new();
+    for (namespace, reader, partition, position) in own.chain(in_others) {
+        if *namespace_of.entry(reader.clone()).or_insert(namespace) == namespace {
+            readers.entry(reader).or_default().insert(partition, position.offset);
         }
-        let (abroad, missed) = self.broker.stored_positions(others, topic.id).await;
-        let kept = abroad.into_iter().filter(|(_, name, ..)| name == reader);
-        match (kept.map(|(namespace, ..)| namespace).min(), missed) {
-            (Some(namespace), _) => Ok(namespace),
-            // An unreachable namespace may have the position. Starting at the oldest message would be wrong.
-            (None, Some(error)) => Err(error.into()),
-            (None, None) => {
-                let namespace_id = self.broker.catalog().view().group_namespace(group);
-                Ok(namespace_id
-                    .filter(|namespace_id| others.contains(namespace_id))
-                    .unwrap_or(own))
-            }
+    }
+    Ok(Some(readers))
+}
+
+/// The namespace that stores the reader's positions in the topic, or will store them.
+pub(super) async fn position_namespace(
+    broker: &Broker,
+    reader: &str,
+    topic: &Topic,
+    others: &BTreeSet<NamespaceId>,
+) -> Result<NamespaceId, ErrorKind> {
+    let own = topic.namespace;
+    let Some(group) = group_of_reader(reader).filter(|_| !others.is_empty()) else {
+        return Ok(own);
+    };
+    let here = broker.positions.of_reader(own, reader).await?;
+    if here.iter().any(|(partition, _)| partition.topic == topic.id) {
+        return Ok(own);
+    }
+    let (in_others, missed) = broker.positions.in_namespaces(others, topic.id).await;
+    let kept = in_others.into_iter().filter(|(_, name, ..)| name == reader);
+    match (kept.map(|(namespace, ..)| namespace).min(), missed) {
+        (Some(namespace), _) => Ok(namespace),
+        // An unreachable namespace may have the position. Starting at the oldest message would be wrong.
+        (None, Some(error)) => Err(error.into()),
+        (None, None) => {
+            let namespace_id = broker.catalog().view().group_namespace(group);
+            Ok(namespace_id
+                .filter(|namespace_id| others.contains(namespace_id))
+                .unwrap_or(own))
         }
     }
 }

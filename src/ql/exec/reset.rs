@@ -3,100 +3,106 @@
 use super::super::ast::{ResetGroup, ResetTarget};
 use super::super::error::ErrorKind;
 use super::super::value::Value;
-use super::leader_retry::{retry_without_leader, with_commit_timeout};
+use super::check_writable;
+use super::groups::GroupDirectory;
+use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
+use super::now_ms;
 use super::rights::Rights;
-use super::start::{offset, partitions};
-use super::{Engine, now_ms};
+use super::start::{offset, offsets_since, partitions};
 use auth::{AccessTarget, Action};
-use broker::{Account, OffsetQuery, PartitionQuery, Position, PositionChange};
+use broker::{Account, Broker, OffsetQuery, PartitionQuery, Position, PositionChange};
 use cluster::catalog::Topic;
 use cluster::ids::{NamespaceId, PartitionId};
 use consumer_groups::reader_name;
 use partition_log::Offset;
 use std::sync::Arc;
 
-impl Engine {
-    /// Returns the old and the new position of each partition, and the messages that are then unread.
-    pub(super) async fn reset(&self, reset: &ResetGroup, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let topic = rights.topic(&reset.topic, Action::Read)?;
-        if !reset.preview {
-            // As for READ .. FOR CONSUMER.
-            if !rights.access.may(Action::Declare, AccessTarget::Topic(topic)) {
-                return Err(ErrorKind::MovesGroup(reset.group.clone()));
-            }
-            self.check_writable()?;
+/// Returns the old and the new position of each partition, and the messages that are then unread.
+pub(super) async fn reset(
+    broker: &Broker,
+    groups: &GroupDirectory,
+    reset: &ResetGroup,
+    rights: &Rights<'_>,
+) -> Result<Value, ErrorKind> {
+    let topic = rights.topic(&reset.topic, Action::Read)?;
+    if !reset.preview {
+        // As for READ .. FOR CONSUMER.
+        if !rights.access.may(Action::Declare, AccessTarget::Topic(topic)) {
+            return Err(ErrorKind::MovesGroup(reset.group.clone()));
         }
-        retry_without_leader(&self.broker, || self.reset_once(reset, topic, rights)).await
+        check_writable(broker)?;
     }
+    retry_without_leader(broker, || reset_once(broker, groups, reset, topic, rights)).await
+}
 
-    async fn reset_once(
-        &self,
-        reset: &ResetGroup,
-        topic: &Arc<Topic>,
-        rights: &Rights<'_>,
-    ) -> Result<Value, ErrorKind> {
-        let group = self.find_group(&reset.group, Some(topic), rights).await?;
-        if !reset.preview && group.members > 0 {
-            return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
+async fn reset_once(
+    broker: &Broker,
+    groups: &GroupDirectory,
+    reset: &ResetGroup,
+    topic: &Arc<Topic>,
+    rights: &Rights<'_>,
+) -> Result<Value, ErrorKind> {
+    let group = groups.find_group(&reset.group, Some(topic), rights).await?;
+    if !reset.preview && group.members > 0 {
+        return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
+    }
+    let partitions = partitions(topic, reset.partition)?;
+    wait_for_leaders(broker, topic, partitions.clone()).await?;
+    let targets = match reset.to {
+        ResetTarget::Earliest => vec![0; partitions.len()],
+        ResetTarget::Latest => vec![Offset::MAX; partitions.len()],
+        ResetTarget::Time(time) => offsets_since(broker, topic, partitions.clone(), time).await?,
+        ResetTarget::Position(position) if partitions.len() == 1 => vec![offset(position)],
+        ResetTarget::Position(_) => {
+            let (name, count) = (&topic.name, partitions.len());
+            let message =
+                format!("{name} has {count} partitions, each with positions of its own; name one with PARTITION");
+            return Err(ErrorKind::InvalidPosition(message));
         }
-        let partitions = partitions(topic, reset.partition)?;
-        self.wait_for_leaders(topic, partitions.clone()).await?;
-        let targets = match reset.to {
-            ResetTarget::Earliest => vec![0; partitions.len()],
-            ResetTarget::Latest => vec![Offset::MAX; partitions.len()],
-            ResetTarget::Time(time) => self.offsets_since(topic, partitions.clone(), time).await?,
-            ResetTarget::Position(position) if partitions.len() == 1 => vec![offset(position)],
-            ResetTarget::Position(_) => {
-                let (name, count) = (&topic.name, partitions.len());
-                let message =
-                    format!("{name} has {count} partitions, each with positions of its own; name one with PARTITION");
-                return Err(ErrorKind::InvalidPosition(message));
-            }
+    };
+    let queries = partitions.clone().map(|index| PartitionQuery {
+        topic: topic.clone(),
+        index,
+        query: OffsetQuery::Marks,
+    });
+    let results = broker.queries.query_offsets(queries.collect()).await;
+
+    let commit_ms = now_ms();
+    let (mut rows, mut changes) = (Vec::new(), Vec::new());
+    for ((index, target), result) in partitions.zip(targets).zip(results) {
+        let marks = result?.marks;
+        let end = marks.high_watermark;
+        if matches!(reset.to, ResetTarget::Position(_)) && target > end {
+            let message = format!("the position {target} does not exist yet; the last is {end}");
+            return Err(ErrorKind::InvalidPosition(message));
+        }
+        // Consumers take a position before the oldest message for an error.
+        let to = target.max(marks.log_start).min(end);
+        let mut positions = group.positions.iter();
+        let from = positions.find(|at| (at.topic, at.index) == (topic.id.0, index));
+        rows.push(Value::object([
+            ("from", from.map(|at| at.offset).into()),
+            ("lag", marks.unread(Some(to)).into()),
+            ("partition", index.into()),
+            ("to", to.into()),
+        ]));
+        let id = PartitionId { topic: topic.id, index };
+        let position = Position {
+            offset: to,
+            leader_epoch: -1,
+            metadata: String::new(),
+            commit_ms,
+            has_short_name: None,
         };
-        let queries = partitions.clone().map(|index| PartitionQuery {
-            topic: topic.clone(),
-            index,
-            query: OffsetQuery::Marks,
-        });
-        let results = self.broker.query_offsets(queries.collect()).await;
-
-        let commit_ms = now_ms();
-        let (mut rows, mut changes) = (Vec::new(), Vec::new());
-        for ((index, target), result) in partitions.zip(targets).zip(results) {
-            let marks = result?.marks;
-            let end = marks.high_watermark;
-            if matches!(reset.to, ResetTarget::Position(_)) && target > end {
-                let message = format!("the position {target} does not exist yet; the last is {end}");
-                return Err(ErrorKind::InvalidPosition(message));
-            }
-            // Consumers take a position before the oldest message for an error.
-            let to = target.max(marks.log_start).min(end);
-            let mut positions = group.positions.iter();
-            let from = positions.find(|at| (at.topic, at.index) == (topic.id.0, index));
-            rows.push(Value::object([
-                ("from", from.map(|at| at.offset).into()),
-                ("lag", marks.unread(Some(to)).into()),
-                ("partition", index.into()),
-                ("to", to.into()),
-            ]));
-            let id = PartitionId { topic: topic.id, index };
-            let position = Position {
-                offset: to,
-                leader_epoch: -1,
-                metadata: String::new(),
-                commit_ms,
-                has_short_name: None,
-            };
-            changes.push(PositionChange::Set(id, position));
-        }
-        if !reset.preview {
-            // A group without a namespace gets that of its first topic.
-            let namespace = group.namespace.map_or(topic.namespace, NamespaceId);
-            let user = rights.access.user().map(|user| user.id);
-            changes.push(PositionChange::ChargeTo(Account::for_groups(user)));
-            let reader = reader_name(&group.group);
-            with_commit_timeout(self.broker.change_positions(namespace, &reader, changes)).await??;
-        }
-        Ok(Value::Array(rows))
+        changes.push(PositionChange::Set(id, position));
     }
+    if !reset.preview {
+        // A group without a namespace gets that of its first topic.
+        let namespace = group.namespace.map_or(topic.namespace, NamespaceId);
+        let user = rights.access.user().map(|user| user.id);
+        changes.push(PositionChange::ChargeTo(Account::for_groups(user)));
+        let reader = reader_name(&group.group);
+        with_commit_timeout(broker.positions.change(namespace, &reader, changes)).await??;
+    }
+    Ok(Value::Array(rows))
 }

@@ -11,16 +11,17 @@
 
 use super::super::error::ErrorKind;
 use super::super::value::Value;
+use super::ResultBudget;
 use super::message::{MessageFilter, record_value, size};
-use super::{Engine, ResultBudget};
-use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery};
+use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery, Queries};
 use cluster::catalog::Topic;
 use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
 /// Bytes to read of each partition in the first round. Each further round reads four times as much.
 const FIRST_BYTES: usize = 32 << 10;
@@ -28,6 +29,16 @@ const FIRST_BYTES: usize = 32 << 10;
 const ROUND_BYTES: usize = 4 << 20;
 /// Maximum number of partitions of a round.
 const ROUND_PARTITIONS: usize = 64;
+
+/// Maximum size of the batches that a search looks at.
+const SEARCH_BYTES: usize = 64 * 1024 * 1024;
+
+/// Maximum duration of a search.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+
+/// Maximum number of searches that read and decode batches at the same time, which takes threads and memory. Further
+/// ones take turns with them.
+pub(super) const MAX_SEARCHES: usize = 8;
 
 /// Append time, partition and offset of a message. To rank the newest first, the bits of all three are inverted.
 type Rank = [i64; 3];
@@ -308,7 +319,25 @@ impl Scan {
     }
 }
 
-impl Engine {
+/// Runs scans, and limits those with a filter.
+pub(super) struct Scanner {
+    queries: Queries,
+    pub(super) search_bytes: usize,
+    pub(super) search_time: Duration,
+    /// Turns of searches.
+    pub(super) searches: Semaphore,
+}
+
+impl Scanner {
+    pub(super) fn new(queries: Queries) -> Self {
+        Self {
+            queries,
+            search_bytes: SEARCH_BYTES,
+            search_time: SEARCH_TIME,
+            searches: Semaphore::new(MAX_SEARCHES),
+        }
+    }
+
     /// Runs a scan.
     pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
         scan.until = scan.filter.as_ref().map(|_| Instant::now() + self.search_time);
@@ -318,7 +347,7 @@ impl Engine {
             query: OffsetQuery::AppendTime(if scan.newest { Offset::MAX } else { part.start }),
         };
         let edges = scan.partitions.iter().map(edge).collect();
-        let edges = self.broker.query_offsets(edges).await;
+        let edges = self.queries.query_offsets(edges).await;
         scan.begin(edges)?;
         let (mut part_bytes, mut bytes) = (FIRST_BYTES, 0);
         loop {
@@ -344,7 +373,7 @@ impl Engine {
                 backwards: scan.newest,
             };
             let queries = wanted.iter().map(query).collect();
-            let runs = self.broker.read_batch_runs(queries).await;
+            let runs = self.queries.read_batch_runs(queries).await;
             let batches = runs.iter().flatten().flat_map(|run| &run.batches);
             bytes += batches.map(|(_, batch)| batch.len()).sum::<usize>();
             part_bytes = ROUND_BYTES.min(part_bytes * 4);

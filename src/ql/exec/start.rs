@@ -2,8 +2,7 @@
 
 use super::super::ast::{PointInTime, ReadStart};
 use super::super::error::ErrorKind;
-use super::Engine;
-use broker::{OffsetQuery, PartitionQuery};
+use broker::{Broker, OffsetQuery, PartitionQuery};
 use cluster::catalog::Topic;
 use partition_log::Offset;
 use std::ops::Range;
@@ -27,58 +26,56 @@ pub(super) fn offset(position: u64) -> Offset {
     Offset::try_from(position).unwrap_or(Offset::MAX)
 }
 
-impl Engine {
-    /// The first offset to read in each of these partitions. It may lie outside of what is stored.
-    pub(super) async fn start_offsets(
-        &self,
-        topic: &Arc<Topic>,
-        partitions: Range<u32>,
-        start: &ReadStart,
-    ) -> Result<Vec<Offset>, ErrorKind> {
-        let (name, count) = (&topic.name, topic.partitions.len());
-        match start {
-            ReadStart::After(position) if partitions.len() == 1 => Ok(vec![offset(*position)]),
-            ReadStart::After(_) => Err(ErrorKind::InvalidPosition(format!(
-                "{name} has {count} partitions, each with positions of its own; name one with PARTITION, or give a position \
+/// The first offset to read in each of these partitions. It may lie outside of what is stored.
+pub(super) async fn start_offsets(
+    broker: &Broker,
+    topic: &Arc<Topic>,
+    partitions: Range<u32>,
+    start: &ReadStart,
+) -> Result<Vec<Offset>, ErrorKind> {
+    let (name, count) = (&topic.name, topic.partitions.len());
+    match start {
+        ReadStart::After(position) if partitions.len() == 1 => Ok(vec![offset(*position)]),
+        ReadStart::After(_) => Err(ErrorKind::InvalidPosition(format!(
+            "{name} has {count} partitions, each with positions of its own; name one with PARTITION, or give a position \
                  for each: AFTER [..]"
-            ))),
-            ReadStart::AfterEach(positions) if positions.len() > count => Err(ErrorKind::InvalidPosition(format!(
-                "{} positions are given, but {name} has {count} partitions",
-                positions.len()
-            ))),
-            ReadStart::AfterEach(positions) => {
-                let position = |index: u32| positions.get(index as usize).copied().unwrap_or(0);
-                Ok(partitions.map(|index| offset(position(index))).collect())
-            }
-            ReadStart::Since(time) => self.offsets_since(topic, partitions, *time).await,
+        ))),
+        ReadStart::AfterEach(positions) if positions.len() > count => Err(ErrorKind::InvalidPosition(format!(
+            "{} positions are given, but {name} has {count} partitions",
+            positions.len()
+        ))),
+        ReadStart::AfterEach(positions) => {
+            let position = |index: u32| positions.get(index as usize).copied().unwrap_or(0);
+            Ok(partitions.map(|index| offset(position(index))).collect())
         }
+        ReadStart::Since(time) => offsets_since(broker, topic, partitions, *time).await,
     }
+}
 
-    /// The offset of each partition's first message that was appended at this time or later, or its end.
-    pub(super) async fn offsets_since(
-        &self,
-        topic: &Arc<Topic>,
-        partitions: Range<u32>,
-        time: PointInTime,
-    ) -> Result<Vec<Offset>, ErrorKind> {
-        let append_ms = match time {
-            PointInTime::At(instant) => instant.as_millisecond(),
-            PointInTime::Ago(duration) => {
-                let ago = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-                self.broker.now_ms().saturating_sub(ago)
-            }
-        };
-        let queries = partitions.map(|index| PartitionQuery {
-            topic: topic.clone(),
-            index,
-            query: OffsetQuery::Since(append_ms),
-        });
-        let results = self.broker.query_offsets(queries.collect()).await;
-        let offsets = results.into_iter().map(|result| {
-            let result = result?;
-            let end = result.marks.high_watermark;
-            Ok::<_, ErrorKind>(result.found.map_or(end, |(offset, ..)| offset))
-        });
-        offsets.collect()
-    }
+/// The offset of each partition's first message that was appended at this time or later, or its end.
+pub(super) async fn offsets_since(
+    broker: &Broker,
+    topic: &Arc<Topic>,
+    partitions: Range<u32>,
+    time: PointInTime,
+) -> Result<Vec<Offset>, ErrorKind> {
+    let append_ms = match time {
+        PointInTime::At(instant) => instant.as_millisecond(),
+        PointInTime::Ago(duration) => {
+            let ago = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+            broker.now_ms().saturating_sub(ago)
+        }
+    };
+    let queries = partitions.map(|index| PartitionQuery {
+        topic: topic.clone(),
+        index,
+        query: OffsetQuery::Since(append_ms),
+    });
+    let results = broker.queries.query_offsets(queries.collect()).await;
+    let offsets = results.into_iter().map(|result| {
+        let result = result?;
+        let end = result.marks.high_watermark;
+        Ok::<_, ErrorKind>(result.found.map_or(end, |(offset, ..)| offset))
+    });
+    offsets.collect()
 }

@@ -116,16 +116,15 @@ impl Store {
             max_message_bytes: 1 << 20,
             kafka_names: auth::topic_names::TopicNames::new(Some(("shop".to_owned(), "orders".to_owned()))),
         };
+        let mut engine = Engine::new(broker.clone(), auth.clone(), groups, settings);
+        (engine.answer_bytes, engine.groups.max_list_bytes) = (ANSWER_BYTES, ANSWER_BYTES);
+        engine.reader.scanner.search_bytes = SEARCH_BYTES;
         let store = Self {
             files,
             meta,
             host,
             logs,
-            engine: Arc::new(Engine {
-                answer_bytes: ANSWER_BYTES,
-                search_bytes: SEARCH_BYTES,
-                ..Engine::new(broker.clone(), auth.clone(), groups, settings)
-            }),
+            engine: Arc::new(engine),
             auth,
             broker,
         };
@@ -210,6 +209,7 @@ impl Store {
         let topic = self.topic(topic);
         let appended = self
             .broker
+            .appender
             .append(vec![AppendBatch {
                 partition: PartitionId { topic: topic.id, index },
                 range: topic.partitions[index as usize],
@@ -245,9 +245,9 @@ async fn start_ranges(host: &RangeHost, broker: &Arc<Broker>) {
     let rows: Vec<_> = broker.catalog().view().ranges().map(|row| row.id).collect();
     for id in rows {
         if host.range(id).is_none() {
-            let machine = broker.machine(id).unwrap();
+            let machine = broker.hosting.machine(id).unwrap();
             match host.start(id, Box::new(machine), Start::Bootstrap).await {
-                Ok(range) => broker.add_range(id, range),
+                Ok(range) => broker.hosting.add_range(id, range),
                 Err(HostError::Stopping(_)) => return,
                 Err(error) => panic!("{error}"),
             }

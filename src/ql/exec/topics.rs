@@ -2,13 +2,13 @@
 
 use super::super::error::ErrorKind;
 use super::super::value::Value;
-use super::Engine;
 use super::compaction::{describe, retention};
+use super::leader_retry::wait_for_leaders;
 use super::members::member_name;
-use super::readers::visible_namespaces;
+use super::readers::{readers_of, visible_namespaces};
 use super::rights::Rights;
 use auth::{AccessTarget, Action};
-use broker::{AccessError, OffsetQuery, OffsetQueryResult, PartitionQuery};
+use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::{NodeId, RangeId};
 use cluster::routes::Table;
@@ -48,109 +48,112 @@ fn retain(topic: &Topic) -> Value {
     retain.into()
 }
 
-impl Engine {
-    /// Lists the topics of the selected database, of the selected namespace, or of the store.
-    pub(super) async fn info_topics(&self, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let state = rights.state;
-        let topics = state.topics().filter(|topic| rights.is_selected(topic));
-        let topics = topics.filter(|topic| rights.access.may(Action::Describe, AccessTarget::Topic(topic)));
-        let topics: Vec<&Arc<Topic>> = topics.collect();
-        let queries = topics.iter().flat_map(|topic| queries(topic)).collect();
-        let mut marks = self.broker.query_offsets(queries).await.into_iter();
-        let routes = self.broker.routes().table();
-        let rows = topics.into_iter().map(|topic| {
-            let ranges = topic.partitions.iter();
-            let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
-            let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
-            // Rates are computed from `written`, so it must not fall while a partition has no leader.
-            let (mut messages, mut bytes, mut written) = (0, 0, Some(0));
-            for result in marks.by_ref().take(replicas.len()) {
-                let Ok(OffsetQueryResult { marks, .. }) = result else {
-                    written = None;
-                    continue;
-                };
-                messages += marks.high_watermark - marks.log_start;
-                bytes += marks.size;
-                written = written.map(|written| written + marks.high_watermark);
-            }
-            let copies = replicas.iter().map(|range| range.all.len() as u64).max();
-            Value::object([
-                ("bytes", bytes.into()),
-                ("compact", describe(&topic.cleanup)),
-                ("database", topic.database_name.as_str().into()),
-                ("leaderless", count(|range| range.leader.is_none()).into()),
-                ("messages", messages.into()),
-                ("name", topic.name.as_str().into()),
-                ("namespace", topic.namespace_name.as_str().into()),
-                ("partitions", (replicas.len() as u64).into()),
-                ("replication", copies.into()),
-                ("retain", retain(topic)),
-                ("retain_bytes", retention(topic).1.into()),
-                ("under_replicated", count(RangeReplicas::is_under_replicated).into()),
-                ("written", written.into()),
-            ])
-        });
-        Ok(Value::Array(rows.collect()))
-    }
-
-    pub(super) async fn info_topic(&self, topic: &Arc<Topic>, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
-        let count = topic.partitions.len() as u32;
-        // Partitions without a leader are shown as far as they are known.
-        if let Err(error) = self.wait_for_leaders(topic, 0..count).await {
-            tracing::debug!(%error, "the information about a topic is incomplete");
-        }
-        let readers = self.readers_of(topic, &visible_namespaces(rights, topic)).await?;
-        let cluster = rights.state.members().nth(1).is_some();
-        let routes = self.broker.routes().table();
-        let marks = self.broker.query_offsets(queries(topic).collect()).await;
-        let mut each = Vec::with_capacity(topic.partitions.len());
-        for ((index, range), marks) in (0..).zip(&topic.partitions).zip(marks) {
-            let marks = match marks {
-                Ok(result) => Some(result.marks),
-                // The partition's leader does not answer; show the rest.
-                Err(AccessError::NotLeader) => None,
-                Err(error) => return Err(error.into()),
+/// Lists the topics of the selected database, of the selected namespace, or of the store.
+pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
+    let state = rights.state;
+    let topics = state.topics().filter(|topic| rights.is_selected(topic));
+    let topics = topics.filter(|topic| rights.access.may(Action::Describe, AccessTarget::Topic(topic)));
+    let topics: Vec<&Arc<Topic>> = topics.collect();
+    let queries = topics.iter().flat_map(|topic| queries(topic)).collect();
+    let mut marks = broker.queries.query_offsets(queries).await.into_iter();
+    let routes = broker.routes().table();
+    let rows = topics.into_iter().map(|topic| {
+        let ranges = topic.partitions.iter();
+        let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
+        let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
+        // Rates are computed from `written`, so it must not fall while a partition has no leader.
+        let (mut messages, mut bytes, mut written) = (0, 0, Some(0));
+        for result in marks.by_ref().take(replicas.len()) {
+            let Ok(OffsetQueryResult { marks, .. }) = result else {
+                written = None;
+                continue;
             };
-            let consumers = marks.zip(readers.as_ref()).map(|(marks, readers)| {
-                Value::object(readers.iter().map(|(reader, positions)| {
-                    let position = positions.get(&index).copied();
-                    let lag = marks.unread(position).into();
-                    (reader, Value::object([("lag", lag), ("position", position.into())]))
-                }))
-            });
-            let mut fields: Vec<(&str, Value)> = vec![
-                ("bytes", marks.map(|marks| marks.size).into()),
-                ("consumers", consumers.into()),
-                ("first", marks.map(|marks| marks.log_start + 1).into()),
-                ("last", marks.map(|marks| marks.high_watermark).into()),
-                ("partition", index.into()),
-            ];
-            if cluster {
-                let replicas = RangeReplicas::new(*range, rights.state, &routes);
-                let name = |node: &NodeId| Value::from(member_name(rights.state, *node));
-                let leader = replicas.leader.map(|node| Value::from(node.to_string()));
-                fields.extend([
-                    ("in_sync", Value::Array(replicas.in_sync.iter().map(name).collect())),
-                    ("leader", leader.unwrap_or(Value::Null)),
-                    ("leader_name", replicas.leader.as_ref().map(name).into()),
-                    ("range", range.0.into()),
-                    ("replicas", Value::Array(replicas.all.iter().map(name).collect())),
-                ]);
-            }
-            each.push(Value::object(fields));
+            messages += marks.high_watermark - marks.log_start;
+            bytes += marks.size;
+            written = written.map(|written| written + marks.high_watermark);
         }
-        let max_bytes = topic.max_bytes.unwrap_or(self.settings.max_message_bytes);
-        Ok(Value::object([
-            ("by", topic.by.as_deref().into()),
+        let copies = replicas.iter().map(|range| range.all.len() as u64).max();
+        Value::object([
+            ("bytes", bytes.into()),
             ("compact", describe(&topic.cleanup)),
-            ("each", Value::Array(each)),
-            ("max_bytes", max_bytes.into()),
+            ("database", topic.database_name.as_str().into()),
+            ("leaderless", count(|range| range.leader.is_none()).into()),
+            ("messages", messages.into()),
             ("name", topic.name.as_str().into()),
-            ("partitions", count.into()),
+            ("namespace", topic.namespace_name.as_str().into()),
+            ("partitions", (replicas.len() as u64).into()),
+            ("replication", copies.into()),
             ("retain", retain(topic)),
             ("retain_bytes", retention(topic).1.into()),
-        ]))
+            ("under_replicated", count(RangeReplicas::is_under_replicated).into()),
+            ("written", written.into()),
+        ])
+    });
+    Ok(Value::Array(rows.collect()))
+}
+
+/// `max_bytes`: the limit on the size of its messages.
+pub(super) async fn info_topic(
+    broker: &Broker,
+    topic: &Arc<Topic>,
+    max_bytes: usize,
+    rights: &Rights<'_>,
+) -> Result<Value, ErrorKind> {
+    let count = topic.partitions.len() as u32;
+    // Partitions without a leader are shown as far as they are known.
+    if let Err(error) = wait_for_leaders(broker, topic, 0..count).await {
+        tracing::debug!(%error, "the information about a topic is incomplete");
     }
+    let readers = readers_of(broker, topic, &visible_namespaces(rights, topic)).await?;
+    let cluster = rights.state.members().nth(1).is_some();
+    let routes = broker.routes().table();
+    let marks = broker.queries.query_offsets(queries(topic).collect()).await;
+    let mut each = Vec::with_capacity(topic.partitions.len());
+    for ((index, range), marks) in (0..).zip(&topic.partitions).zip(marks) {
+        let marks = match marks {
+            Ok(result) => Some(result.marks),
+            // The partition's leader does not answer; show the rest.
+            Err(AccessError::NotLeader) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let consumers = marks.zip(readers.as_ref()).map(|(marks, readers)| {
+            Value::object(readers.iter().map(|(reader, positions)| {
+                let position = positions.get(&index).copied();
+                let lag = marks.unread(position).into();
+                (reader, Value::object([("lag", lag), ("position", position.into())]))
+            }))
+        });
+        let mut fields: Vec<(&str, Value)> = vec![
+            ("bytes", marks.map(|marks| marks.size).into()),
+            ("consumers", consumers.into()),
+            ("first", marks.map(|marks| marks.log_start + 1).into()),
+            ("last", marks.map(|marks| marks.high_watermark).into()),
+            ("partition", index.into()),
+        ];
+        if cluster {
+            let replicas = RangeReplicas::new(*range, rights.state, &routes);
+            let name = |node: &NodeId| Value::from(member_name(rights.state, *node));
+            let leader = replicas.leader.map(|node| Value::from(node.to_string()));
+            fields.extend([
+                ("in_sync", Value::Array(replicas.in_sync.iter().map(name).collect())),
+                ("leader", leader.unwrap_or(Value::Null)),
+                ("leader_name", replicas.leader.as_ref().map(name).into()),
+                ("range", range.0.into()),
+                ("replicas", Value::Array(replicas.all.iter().map(name).collect())),
+            ]);
+        }
+        each.push(Value::object(fields));
+    }
+    Ok(Value::object([
+        ("by", topic.by.as_deref().into()),
+        ("compact", describe(&topic.cleanup)),
+        ("each", Value::Array(each)),
+        ("max_bytes", (max_bytes as u64).into()),
+        ("name", topic.name.as_str().into()),
+        ("partitions", count.into()),
+        ("retain", retain(topic)),
+        ("retain_bytes", retention(topic).1.into()),
+    ]))
 }
 
 /// Queries for the offsets and sizes of a topic's partitions.

@@ -38,7 +38,7 @@ impl ScriptRun<'_> {
                 session: &self.session,
             };
             if read.wait.is_none() {
-                return engine.read(&read, &rights, &mut self.answer).await;
+                return engine.reader.read(&read, &rights, &mut self.answer).await;
             }
             let topic = rights.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
@@ -49,8 +49,8 @@ impl ScriptRun<'_> {
             let ids = indexes.clone().map(|index| PartitionId { topic: topic.id, index });
             // Before the read, so that no append is missed.
             let mut routes = broker.routes().changed();
-            let mut subscription = broker.subscribe(&ids.collect::<Vec<_>>());
-            let outcome = engine.read(&read, &rights, &mut self.answer).await?;
+            let mut subscription = broker.local.subscribe(&ids.collect::<Vec<_>>());
+            let outcome = engine.reader.read(&read, &rights, &mut self.answer).await?;
             let left = until.saturating_duration_since(Instant::now());
             let next = match &outcome {
                 Outcome::Records { records, next, notes } if records.is_empty() && notes.is_empty() => next.clone(),
@@ -63,7 +63,7 @@ impl ScriptRun<'_> {
             let remote = indexes.map(|index| (topic.clone(), index, next[index as usize]));
             tokio::select! {
                 () = subscription.changed() => {}
-                () = broker.wait_for_remote_records(remote.collect(), left) => {}
+                () = broker.remote.wait_for_records(remote.collect(), left) => {}
                 _ = routes.changed() => {}
                 () = sleep_until(until) => {}
                 () = engine.stopping.cancelled() => {}

@@ -91,7 +91,7 @@ async fn reads_that_wait_hold_no_memory() {
         client.send(&format!("XREAD BLOCK 0 STREAMS {key} $")).await;
         waiting.push(client);
     }
-    until("all wait", || broker.waiting() == 40).await;
+    until("all wait", || broker.local.waiting() == 40).await;
     let mut one = Client::new(&server).await;
     one.ask(&format!("XREAD STREAMS {key} $"), "*-1").await;
     assert!(!server.port.shared.answers.is_contended());

@@ -184,12 +184,12 @@ async fn a_sleeping_fetch_wakes_for_what_any_member_takes() {
         client
             .send(VERSION, &fetch(&topic, &offsets).with_max_wait_ms(600_000))
             .await;
-        let waiting = || [2, 3].iter().all(|id| trio.get(*id).broker.waiting() > 0);
+        let waiting = || [2, 3].iter().all(|id| trio.get(*id).broker.local.waiting() > 0);
         until("both leaders are waited at", waiting).await;
         trio.append(&topic, index, &[1]).await;
         let answer = client.receive::<FetchRequest>(VERSION).await;
         assert_eq!(bytes(&answer), BTreeMap::from([(index, one)]));
-        let none = || [2, 3].iter().all(|id| trio.get(*id).broker.waiting() == 0);
+        let none = || [2, 3].iter().all(|id| trio.get(*id).broker.local.waiting() == 0);
         until("the others are waited at no longer", none).await;
         *offsets.entry(index).or_insert(0) += 1;
     }
@@ -224,7 +224,7 @@ async fn a_fetch_returns_at_once_if_a_leader_has_enough() {
     let index = trio.partition_of(&topic, 2);
     // The waiting fetch learns of the batch, and the next round reads it.
     client.send(VERSION, &request).await;
-    until("it is waited for", || trio.get(2).broker.waiting() > 0).await;
+    until("it is waited for", || trio.get(2).broker.local.waiting() > 0).await;
     for _ in 0..5 {
         trio.append(&topic, index, &[1; 10]).await;
     }
@@ -283,7 +283,7 @@ async fn the_partitions_of_a_leader_that_dies_are_refused_and_the_others_are_not
     client
         .send(VERSION, &fetch(&topic, &BTreeMap::new()).with_max_wait_ms(2_000))
         .await;
-    until("it is waited for", || trio.get(3).broker.waiting() > 0).await;
+    until("it is waited for", || trio.get(3).broker.local.waiting() > 0).await;
     trio.kill(3).await;
     let first = client.receive::<FetchRequest>(VERSION).await;
     // The leader may have reported that it has nothing before it died.
@@ -325,7 +325,7 @@ async fn a_fetch_without_response_memory_wakes_for_remote_records() {
         .with_max_wait_ms(600_000)
         .with_min_bytes(2 * one as i32);
     client.send(VERSION, &request).await;
-    until("the leader is waited at", || trio.get(2).broker.waiting() > 0).await;
+    until("the leader is waited at", || trio.get(2).broker.local.waiting() > 0).await;
     trio.append(&topic, index, &[1]).await;
     let answer = client.receive::<FetchRequest>(VERSION).await;
     assert_eq!(bytes(&answer), BTreeMap::from([(index, 2 * one)]));

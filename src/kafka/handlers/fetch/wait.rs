@@ -87,7 +87,7 @@ impl RemoteLeader {
     async fn request_now(mut self, call: &KafkaCall, mut fetch_request: RemoteFetchRequest) -> Self {
         // At most twice: if there is no memory for the response, a small one is requested.
         loop {
-            let responses = call.shared.broker.fetch_remote(self.node, fetch_request.clone());
+            let responses = call.shared.broker.remote.fetch(self.node, fetch_request.clone());
             match timeout(FIRST_RESPONSE_TIMEOUT, responses).await {
                 Ok(Ok(responses)) => self.responses = Some(responses),
                 lost => {
@@ -211,7 +211,7 @@ async fn round(
     };
 
     let may_wait = Instant::now() < bounds.deadline;
-    let mut subscription = may_wait.then(|| call.broker().subscribe(&topics.partitions(wants, here)));
+    let mut subscription = may_wait.then(|| call.broker().local.subscribe(&topics.partitions(wants, here)));
     let mut local = topics.read(call, wants, &own_share, here).await;
     let missing = bounds.min_bytes.saturating_sub(local.available);
     let wait = match local.failed || missing == 0 {

@@ -44,10 +44,10 @@ async fn every_member_reports_the_ends_of_earlier_epochs() {
     for (leader, records) in [(1, 3), (2, 0), (3, 4), (1, 2), (2, 0)] {
         cluster.lead(range, leader).await;
         let broker = &cluster.many.member(leader).broker;
-        let current = broker.leadership(range).unwrap().borrow().term as i32;
+        let current = broker.ranges.leadership(range).unwrap().borrow().term as i32;
         if records > 0 {
             let batch = to(topic, 0, batch_at(&vec![1; records]));
-            let appended = broker.append(vec![batch]).await.await.remove(0).unwrap();
+            let appended = broker.appender.append(vec![batch]).await.await.remove(0).unwrap();
             assert_eq!(appended.base_offset, log_end);
             written.push((current, log_end));
             log_end += records as i64;

@@ -1,6 +1,7 @@
 //! Declarations of compacted topics, and the keys of their messages.
 
 use super::Store;
+use crate::exec::leader_retry::wait_for_leaders;
 use cluster::catalog::{CatalogCommand, CleanupPolicy, TopicChange};
 use record::RecordReader;
 
@@ -36,6 +37,7 @@ async fn retention_without_effect_is_not_shown_and_not_revived() {
     let (topic, changes) = (store.topic("t").id, vec![TopicChange::RetainMs(Some(1))]);
     store
         .broker
+        .declarations
         .declare(CatalogCommand::AlterTopic { topic, changes })
         .await
         .unwrap();
@@ -107,15 +109,14 @@ async fn a_tombstone_gets_the_key_and_the_partition_of_its_message() {
         let script = format!("CREATE orders = {{ customer: {key} }}; PRODUCE INTO orders {{ key: {key} }}");
         store.text(&script).await;
     }
-    store
-        .engine
-        .wait_for_leaders(&store.topic("orders"), 0..3)
+    wait_for_leaders(&store.broker, &store.topic("orders"), 0..3)
         .await
         .unwrap();
     let mut stored = Vec::new();
     for index in 0..3 {
         let run = store
             .broker
+            .queries
             .read_batches(&store.topic("orders"), index, 0, 1 << 20)
             .await;
         for (_, batch) in run.unwrap().batches {

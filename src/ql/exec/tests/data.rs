@@ -98,7 +98,7 @@ async fn a_kafka_consumer_gets_plain_json_without_a_key() {
     let store = Store::with_topic().await;
     store.text("CREATE orders = { customer: 'c-42', total: 19.99 };").await;
     let topic = store.topic("orders");
-    let (_, slice) = store.broker.read(&topic, 0, 0, 1 << 20, true).unwrap();
+    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20, true).unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut reader = record::RecordReader::new(&stored, 1 << 20).unwrap();
     assert_eq!(reader.header().timestamp_type(), record::TimestampType::LogAppendTime);
@@ -306,7 +306,11 @@ async fn an_insert_is_split_into_batches_within_the_limit() {
         assert!(line.starts_with(&expected), "{}", &line[..100]);
     }
     assert_eq!(created.lines().count(), 10);
-    let (_, slice) = store.broker.read(&store.topic("plain"), 0, 0, 1 << 20, true).unwrap();
+    let (_, slice) = store
+        .broker
+        .local
+        .read(&store.topic("plain"), 0, 0, 1 << 20, true)
+        .unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut counts = Vec::new();
     let mut rest = &stored[..];
@@ -341,7 +345,7 @@ async fn an_insert_waits_for_a_partition_without_a_leader() {
     assert!(topic.partitions.iter().any(|range| *range != stopped), "{topic:?}");
     store.host.stop(stopped).await.unwrap();
     let held = |index: u32| {
-        let marks = store.broker.marks(&topic, index);
+        let marks = store.broker.local.marks(&topic, index);
         marks.is_ok_and(|marks| marks.high_watermark > 0)
     };
     let rows: Vec<String> = (0..20).map(|n| format!("('c-{n}')")).collect();

@@ -25,7 +25,7 @@ fn join() -> JoinRequest {
 
 /// Adds a member that is assigned [`SHARE`].
 pub(super) async fn settle(store: &Store, address: &GroupAddress) -> MemberClaim {
-    let groups = &store.engine.groups;
+    let groups = &store.engine.groups.coordinator;
     let joined = groups.join(address, join()).await;
     let claim = MemberClaim {
         member_id: joined.member_id.clone(),
@@ -49,7 +49,7 @@ async fn info_shows_a_groups_members_and_positions() {
     // This partition has no commit.
     store.produce("orders", 1, values("v", 1, Compression::None)).await;
     let topic = store.topic("orders");
-    let groups = &store.engine.groups;
+    let groups = &store.engine.groups.coordinator;
     let address = GroupAddress {
         group: Arc::from("billing"),
         scope: None,
@@ -107,7 +107,7 @@ async fn topics_that_a_group_names_without_their_database_are_shown() {
         )],
         ..join()
     };
-    store.engine.groups.join(&address, request).await;
+    store.engine.groups.coordinator.join(&address, request).await;
     let reported = store.text("INFO FOR GROUP 'kafka:billing'").await;
     let topics = "topics: [{ database: 'orders', each: [{ lag: 0, partition: 0 }], name: 'plain', namespace: 'shop' }]";
     assert!(reported.contains(topics), "{reported}");
@@ -130,7 +130,7 @@ async fn a_group_that_waits_for_a_missing_topic_is_shown() {
         )],
         ..join()
     };
-    store.engine.groups.join(&address, request).await;
+    store.engine.groups.coordinator.join(&address, request).await;
     let answer = store.text("INFO FOR GROUP 'kafka:early'").await;
     assert!(
         answer.contains("id: 'm-1'") && answer.contains("topics: []"),
@@ -184,9 +184,20 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
         metadata: String::new(),
         has_short_name: false,
     }];
-    store.engine.groups.commit(&address, &claim, commits).await.unwrap();
+    store
+        .engine
+        .groups
+        .coordinator
+        .commit(&address, &claim, commits)
+        .await
+        .unwrap();
     let position = async |store: &Store| {
-        let positions = store.broker.positions(topic.namespace, "kafka:live").await.unwrap();
+        let positions = store
+            .broker
+            .positions
+            .of_reader(topic.namespace, "kafka:live")
+            .await
+            .unwrap();
         let in_topic = positions.into_iter().find(|(id, _)| id.topic == topic.id);
         in_topic.unwrap().1.offset
     };

@@ -63,7 +63,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
             ..Position::default()
         };
         let change = vec![PositionChange::Set(id, position)];
-        let changed = store.broker.change_positions(topic.namespace, reader, change);
+        let changed = store.broker.positions.change(topic.namespace, reader, change);
         changed.await.unwrap();
     }
     let listed = store.text("INFO FOR GROUPS").await;
@@ -134,7 +134,7 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
         index: 0,
     };
     let change = vec![PositionChange::Set(id, Position::default())];
-    let changed = store.broker.change_positions(topic.namespace, "kafka:billing", change);
+    let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
     changed.await.unwrap();
     store.define("ada", "", "viewer").await;
     store.as_user("root", "GRANT read ON shop.orders.plain TO ada").await;

@@ -67,7 +67,8 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
     let change = vec![PositionChange::Set(id, committed)];
     store
         .broker
-        .change_positions(topic.namespace, "kafka:billing", change)
+        .positions
+        .change(topic.namespace, "kafka:billing", change)
         .await
         .unwrap();
     assert!(
@@ -77,7 +78,12 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
     );
     let read = store.text("READ FROM orders FOR CONSUMER 'kafka:billing'").await;
     assert_eq!((read.lines().count(), read.starts_with("1:3: ")), (1, true), "{read}");
-    let positions = store.broker.positions(topic.namespace, "kafka:billing").await.unwrap();
+    let positions = store
+        .broker
+        .positions
+        .of_reader(topic.namespace, "kafka:billing")
+        .await
+        .unwrap();
     assert_eq!(
         positions.iter().map(|(id, p)| (id.index, p.offset)).collect::<Vec<_>>(),
         [(1, 3)]
@@ -106,7 +112,7 @@ async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
     };
     let id = |name: &str| store.broker.catalog().view().namespace(name).unwrap().id;
     let commit = async |namespace: &str, reader: &str, offset| {
-        let changed = store.broker.change_positions(id(namespace), reader, at(offset)).await;
+        let changed = store.broker.positions.change(id(namespace), reader, at(offset)).await;
         changed.unwrap();
     };
     commit("other", "kafka:billing", 2).await;
@@ -120,11 +126,29 @@ async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
 
     let read = store.text("READ FROM plain FOR CONSUMER 'kafka:billing'").await;
     assert_eq!(read, "3: { appended: T, position: 3, value: { n: 3 } }\n");
-    let moved = store.broker.positions(id("other"), "kafka:billing").await.unwrap();
+    let moved = store
+        .broker
+        .positions
+        .of_reader(id("other"), "kafka:billing")
+        .await
+        .unwrap();
     assert_eq!(moved[0].1.offset, 3);
-    assert_eq!(store.broker.positions(id("shop"), "kafka:billing").await.unwrap(), []);
+    assert_eq!(
+        store
+            .broker
+            .positions
+            .of_reader(id("shop"), "kafka:billing")
+            .await
+            .unwrap(),
+        []
+    );
     store.text("READ FROM plain FOR CONSUMER 'kafka:reports' LIMIT 1").await;
-    let moved = store.broker.positions(id("shop"), "kafka:reports").await.unwrap();
+    let moved = store
+        .broker
+        .positions
+        .of_reader(id("shop"), "kafka:reports")
+        .await
+        .unwrap();
     assert_eq!(moved[0].1.offset, 2);
 
     // A user of the topic's namespace does not see groups of other namespaces.
@@ -139,7 +163,12 @@ async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
         reported.contains("reports") && !reported.contains("audit"),
         "{reported}"
     );
-    let untouched = store.broker.positions(id("third"), "kafka:audit").await.unwrap();
+    let untouched = store
+        .broker
+        .positions
+        .of_reader(id("third"), "kafka:audit")
+        .await
+        .unwrap();
     assert_eq!(untouched[0].1.offset, 0);
 
     // The right to write there is not enough either.
@@ -221,7 +250,7 @@ async fn removed_messages_are_reported_once() {
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4), (5)").await;
     store.text("READ FROM plain FOR CONSUMER 'c' LIMIT 1").await;
     let topic = store.topic("plain");
-    store.broker.delete_records(&topic, 0, Some(3)).await.unwrap();
+    store.broker.deleter.delete_records(&topic, 0, Some(3)).await.unwrap();
     let lapsed = Note::Lapsed {
         consumer: "c".to_owned(),
         partition: 0,
@@ -240,7 +269,7 @@ async fn removed_messages_are_reported_once() {
     );
     // Reported even if no message is left, but not to new readers.
     store.text("CREATE plain = {}").await;
-    store.broker.delete_records(&topic, 0, None).await.unwrap();
+    store.broker.deleter.delete_records(&topic, 0, None).await.unwrap();
     let text = "-- lapsed: retention removed 1 messages of partition 0 before c read them\n";
     assert_eq!(store.text("READ FROM plain FOR CONSUMER 'c'").await, text);
     assert_eq!(store.text("READ FROM plain FOR CONSUMER 'c'").await, "");
@@ -278,7 +307,8 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
     let change = vec![PositionChange::Set(id, position)];
     store
         .broker
-        .change_positions(topic.namespace, "c", change)
+        .positions
+        .change(topic.namespace, "c", change)
         .await
         .unwrap();
     let read = "READ FROM plain FOR CONSUMER 'c'";
@@ -301,7 +331,7 @@ async fn lag_counts_what_can_still_be_read_in_every_partition() {
     store
         .text("READ FROM orders PARTITION 0 LIMIT 1 FOR CONSUMER 'c'")
         .await;
-    store.broker.delete_records(&topic, 0, Some(3)).await.unwrap();
+    store.broker.deleter.delete_records(&topic, 0, Some(3)).await.unwrap();
     let reported = info(&store, "orders").await;
     assert!(
         reported.contains("c: { lag: 2, position: 1 }"),

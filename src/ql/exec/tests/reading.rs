@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::ErrorKind;
-use crate::exec::{MAX_SEARCHES, MAX_WAITING_PARTITIONS, Note};
+use crate::exec::scan::MAX_SEARCHES;
+use crate::exec::{MAX_WAITING_PARTITIONS, Note};
 use std::time::Duration;
 
 /// A batch of records with these keys and values.
@@ -161,7 +162,7 @@ async fn an_unfinished_search_tells_where_to_continue() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_without_time_still_reads_a_batch() {
     let mut store = Store::with_topic().await;
-    Arc::get_mut(&mut store.engine).unwrap().search_time = Duration::ZERO;
+    Arc::get_mut(&mut store.engine).unwrap().reader.scanner.search_time = Duration::ZERO;
     for prefix in ["a", "b", "c"] {
         store.produce("orders", 0, values(prefix, 5, Compression::Lz4)).await;
     }
@@ -182,7 +183,14 @@ async fn a_search_without_time_still_reads_a_batch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_searches_take_turns() {
     let store = with_sixty_messages().await;
-    let turns = store.engine.searches.acquire_many(MAX_SEARCHES as u32).await.unwrap();
+    let turns = store
+        .engine
+        .reader
+        .scanner
+        .searches
+        .acquire_many(MAX_SEARCHES as u32)
+        .await
+        .unwrap();
     let search = store.read("WHERE value CONTAINS '11-'");
     tokio::pin!(search);
     let early = tokio::time::timeout(Duration::from_millis(100), &mut search).await;

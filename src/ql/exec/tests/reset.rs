@@ -21,14 +21,19 @@ async fn commit(store: &Store, positions: &[(u32, i64)]) {
         PositionChange::Set(id, position)
     };
     let changes = positions.iter().map(change).collect();
-    let changed = store.broker.change_positions(topic.namespace, "kafka:billing", changes);
+    let changed = store.broker.positions.change(topic.namespace, "kafka:billing", changes);
     changed.await.unwrap();
 }
 
 /// The positions of the group in `orders`, by partition.
 async fn positions(store: &Store) -> Vec<i64> {
     let namespace = store.topic("orders").namespace;
-    let positions = store.broker.positions(namespace, "kafka:billing").await.unwrap();
+    let positions = store
+        .broker
+        .positions
+        .of_reader(namespace, "kafka:billing")
+        .await
+        .unwrap();
     positions.iter().map(|(_, position)| position.offset).collect()
 }
 
@@ -63,7 +68,7 @@ async fn a_group_is_reset_to_each_kind_of_position() {
     }
     // Consumers can't begin with a message that is deleted.
     let topic = store.topic("orders");
-    store.broker.delete_records(&topic, 0, Some(3)).await.unwrap();
+    store.broker.deleter.delete_records(&topic, 0, Some(3)).await.unwrap();
     let kept = store
         .text("RESET GROUP 'billing' ON orders PARTITION 0 TO EARLIEST")
         .await;

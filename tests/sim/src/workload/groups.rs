@@ -35,7 +35,7 @@ pub async fn run(clients: Clients, group: u32) {
             let reader = name.clone();
             let committed = endpoints.ask(endpoints.some(), move |life| async move {
                 let broker = life.node().broker.clone();
-                broker.change_positions(namespace, &reader, vec![change]).await
+                broker.positions.change(namespace, &reader, vec![change]).await
             });
             match committed.await {
                 Ok(Ok(())) => {
@@ -63,7 +63,7 @@ pub async fn run(clients: Clients, group: u32) {
         let reader = name.clone();
         let read = endpoints.ask(endpoints.some(), move |life| async move {
             let broker = life.node().broker.clone();
-            broker.positions(namespace, &reader).await
+            broker.positions.of_reader(namespace, &reader).await
         });
         if let Ok(Ok(rows)) = read.await {
             let row = rows.iter().find(|(id, _)| *id == partition);

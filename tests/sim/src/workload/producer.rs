@@ -21,9 +21,10 @@ struct Batch {
 /// Asks the node that `node` returns until it gets an id.
 pub async fn producer_id(clients: &Clients, node: impl Fn() -> usize) -> i64 {
     loop {
-        let got = clients
-            .endpoints
-            .ask(node(), |life| async move { life.node().broker.producer_id().await });
+        let got = clients.endpoints.ask(
+            node(),
+            |life| async move { life.node().broker.producer_ids.issue().await },
+        );
         match got.await {
             Ok(Ok(id)) => return id,
             _ => clients.endpoints.pause(100).await,
@@ -148,7 +149,7 @@ impl Sends {
             let broker = life.node().broker.clone();
             let mut answers = Vec::new();
             for batch in batches {
-                answers.push(broker.append(vec![batch]).await);
+                answers.push(broker.appender.append(vec![batch]).await);
             }
             futures::future::join_all(answers).await
         });

@@ -28,7 +28,7 @@ pub async fn run(clients: Clients, partition: u32) {
         };
         let run = endpoints.ask(node, move |life| async move {
             let broker = life.node().broker.clone();
-            broker.read_batches(&topic, partition, from, BYTES).await
+            broker.queries.read_batches(&topic, partition, from, BYTES).await
         });
         match run.await {
             Ok(Ok(run)) => {

@@ -40,7 +40,7 @@ pub async fn run(clients: Clients) {
             let batch = batch.clone();
             let answer = endpoints.ask(endpoints.some(), |life| async move {
                 let broker = life.node().broker.clone();
-                broker.append(vec![batch]).await.await.remove(0)
+                broker.appender.append(vec![batch]).await.await.remove(0)
             });
             match answer.await {
                 Ok(Ok(stored)) if stored.base_offset == next => next = end,

@@ -20,7 +20,7 @@ pub async fn run(clients: Clients) {
         let topic = clients.topic.clone();
         let deleted = endpoints.ask(endpoints.some(), move |life| async move {
             let broker = life.node().broker.clone();
-            broker.delete_records(&topic, partition, Some(to)).await
+            broker.deleter.delete_records(&topic, partition, Some(to)).await
         });
         if let Ok(Ok(start)) = deleted.await {
             endpoints

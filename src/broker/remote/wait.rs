@@ -1,6 +1,6 @@
-//! Waits for records in partitions that other members lead. [`Broker::subscribe`] does the same for those led here.
+//! Waits for records in partitions that other members lead. `LocalReader::subscribe` does the same for those led here.
 
-use super::{Broker, FetchFrom, RemoteFetchPart, RemoteFetchRequest};
+use super::{FetchFrom, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
 use cluster::catalog::Topic;
 use cluster::ids::{NodeId, PartitionId};
 use futures::future::{BoxFuture, FutureExt, select_all};
@@ -14,13 +14,13 @@ const REQUEST_WAIT: Duration = Duration::from_secs(30);
 /// Delay before the next request to an unreachable leader, unless the leader changes.
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(200);
 
-impl Broker {
+impl RemoteReader {
     /// Resolves when one of these partitions may have records from its offset on, and after `wait`. Each leader gets
     /// one request. Partitions led here don't count: without others, this never resolves.
-    pub async fn wait_for_remote_records(&self, partitions: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
+    pub async fn wait_for_records(&self, partitions: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
         let mut leaders: BTreeMap<NodeId, Vec<(PartitionId, FetchFrom)>> = BTreeMap::new();
         for (topic, index, offset) in partitions {
-            if let Some(node) = self.remote_leader(&topic, index) {
+            if let Some(node) = self.ranges.remote_leader(&topic, index) {
                 let from = FetchFrom {
                     offset,
                     max_bytes: 1,
@@ -52,7 +52,7 @@ impl Broker {
             first_whole: false,
             parts,
         };
-        match self.fetch_remote(node, requested).await {
+        match self.fetch(node, requested).await {
             Ok(mut fetch) => loop {
                 match fetch.next().await {
                     Ok(Some(RemoteFetchPart::Pass(answers))) if answers.iter().any(Result::is_err) => break,

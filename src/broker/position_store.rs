@@ -2,8 +2,9 @@
 
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::{GroupMetadata, Positions, Reader};
-use super::{Broker, Position, PositionChange, PositionError, StoredPosition};
-use cluster::catalog::Topic;
+use super::ranges::Ranges;
+use super::{BrokerParts, Position, PositionChange, PositionError, RemoteReader, StoredPosition};
+use cluster::catalog::{Catalog, Topic};
 use cluster::ids::{NamespaceId, PartitionId, RangeId, TopicId};
 use cluster::machine::Payload;
 use cluster::peer::proto::{PositionQuery, PositionRow};
@@ -11,11 +12,31 @@ use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-impl Broker {
+/// Reads and changes the positions of readers and consumer groups.
+pub struct PositionStore {
+    catalog: Catalog,
+    ranges: Arc<Ranges>,
+    remote: RemoteReader,
+    /// See [`BrokerConfig::max_position_bytes`](super::BrokerConfig::max_position_bytes).
+    max_bytes: u64,
+}
+
+impl PositionStore {
+    pub(super) fn new(parts: &BrokerParts, ranges: Arc<Ranges>, remote: RemoteReader) -> Self {
+        let (catalog, max_bytes) = (parts.catalog.clone(), parts.config.max_position_bytes);
+        Self {
+            catalog,
+            ranges,
+            remote,
+            max_bytes,
+        }
+    }
+
     /// Changes a reader's positions with one entry in the log of the namespace's coordinator range. All changes apply
     /// or none. Conditions are checked against the state before. Positions in dropped topics are ignored.
-    pub async fn change_positions(
+    pub async fn change(
         &self,
         namespace: NamespaceId,
         reader: &str,
@@ -25,13 +46,16 @@ impl Broker {
             return Ok(());
         }
         let range = self.coordinator_range(namespace)?;
-        let answer = self.propose(range, &self.command(namespace, reader, changes)).await?;
+        let answer = self
+            .ranges
+            .propose(range, &self.command(namespace, reader, changes))
+            .await?;
         changed(&answer)
     }
 
-    /// Like [`Self::change_positions`], but only while this node leads the coordinator range in `term`. For callers
+    /// Like [`Self::change`], but only while this node leads the coordinator range in `term`. For callers
     /// whose decision depends on state of that term.
-    pub async fn change_positions_in(
+    pub async fn change_in(
         &self,
         term: u64,
         namespace: NamespaceId,
@@ -56,12 +80,12 @@ impl Broker {
             namespace,
             reader: reader.to_owned(),
             changes,
-            max_bytes: self.config.max_position_bytes,
+            max_bytes: self.max_bytes,
         }
     }
 
     /// All positions of one reader.
-    pub async fn positions(
+    pub async fn of_reader(
         &self,
         namespace: NamespaceId,
         reader: &str,
@@ -121,9 +145,23 @@ impl Broker {
         self.read_namespace(namespace, list).await
     }
 
+    /// Readers of a namespace that were last active ([`Reader::active_ms`]) before `before_ms`. Empty if this node does
+    /// not hold the namespace's coordinator range.
+    pub fn readers_before(&self, namespace: NamespaceId, before_ms: i64) -> Vec<String> {
+        let held = self
+            .coordinator_range(namespace)
+            .ok()
+            .and_then(|id| self.ranges.get(id));
+        held.map_or_else(Vec::new, |held| {
+            let positions = held.view.positions.lock();
+            let old = positions.readers(namespace).filter(|(_, r)| r.active_ms() < before_ms);
+            old.map(|(name, _)| name.clone()).collect()
+        })
+    }
+
     /// The readers in all coordinator ranges that this node leads.
     pub fn led_readers(&self) -> BTreeSet<(NamespaceId, String)> {
-        let led = self.ranges.led().into_iter();
+        let led = self.ranges.led_here().into_iter();
         led.flat_map(|(_, held)| held.view.positions.lock().all()).collect()
     }
 
@@ -141,7 +179,7 @@ impl Broker {
     }
 
     /// All readers' positions in one topic: (reader, partition, position).
-    pub async fn positions_in(&self, topic: &Topic) -> Result<Vec<(String, u32, Position)>, PositionError> {
+    pub async fn in_topic(&self, topic: &Topic) -> Result<Vec<(String, u32, Position)>, PositionError> {
         let query = PositionQuery {
             topic: Some(topic.id.0),
             ..self.query(topic.namespace)?
@@ -158,7 +196,7 @@ impl Broker {
     ///
     /// A reader belongs to the topic's namespace. The exception is Kafka groups: they belong to the namespace of their
     /// user, or to the one that resolves their unqualified topic names, and may read topics of other namespaces.
-    pub async fn stored_positions(
+    pub async fn in_namespaces(
         &self,
         namespaces: &BTreeSet<NamespaceId>,
         topic: TopicId,
@@ -168,7 +206,7 @@ impl Broker {
             let rows = namespaces.iter().filter_map(|id| view.namespace_by_id(*id));
             rows.map(|row| row.coordinator).collect()
         };
-        let requested = coordinator_ranges.into_iter().map(|range| {
+        let lists = coordinator_ranges.into_iter().map(|range| {
             self.list_positions(PositionQuery {
                 range: range.0,
                 topic: Some(topic.0),
@@ -176,7 +214,7 @@ impl Broker {
             })
         });
         let (mut all, mut missed) = (Vec::new(), None);
-        for kept in join_all(requested).await {
+        for kept in join_all(lists).await {
             match kept {
                 Ok(kept) => {
                     let kept = kept.into_iter().map(stored);
@@ -188,7 +226,7 @@ impl Broker {
         (all, missed)
     }
 
-    pub(super) fn coordinator_range(&self, namespace: NamespaceId) -> Result<RangeId, PositionError> {
+    fn coordinator_range(&self, namespace: NamespaceId) -> Result<RangeId, PositionError> {
         match self.catalog.view().namespace_by_id(namespace) {
             Some(row) => Ok(row.coordinator),
             None => Err(PositionError::NoNamespace),
@@ -207,14 +245,14 @@ impl Broker {
     /// Runs a query on the leader of the coordinator range. The result contains everything acknowledged before this
     /// call. Waits briefly if there is no leader.
     async fn list_positions(&self, query: PositionQuery) -> Result<Vec<PositionRow>, PositionError> {
-        match self.led(RangeId(query.range)).await? {
-            None => self.list_positions_local(&query).await,
-            Some(node) => self.list_positions_remote(node, query).await,
+        match self.ranges.led(RangeId(query.range)).await? {
+            None => self.list_local(&query).await,
+            Some(node) => self.remote.list_positions(node, query).await,
         }
     }
 
     /// Runs a query on a coordinator range that this node leads.
-    pub(super) async fn list_positions_local(&self, query: &PositionQuery) -> Result<Vec<PositionRow>, PositionError> {
+    pub(super) async fn list_local(&self, query: &PositionQuery) -> Result<Vec<PositionRow>, PositionError> {
         self.read_led(RangeId(query.range), |positions| select(positions, query))
             .await
     }
@@ -226,7 +264,7 @@ impl Broker {
         read: impl FnOnce(&Positions) -> T,
     ) -> Result<T, PositionError> {
         let range = self.coordinator_range(namespace)?;
-        self.wait_for_local_lead(range).await?;
+        self.ranges.wait_for_local_lead(range).await?;
         self.read_led(range, read).await
     }
 

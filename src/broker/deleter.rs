@@ -1,0 +1,71 @@
+//! Deletes records and topics on a client's request.
+
+use super::declare::Declarations;
+use super::queries::Queries;
+use super::ranges::Ranges;
+use super::{AccessError, DeleteError, OffsetQuery};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply, Requester, Topic};
+use cluster::ids::{PartitionId, RangeId};
+use partition_log::Offset;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Deletes records and topics, whichever members lead them.
+pub struct Deleter {
+    pub(super) catalog: Catalog,
+    pub(super) ranges: Arc<Ranges>,
+    pub(super) queries: Queries,
+    pub(super) declarations: Arc<Declarations>,
+}
+
+impl Deleter {
+    /// Raises the log start to `to` (`None`: the high watermark) and returns the new log start. Above the high
+    /// watermark: `ReadError::OutOfRange`.
+    pub async fn delete_records(
+        &self,
+        topic: &Arc<Topic>,
+        index: u32,
+        to: Option<Offset>,
+    ) -> Result<Offset, DeleteError> {
+        let marks = self.queries.query_offset(topic, index, OffsetQuery::Marks).await?.marks;
+        let to = to.unwrap_or(marks.high_watermark);
+        if to < 0 || to > marks.high_watermark {
+            return Err(marks.out_of_range(to).into());
+        }
+        let range = topic.partitions.get(index as usize).ok_or(AccessError::NotLeader)?;
+        let partition = PartitionId { topic: topic.id, index };
+        let log_starts = self.ranges.trim(*range, vec![(partition, to)]).await?;
+        match log_starts.first() {
+            Some(Some(log_start)) => Ok(*log_start),
+            _ => Err(DeleteError::Access(AccessError::NotLeader)),
+        }
+    }
+
+    /// Drops a topic: first the catalog row, then its data and positions in each range. If a range can't be reached,
+    /// its leader removes them later, also after a crash. Answers once no live member knows the topic any more.
+    ///
+    /// `by`: the drop is refused if this user's rights have changed. `None`: no rights are checked.
+    pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
+        let coordinator_range = self
+            .catalog
+            .view()
+            .namespace_by_id(topic.namespace)
+            .map(|n| n.coordinator);
+        let command = CatalogCommand::DropTopic { topic: topic.id };
+        // Use the final row: the caller's may be outdated and have fewer partitions.
+        let (reply, declared) = self.declarations.declare_local(command.on_behalf_of(by)).await?;
+        let last = match reply {
+            CatalogReply::Topic(last) => last,
+            _ => topic,
+        };
+        let ranges: BTreeSet<RangeId> = last.partitions.iter().copied().chain(coordinator_range).collect();
+        let drops = ranges
+            .into_iter()
+            .map(|range| self.ranges.drop_in_range(range, last.id));
+        tokio::join!(
+            futures::future::join_all(drops),
+            self.declarations.wait_for_members(declared)
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! Reads from any partition: each query is tried here first, and then sent to the member that leads its partition.
+
+use super::{
+    AccessError, BatchQuery, BatchRun, LocalReader, OffsetQuery, OffsetQueryResult, PartitionQuery, RemoteReader,
+};
+use cluster::catalog::Topic;
+use partition_log::Offset;
+use std::sync::Arc;
+
+/// Reads offsets and batches, whichever member leads their partitions. Cheap to clone.
+#[derive(Clone)]
+pub struct Queries {
+    pub(super) local: Arc<LocalReader>,
+    pub(super) remote: RemoteReader,
+}
+
+impl Queries {
+    /// Runs queries on the leaders of their partitions, and returns the results in order. Queries for the same remote
+    /// leader share a request. Never waits for an election: a partition without a leader gives
+    /// [`AccessError::NotLeader`].
+    pub async fn query_offsets(&self, queries: Vec<PartitionQuery>) -> Vec<Result<OffsetQueryResult, AccessError>> {
+        let slow = queries
+            .iter()
+            .any(|partition| partition.query.is_slow() && self.local.leads(&partition.topic, partition.index));
+        let answers = match slow {
+            false => queries
+                .iter()
+                .map(|partition| self.local.query_offset(partition))
+                .collect(),
+            true => {
+                let (local, all) = (self.local.clone(), queries.clone());
+                let read = move || all.iter().map(|partition| local.query_offset(partition)).collect();
+                match cluster::threads::blocking(read).await {
+                    Ok(answers) => answers,
+                    // The task panicked; the panic hook has logged it.
+                    Err(_) => return queries.iter().map(|_| Err(AccessError::NotLeader)).collect(),
+                }
+            }
+        };
+        self.remote.query_offsets(&queries, answers).await
+    }
+
+    /// [`Self::query_offsets`] for one partition.
+    pub async fn query_offset(
+        &self,
+        topic: &Arc<Topic>,
+        index: u32,
+        query: OffsetQuery,
+    ) -> Result<OffsetQueryResult, AccessError> {
+        let topic = topic.clone();
+        let mut answers = self.query_offsets(vec![PartitionQuery { topic, index, query }]).await;
+        answers.pop().unwrap_or(Err(AccessError::NotLeader))
+    }
+
+    /// Runs reads on the leaders of their partitions, with one request to each of them. Returns the results in order.
+    /// Once a leader has read more bytes than all its reads ask for, the rest of them returns no batches, though there
+    /// are some.
+    pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
+        let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
+        let answers = cluster::threads::blocking(move || local.read_batch_runs(all)).await;
+        // If the task panicked, the panic hook has logged it.
+        let answers = answers.unwrap_or_else(|_| queries.iter().map(|_| Err(AccessError::NotLeader)).collect());
+        self.remote.read_batch_runs(&queries, answers).await
+    }
+
+    /// [`Self::read_batch_runs`] for the batches of one partition from `offset` on.
+    pub async fn read_batches(
+        &self,
+        topic: &Arc<Topic>,
+        index: u32,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<BatchRun, AccessError> {
+        let query = BatchQuery {
+            topic: topic.clone(),
+            index,
+            offset,
+            max_bytes,
+            backwards: false,
+        };
+        let run = self.read_batch_runs(vec![query]).await.pop();
+        run.unwrap_or(Err(AccessError::NotLeader))
+    }
+}
