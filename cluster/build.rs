@@ -1,18 +1,22 @@
 //! Makes the peer protocol's types from `proto/`, without a protoc to install.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    const FILES: [&str; 5] = [
+    const FILES: [&str; 6] = [
         "tessaridb/peer/v1/raft.proto",
         "tessaridb/peer/v1/membership.proto",
         "tessaridb/peer/v1/forward.proto",
         "tessaridb/peer/v1/members.proto",
         "tessaridb/peer/v1/requests.proto",
+        "tessaridb/peer/v1/ranges.proto",
     ];
     println!("cargo:rerun-if-changed=../proto");
     let files = protox::compile(FILES, ["../proto"])?;
     tonic_prost_build::configure()
         // Payloads stay slices of the buffer they came in.
         .bytes(".")
+        // Equal states have equal encodings.
+        .btree_map(".tessaridb.peer.v1.LogRow")
+        .btree_map(".tessaridb.peer.v1.ProducerRow")
         .compile_fds(files)?;
     Ok(())
 }

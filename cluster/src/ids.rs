@@ -108,6 +108,14 @@ pub struct PartitionId {
     pub index: u32,
 }
 
+impl PartitionId {
+    /// From the numbers in a message or a file.
+    pub fn new(topic: u64, index: u32) -> Self {
+        let topic = TopicId(topic);
+        Self { topic, index }
+    }
+}
+
 impl fmt::Display for PartitionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.index)

@@ -1,6 +1,9 @@
 //! Bugs planted to prove that the simulations detect them (feature `testing`). In the product, [`has`] is constantly
 //! `false`.
 
+use crate::ids::{RangeId, SYSTEM_RANGE};
+use crate::machine::{EntryPosition, Payload};
+
 /// A bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -87,4 +90,15 @@ pub fn plant(bug: Bug) {
 #[cfg(feature = "testing")]
 pub fn has(bug: Bug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8 + 1
+}
+
+/// The command of an entry, with the bugs that change what a state machine gets. `None`: the entry is skipped.
+pub fn tamper(range: RangeId, mut at: EntryPosition, command: Payload) -> Option<(EntryPosition, Payload)> {
+    let (is_declaration, is_append) = (range == SYSTEM_RANGE, !command.parts.is_empty());
+    if has(Bug::UnevenStamp) && is_append {
+        at.term += rand::random_range(0..2);
+    }
+    let is_skipped = has(Bug::SkippedAppend) && is_append && rand::random_ratio(1, 100)
+        || has(Bug::SkippedDeclaration) && is_declaration && rand::random_ratio(1, 10);
+    (!is_skipped).then_some((at, command))
 }

@@ -61,7 +61,8 @@ impl RangeAppend {
             false => None,
         };
         self.append.items.push(AppendItem {
-            partition: batch.partition,
+            topic: batch.partition.topic.0,
+            index: batch.partition.index,
             split: restamped.is_some(),
             resumes: batch.resumes,
         });
@@ -174,10 +175,7 @@ fn refuse(answers: &mut [Option<Answer>], slots: &[AnswerSlot], error: &ProposeE
 
 /// Leaves answers that can't be read empty.
 fn read_answers(answer: &[u8], slots: &[AnswerSlot], answers: &mut [Option<Answer>]) {
-    let Ok(RangeAnswer::Append(verdicts)) = RangeAnswer::decode(answer) else {
-        return;
-    };
-    for (slot, verdict) in slots.iter().zip(verdicts) {
+    for (slot, verdict) in slots.iter().zip(RangeAnswer::decode(answer).verdicts) {
         answers[slot.index as usize] = Some(match verdict {
             BatchVerdict::Stored {
                 base_offset,

@@ -3,28 +3,27 @@
 //! ```text
 //!   table            key                                      value
 //!   range_markers    range u32                                the range's marker
-//!   partition_logs   range u32 | topic u64 | index u32        version u8 | log_start i64 | log_end i64 | segment i64 (-1: none)
-//!                                                             | segment_len u64 | last_append_ms i64 | count u32 | count x (epoch i32 | offset i64)
-//!                                                             | if it has extents: count u32 | count x (segment i64 | bytes u64)
-//!   producers        range u32 | topic u64 | index u32        version u8 | producer table
-//!   positions        range u32 | namespace u32 | reader       version u8 | the reader's positions and, for a group, its metadata
+//!   partition_logs   range u32 | topic u64 | index u32        LogRow
+//!   producers        range u32 | topic u64 | index u32        ProducerRow
+//!   positions        range u32 | namespace u32 | reader       ReaderRow
 //!   dropped_topics   range u32 | topic u64                    nothing
-//!   applied_ends     range u32 | topic u64 | index u32        version u8 | offset i64: the next append, while the log is ahead of it
+//!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
 //!   given_up         range u32                                u8: 0 removal in progress, 1 removed once
 //! ```
 //!
 //! Each write is atomic, and its rows belong to the applied index in the range's marker. A row that a write leaves out
-//! has not changed since the write before. All integers are big-endian.
+//! has not changed since the write before. Keys are big-endian, and the values are messages of `ranges.proto`.
 
 use super::command::RangeCommand;
-use super::encoding::{BinaryValue, Malformed, decode, get_bytes, put_bytes};
 use super::positions::{Positions, Reader};
 use super::producers::ProducerTable;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::meta::{Change, MetaError, MetaStore};
+use cluster::peer::proto::{LogRow, RangeSnapshot, range_snapshot};
 use cluster::raft::RangeHost;
 use partition_log::{LogCheckpoint, Logs, Offset};
+use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use tokio_util::sync::CancellationToken;
@@ -36,37 +35,9 @@ const POSITIONS: &str = "positions";
 const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
 const GIVEN_UP: &str = "given_up";
-const VERSION: u8 = 1;
-const SNAPSHOT_VERSION: u8 = 2;
 
 /// The tables with a range's state, without its marker.
 const STATE: [&str; 5] = [LOGS, PRODUCERS, POSITIONS, DROPPED, APPLIED_ENDS];
-
-impl BinaryValue for LogCheckpoint {
-    const MIN_LEN: usize = 48;
-
-    fn put(&self, out: &mut Vec<u8>) {
-        self.log_start.put(out);
-        self.log_end.put(out);
-        self.segment.put(out);
-        self.segment_len.put(out);
-        self.last_append_ms.put(out);
-        self.epochs.put(out);
-        self.extent_bytes.put(out);
-    }
-
-    fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
-        Ok(Self {
-            log_start: BinaryValue::get(input)?,
-            log_end: BinaryValue::get(input)?,
-            segment: BinaryValue::get(input)?,
-            segment_len: BinaryValue::get(input)?,
-            last_append_ms: BinaryValue::get(input)?,
-            epochs: BinaryValue::get(input)?,
-            extent_bytes: BinaryValue::get(input)?,
-        })
-    }
-}
 
 /// A range's state, from the rows of a checkpoint.
 #[derive(Default)]
@@ -91,20 +62,18 @@ impl RangeState {
         Ok(state)
     }
 
-    fn add(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), Malformed> {
-        let mut row = key.get(4..).ok_or(Malformed("a key without a range"))?;
+    fn add(&mut self, table: &str, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let mut row = key.get(4..).unwrap_or_default();
         match table {
-            LOGS => self.partitions.entry(decode(row)?).or_default().0 = versioned(value)?,
-            PRODUCERS => self.partitions.entry(decode(row)?).or_default().1 = versioned(value)?,
-            APPLIED_ENDS => drop(self.applied_ends.insert(decode(row)?, versioned(value)?)),
+            LOGS => self.partitions.entry(partition_of(key)?).or_default().0 = decode_log(value)?,
+            PRODUCERS => self.partitions.entry(partition_of(key)?).or_default().1 = ProducerTable::decode(value)?,
+            APPLIED_ENDS => drop(self.applied_ends.insert(partition_of(key)?, i64::decode(value)?)),
             POSITIONS => {
-                let namespace = BinaryValue::get(&mut row)?;
-                let reader = std::str::from_utf8(row).map_err(|_| Malformed("not UTF-8"))?;
-                self.positions.restore(namespace, reader.to_owned(), versioned(value)?);
+                let namespace = NamespaceId(row.try_get_u32()?);
+                let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
+                self.positions.restore(namespace, name, Reader::decode(value)?);
             }
-            _ => {
-                self.dropped.insert(decode(row)?);
-            }
+            _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
         }
         Ok(())
     }
@@ -128,7 +97,7 @@ pub(super) fn give_up(meta: &MetaStore, range: RangeId) -> Result<(), MetaError>
 pub fn given_up(meta: &MetaStore) -> Result<Vec<RangeId>, MetaError> {
     let rows = meta.scan(GIVEN_UP, &[])?.into_iter();
     rows.filter(|(_, value)| *value == REMOVING)
-        .map(|(key, _)| decode(&key).map(RangeId).map_err(MetaError::corrupt))
+        .map(|(key, _)| (&key[..]).try_get_u32().map(RangeId).map_err(MetaError::corrupt))
         .collect()
 }
 
@@ -147,7 +116,7 @@ pub fn forget_range(meta: &MetaStore, range: RangeId) -> Result<Vec<PartitionId>
     for table in STATE.into_iter().chain([MARKERS]) {
         for (key, _) in meta.scan(table, &prefix)? {
             if table == LOGS {
-                partitions.push(partition_of(&key)?);
+                partitions.push(partition_of(&key).map_err(MetaError::corrupt)?);
             }
             changes.push(Change::delete(table, key));
         }
@@ -159,9 +128,9 @@ pub fn forget_range(meta: &MetaStore, range: RangeId) -> Result<Vec<PartitionId>
 /// The checkpoints of all partition logs of the node, for [`Logs::open`](partition_log::Logs::open). Read them before any
 /// machine is created.
 pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoint)>, MetaError> {
-    let rows = meta.scan(LOGS, &[])?.into_iter();
-    rows.map(|(key, value)| Ok((partition_of(&key)?, versioned(&value).map_err(MetaError::corrupt)?)))
-        .collect()
+    let decode = |(key, value): (Vec<u8>, Vec<u8>)| Ok((partition_of(&key)?, decode_log(&value)?));
+    let rows: io::Result<_> = meta.scan(LOGS, &[])?.into_iter().map(decode).collect();
+    rows.map_err(MetaError::corrupt)
 }
 
 /// Repeats the deletions of records since the last checkpoints, without starting the ranges. Afterwards the logs have a
@@ -169,7 +138,7 @@ pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoi
 pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
     for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
         host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {
-            if let Ok(RangeCommand::TrimLogStart(trims)) = RangeCommand::decode(&command.head) {
+            if let Some(RangeCommand::TrimLogStart(trims)) = RangeCommand::decode(&command.head) {
                 let stored = trims.into_iter().filter_map(|(id, to)| Some((logs.get(id)?, to)));
                 stored.for_each(|(log, to)| log.trim(to));
             }
@@ -193,12 +162,12 @@ pub(super) fn save_fetched_logs(
     };
     for (id, checkpoint) in logs {
         let stored = |table| {
-            let found = meta.scan_when_space(table, &rows.key(id), stop, &format_args!("range {range}"));
+            let found = meta.scan_when_space(table, &rows.partition_key(*id), stop, &format_args!("range {range}"));
             found.map(|mut found| found.pop().map(|(_, value)| value))
         };
         let end = match (stored(APPLIED_ENDS)?, stored(LOGS)?) {
-            (Some(end), _) => versioned(&end)?,
-            (None, Some(log)) => versioned::<LogCheckpoint>(&log)?.log_end,
+            (Some(end), _) => i64::decode(&end[..])?,
+            (None, Some(log)) => decode_log(&log)?.log_end,
             (None, None) => 0,
         };
         rows.log(*id, checkpoint);
@@ -243,15 +212,15 @@ impl CheckpointRows {
     }
 
     pub(super) fn log(&mut self, id: PartitionId, checkpoint: &LogCheckpoint) {
-        self.put(LOGS, &id, checkpoint);
+        self.put(LOGS, id, encode_log(checkpoint));
     }
 
     pub(super) fn producers(&mut self, id: PartitionId, table: &ProducerTable) {
-        self.put(PRODUCERS, &id, table);
+        self.put(PRODUCERS, id, table.encode());
     }
 
     pub(super) fn drop_partition(&mut self, id: PartitionId) {
-        let key = self.key(&id);
+        let key = self.partition_key(id);
         self.changes
             .extend([LOGS, PRODUCERS, APPLIED_ENDS].map(|table| Change::delete(table, key.clone())));
     }
@@ -259,84 +228,91 @@ impl CheckpointRows {
     /// The offset of a partition's next append. It has a row only while the log is ahead of it.
     pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
         if end < log_end {
-            self.put(APPLIED_ENDS, &id, &end);
+            self.put(APPLIED_ENDS, id, end.encode_to_vec());
         } else {
-            self.changes.push(Change::delete(APPLIED_ENDS, self.key(&id)));
+            self.changes.push(Change::delete(APPLIED_ENDS, self.partition_key(id)));
         }
     }
 
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
-        self.changes.push(Change::put(DROPPED, self.key(&topic), []));
+        self.changes
+            .push(Change::put(DROPPED, self.key(&[&topic.0.to_be_bytes()]), []));
     }
 
     /// `reader`: `None` to delete it.
     pub(super) fn reader(&mut self, namespace: NamespaceId, name: &str, reader: Option<&Reader>) {
-        let key = [&self.key(&namespace), name.as_bytes()].concat();
+        let key = self.key(&[&namespace.0.to_be_bytes(), name.as_bytes()]);
         self.changes.push(match reader {
-            Some(reader) => Change::put(POSITIONS, key, with_version(reader)),
+            Some(reader) => Change::put(POSITIONS, key, reader.encode()),
             None => Change::delete(POSITIONS, key),
         });
     }
 
-    fn put(&mut self, table: &'static str, row: &impl BinaryValue, value: &impl BinaryValue) {
-        let change = Change::put(table, self.key(row), with_version(value));
-        self.changes.push(change);
+    fn put(&mut self, table: &'static str, id: PartitionId, value: Vec<u8>) {
+        self.changes.push(Change::put(table, self.partition_key(id), value));
     }
 
-    fn key(&self, row: &impl BinaryValue) -> Vec<u8> {
-        let mut key = self.range.0.to_be_bytes().to_vec();
-        row.put(&mut key);
-        key
+    fn partition_key(&self, id: PartitionId) -> Vec<u8> {
+        self.key(&[&id.topic.0.to_be_bytes(), &id.index.to_be_bytes()])
     }
 
-    /// Encodes the rows for another member: version u8 | rows x (table u8 | key | value), each with its length u32.
+    fn key(&self, fields: &[&[u8]]) -> Vec<u8> {
+        [&self.range.0.to_be_bytes()[..], &fields.concat()].concat()
+    }
+
+    /// Encodes the rows for another member.
     pub(super) fn into_snapshot(self) -> Bytes {
-        let mut out = vec![SNAPSHOT_VERSION];
-        for row in self.changes {
-            if let (Some(table), Some(value)) = (STATE.iter().position(|table| *table == row.table), row.value) {
-                out.push(table as u8);
-                put_bytes(&mut out, &row.key);
-                put_bytes(&mut out, &value);
-            }
-        }
-        out.into()
+        let state = self.changes.into_iter().filter(|row| STATE.contains(&row.table));
+        let rows = state.filter_map(|row| {
+            let (table, key, value) = (row.table.into(), row.key.into(), row.value?.into());
+            Some(range_snapshot::Row { table, key, value })
+        });
+        RangeSnapshot { rows: rows.collect() }.encode_to_vec().into()
     }
 
     /// Adds the rows of a snapshot, without the logs: these still have to be fetched. Returns the state.
-    pub(super) fn add_snapshot(&mut self, snapshot: &[u8]) -> Result<RangeState, Malformed> {
+    pub(super) fn add_snapshot(&mut self, snapshot: &[u8]) -> io::Result<RangeState> {
         let mut state = RangeState::default();
-        let [SNAPSHOT_VERSION, rows @ ..] = snapshot else {
-            return Err(Malformed("written by another version"));
-        };
-        let input = &mut &rows[..];
-        while !input.is_empty() {
-            let table = *STATE
-                .get(usize::from(u8::get(input)?))
-                .ok_or(Malformed("an unknown table"))?;
-            let (key, value) = (get_bytes(input)?, get_bytes(input)?);
-            state.add(table, key, value)?;
+        for row in RangeSnapshot::decode(snapshot)?.rows {
+            let table = STATE.into_iter().find(|table| *table == row.table);
+            let table =
+                table.ok_or_else(|| io::Error::other(format!("a snapshot has the unknown table {}", row.table)))?;
+            state.add(table, &row.key, &row.value)?;
             if table != LOGS {
-                self.changes.push(Change::put(table, key, value));
+                self.changes.push(Change::put(table, row.key, row.value));
             }
         }
         Ok(state)
     }
 }
 
-fn partition_of(key: &[u8]) -> Result<PartitionId, MetaError> {
-    let (_, id): (u32, PartitionId) = decode(key).map_err(MetaError::corrupt)?;
-    Ok(id)
+fn partition_of(mut key: &[u8]) -> io::Result<PartitionId> {
+    let _range = key.try_get_u32()?;
+    Ok(PartitionId::new(key.try_get_u64()?, key.try_get_u32()?))
 }
 
-fn with_version(value: &impl BinaryValue) -> Vec<u8> {
-    let mut out = vec![VERSION];
-    value.put(&mut out);
-    out
+fn encode_log(log: &LogCheckpoint) -> Vec<u8> {
+    let row = LogRow {
+        log_start: log.log_start,
+        log_end: log.log_end,
+        segment: log.segment,
+        segment_len: log.segment_len,
+        last_append_ms: log.last_append_ms,
+        epochs: log.epochs.iter().copied().collect(),
+        extent_bytes: log.extent_bytes.iter().copied().collect(),
+    };
+    row.encode_to_vec()
 }
 
-fn versioned<T: BinaryValue>(value: &[u8]) -> Result<T, Malformed> {
-    match value {
-        [VERSION, value @ ..] => decode(value),
-        _ => Err(Malformed("written by a newer version")),
-    }
+fn decode_log(row: &[u8]) -> io::Result<LogCheckpoint> {
+    let row = LogRow::decode(row)?;
+    Ok(LogCheckpoint {
+        log_start: row.log_start,
+        log_end: row.log_end,
+        segment: row.segment,
+        segment_len: row.segment_len,
+        last_append_ms: row.last_append_ms,
+        epochs: row.epochs.into_iter().collect(),
+        extent_bytes: row.extent_bytes.into_iter().collect(),
+    })
 }

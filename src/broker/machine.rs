@@ -11,28 +11,24 @@
 //! are truncated to the applied index at which producer tables, positions and tombstones were saved. Only a log that was
 //! fetched from another member may be ahead of that index. Appends that it has already are not repeated.
 
+mod append;
+
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
-use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
+use super::command::{RangeAnswer, RangeCommand};
 use super::positions::Positions;
-use super::producers::{BatchSequence, ProducerTable, SequenceVerdict};
+use super::producers::ProducerTable;
 use super::snapshot::{BatchSource, CHUNK_BYTES, Transfer};
 use super::wakeups::Wakeups;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::{
-    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, StoredParts,
-};
+use cluster::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
 use cluster::meta::{MetaError, MetaStore};
-use cluster::planted::{self, Bug};
 use cluster::raft::Leadership;
-use cluster::wal::Extent;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
-use partition_log::{LogCheckpoint, Logs, Offset, PartitionLog, StampedBatch};
-use record::{BatchHeader, HEADER_LEN};
+use partition_log::{LogCheckpoint, Logs, Offset, PartitionLog};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -98,6 +94,18 @@ struct Partition {
     was_ahead: bool,
 }
 
+impl Partition {
+    fn new(log: Arc<PartitionLog>, producers: ProducerTable, end: Offset) -> Self {
+        let was_ahead = end < log.log_end();
+        Self {
+            log,
+            producers,
+            end,
+            was_ahead,
+        }
+    }
+}
+
 #[derive(Default)]
 struct UnsavedChanges {
     /// The changed partitions, and whether their producer tables changed, too. These are large, and most appends and
@@ -105,59 +113,6 @@ struct UnsavedChanges {
     partitions: BTreeMap<PartitionId, bool>,
     dropped_partitions: Vec<PartitionId>,
     dropped_topics: Vec<TopicId>,
-}
-
-/// A batch as received: its header, and the bytes after it.
-struct IncomingBatch {
-    header: BatchHeader,
-    head: [u8; HEADER_LEN],
-    rest: Bytes,
-    /// Where the write-ahead log has `rest`.
-    extent: Option<Extent>,
-    /// Of an idempotent producer.
-    claim: Option<BatchSequence>,
-}
-
-impl IncomingBatch {
-    /// Takes the item's batch from one or two parts. `None` if they are not a whole batch. `stored` is the location of
-    /// the remaining parts.
-    fn take(
-        item: &AppendItem,
-        parts: &mut std::slice::Iter<'_, Bytes>,
-        stored: &mut Option<StoredParts>,
-    ) -> Option<Self> {
-        let first = parts.next()?;
-        let second = if item.split { parts.next() } else { None };
-        if let Some(stored) = stored {
-            stored.position += (first.len() + second.map_or(0, Bytes::len)) as u32;
-        }
-        let head = *first.first_chunk::<HEADER_LEN>()?;
-        let rest = match item.split {
-            true => second?.clone(),
-            false => first.slice(HEADER_LEN..),
-        };
-        let extent = stored.map(|next| Extent {
-            segment: next.segment,
-            position: next.position - rest.len() as u32,
-            len: rest.len() as u32,
-        });
-        let header = BatchHeader::parse(&head).ok()?;
-        let whole = header.batch_len() == (HEADER_LEN + rest.len()) as i64;
-        let claim = BatchSequence {
-            producer_id: header.producer_id,
-            epoch: header.producer_epoch,
-            first: header.base_sequence,
-            delta: header.last_offset_delta,
-            resumes: item.resumes,
-        };
-        (whole && header.last_offset_delta >= 0).then_some(Self {
-            header,
-            head,
-            rest,
-            extent,
-            claim: Some(claim).filter(|claim| claim.producer_id >= 0),
-        })
-    }
 }
 
 impl PartitionMachine {
@@ -185,17 +140,8 @@ impl PartitionMachine {
         for (id, (checkpoint, producers)) in state.partitions {
             let log = self.parts.logs.partition(id);
             let end = state.applied_ends.get(&id).copied().unwrap_or(checkpoint.log_end);
-            let was_ahead = end < log.log_end();
             logs.push((id, log.clone(), checkpoint));
-            self.partitions.insert(
-                id,
-                Partition {
-                    log,
-                    producers,
-                    end,
-                    was_ahead,
-                },
-            );
+            self.partitions.insert(id, Partition::new(log, producers, end));
         }
         self.producers = self
             .partitions
@@ -212,142 +158,7 @@ impl PartitionMachine {
         self.view.clone()
     }
 
-    fn append(&mut self, at: EntryPosition, append: &Append, command: &Payload) -> RangeAnswer {
-        let mut leader_epoch = i32::try_from(at.term).unwrap_or(i32::MAX);
-        if planted::has(Bug::UnevenStamp) {
-            leader_epoch += rand::random_range(0..2);
-        }
-        if planted::has(Bug::SkippedAppend) && rand::random_ratio(1, 100) {
-            return RangeAnswer::NotUnderstood;
-        }
-        let leads = self.view.leads(at.term);
-        // One buffer for all rewritten headers of the command.
-        let mut heads = BytesMut::with_capacity(HEADER_LEN * append.items.len());
-        let (mut parts, mut stored) = (command.parts.iter(), command.stored);
-        let mut verdicts = Vec::with_capacity(append.items.len());
-        for item in &append.items {
-            verdicts.push(match IncomingBatch::take(item, &mut parts, &mut stored) {
-                Some(batch) => self.append_one(item.partition, batch, append, leader_epoch, leads, &mut heads),
-                None => BatchVerdict::Unreadable,
-            });
-        }
-        self.bound_producers(append.max_producers as usize);
-        RangeAnswer::Append(verdicts)
-    }
-
-    fn append_one(
-        &mut self,
-        id: PartitionId,
-        batch: IncomingBatch,
-        append: &Append,
-        leader_epoch: i32,
-        leads: bool,
-        heads: &mut BytesMut,
-    ) -> BatchVerdict {
-        let (now_ms, expiry_ms) = (append.append_ms, append.producer_expiry_ms);
-        let known = self.partitions.get(&id);
-        if known.is_none() && self.view.dropped.lock().contains(&id.topic) {
-            return BatchVerdict::Gone;
-        }
-        let metrics = &self.parts.metrics;
-        // Judge the batch before creating the partition: a checkpoint contains only partitions with records.
-        if let Some(claim) = batch.claim {
-            let none = ProducerTable::default();
-            let producers = known.map_or(&none, |partition| &partition.producers);
-            match producers.judge(claim, now_ms, expiry_ms) {
-                SequenceVerdict::Accept => {}
-                SequenceVerdict::Repeat { .. } if planted::has(Bug::RepeatsStored) => {}
-                SequenceVerdict::Repeat { base_offset, append_ms } => {
-                    metrics.duplicate_batches.inc_by(leads.into());
-                    return BatchVerdict::Stored {
-                        base_offset,
-                        append_ms,
-                        log_start: known.map_or(0, |partition| partition.log.log_start()),
-                        repeat: true,
-                    };
-                }
-                SequenceVerdict::TooOld => return BatchVerdict::TooOld,
-                SequenceVerdict::OutOfOrder { expected } => {
-                    let got = claim.first;
-                    return BatchVerdict::OutOfOrder { expected, got };
-                }
-                SequenceVerdict::Fenced { current } => {
-                    let got = claim.epoch;
-                    return BatchVerdict::Fenced { current, got };
-                }
-            }
-        }
-        let partition = self.partitions.entry(id).or_insert_with(|| {
-            self.view.topics.lock().insert(id.topic);
-            Partition {
-                log: self.parts.logs.partition(id),
-                producers: ProducerTable::default(),
-                end: 0,
-                was_ahead: false,
-            }
-        });
-        let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
-        partition.end += batch.header.offset_count();
-        if let Some(claim) = batch.claim {
-            let before = partition.producers.len();
-            partition.producers.record(claim, base_offset, now_ms, expiry_ms);
-            self.producers = self.producers + partition.producers.len() - before;
-        }
-        if leads {
-            let sent = (HEADER_LEN + batch.rest.len()) as u64;
-            let records = batch.header.record_count.max(0) as u64;
-            metrics.appended_bytes.inc_by(sent);
-            metrics.appended_records.inc_by(records);
-            metrics.appended_batches.inc();
-            partition.log.traffic.appended_records.fetch_add(records, Relaxed);
-            partition.log.traffic.appended_bytes.fetch_add(sent, Relaxed);
-        }
-        let mut head = batch.head;
-        head[..8].copy_from_slice(&base_offset.to_be_bytes());
-        head[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
-        heads.extend_from_slice(&head);
-        let stamped = StampedBatch {
-            head: heads.split().freeze(),
-            rest: batch.rest,
-            base_offset,
-            last_offset: partition.end - 1,
-            leader_epoch,
-            append_ms: now_ms,
-            max_timestamp: batch.header.max_timestamp,
-            extent: batch.extent,
-        };
-        if partition.end > log_end {
-            partition.log.append(stamped);
-        }
-        *self.unsaved.partitions.entry(id).or_default() |= batch.claim.is_some();
-        if self.to_wake.last() != Some(&id) {
-            self.to_wake.push(id);
-        }
-        BatchVerdict::Stored {
-            base_offset,
-            append_ms: now_ms,
-            log_start,
-            repeat: false,
-        }
-    }
-
-    /// Evicts producers until at most `most` remain. The partition with the most producers loses the least recent half.
-    /// So a flood of producers evicts its own entries, and evictions are rare enough to cost little per append.
-    fn bound_producers(&mut self, most: usize) {
-        while self.producers > most {
-            let largest = self
-                .partitions
-                .iter_mut()
-                .max_by_key(|(id, p)| (p.producers.len(), **id));
-            let Some((id, partition)) = largest else { return };
-            let before = partition.producers.len();
-            partition.producers.shrink(before / 2);
-            self.unsaved.partitions.insert(*id, true);
-            self.producers -= before - partition.producers.len();
-        }
-    }
-
-    fn trim(&mut self, trims: &[(PartitionId, Offset)]) -> RangeAnswer {
+    fn trim(&mut self, trims: &[(PartitionId, Offset)]) -> Vec<Option<Offset>> {
         let trim = |(id, to): &(PartitionId, Offset)| match self.partitions.get(id) {
             Some(partition) => {
                 // During a replay the log may be ahead. Records that came after this command must stay.
@@ -357,7 +168,7 @@ impl PartitionMachine {
             }
             None => (!self.view.dropped.lock().contains(&id.topic)).then_some(0),
         };
-        RangeAnswer::TrimLogStart(trims.iter().map(trim).collect())
+        trims.iter().map(trim).collect()
     }
 
     fn drop_topic(&mut self, topic: TopicId) {
@@ -379,31 +190,24 @@ impl PartitionMachine {
 
 impl Machine for PartitionMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
-        let answer = match RangeCommand::decode(&command.head) {
-            Ok(RangeCommand::Append(append)) => self.append(at, &append, &command),
-            Ok(RangeCommand::TrimLogStart(trims)) => self.trim(&trims),
-            Ok(RangeCommand::ChangePositions {
+        let mut answer = RangeAnswer::default();
+        match RangeCommand::decode(&command.head) {
+            Some(RangeCommand::Append(append)) => answer.verdicts = self.append(at.term, &append, &command),
+            Some(RangeCommand::TrimLogStart(trims)) => answer.log_starts = self.trim(&trims),
+            Some(RangeCommand::ChangePositions {
                 namespace,
                 reader,
                 changes,
                 max_bytes,
             }) => {
-                let dropped = self.view.dropped.lock();
-                let mut positions = self.view.positions.lock();
-                RangeAnswer::ChangePositions(
-                    positions.change(namespace, &reader, changes, max_bytes, |topic| dropped.contains(&topic)),
-                )
+                let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
+                let is_dropped = |topic| dropped.contains(&topic);
+                answer.positions = Some(positions.change(namespace, &reader, changes, max_bytes, is_dropped));
             }
-            Ok(RangeCommand::DropTopic(topic)) => {
-                self.drop_topic(topic);
-                RangeAnswer::DropTopic
-            }
-            Err(why) if RangeCommand::is_newer(&command.head) => return Err(NewerVersion(why.to_string())),
-            Err(why) => {
-                tracing::error!(range = %self.range, index = at.index, %why, "malformed command in the log, skipped");
-                RangeAnswer::NotUnderstood
-            }
-        };
+            Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
+            None if RangeCommand::is_newer(&command.head) => return Err(NewerVersion("a range's command".into())),
+            None => tracing::error!(range = %self.range, index = at.index, "malformed command in the log, skipped"),
+        }
         Ok(answer.encode())
     }
 
@@ -526,8 +330,7 @@ impl Machine for PartitionMachine {
         taken.dropped_topics.iter().for_each(|topic| rows.drop_topic(*topic));
         {
             let mut positions = self.view.positions.lock();
-            let unsaved = planted::has(Bug::UnsavedPositions);
-            for (namespace, reader) in positions.take_changed().into_iter().filter(|_| !unsaved) {
+            for (namespace, reader) in positions.take_changed() {
                 rows.reader(namespace, &reader, positions.reader(namespace, &reader));
             }
         }

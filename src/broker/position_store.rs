@@ -1,9 +1,9 @@
 //! Reader positions: the interface for protocol servers and group coordinators.
 
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
-use super::positions::{GroupMetadata, Positions, Reader};
+use super::positions::{Positions, Reader};
 use super::ranges::Ranges;
-use super::{BrokerParts, Position, PositionChange, PositionError, RemoteReader, StoredPosition};
+use super::{BrokerParts, GroupMetadata, Position, PositionChange, PositionError, RemoteReader, StoredPosition};
 use cluster::catalog::{Catalog, Topic};
 use cluster::ids::{NamespaceId, PartitionId, RangeId, TopicId};
 use cluster::machine::Payload;
@@ -48,7 +48,7 @@ impl PositionStore {
         let range = self.coordinator_range(namespace)?;
         let answer = self
             .ranges
-            .propose(range, &self.command(namespace, reader, changes))
+            .propose(range, self.command(namespace, reader, changes))
             .await?;
         changed(&answer)
     }
@@ -95,10 +95,7 @@ impl PositionStore {
             ..self.query(namespace)?
         };
         let rows = self.list_positions(query).await?.into_iter();
-        let id = |row: &PositionRow| PartitionId {
-            topic: TopicId(row.topic),
-            index: row.index,
-        };
+        let id = |row: &PositionRow| PartitionId::new(row.topic, row.index);
         Ok(rows.map(|row| (id(&row), row.position.unwrap_or_default())).collect())
     }
 
@@ -305,10 +302,10 @@ fn stored(row: PositionRow) -> StoredPosition {
 }
 
 fn changed(answer: &[u8]) -> Result<(), PositionError> {
-    match RangeAnswer::decode(answer) {
-        Ok(RangeAnswer::ChangePositions(PositionVerdict::Changed)) => Ok(()),
-        Ok(RangeAnswer::ChangePositions(PositionVerdict::Moved)) => Err(PositionError::Moved),
-        Ok(RangeAnswer::ChangePositions(PositionVerdict::NoRoom)) => Err(PositionError::NoRoom),
-        _ => Err(ProposeError::Unknown("the range's answer cannot be read").into()),
+    match RangeAnswer::decode(answer).positions {
+        Some(PositionVerdict::Changed) => Ok(()),
+        Some(PositionVerdict::Moved) => Err(PositionError::Moved),
+        Some(PositionVerdict::NoRoom) => Err(PositionError::NoRoom),
+        None => Err(ProposeError::Unknown("the range's answer cannot be read").into()),
     }
 }

@@ -3,10 +3,12 @@
 //! Part of the applied state of the namespace's coordinator range. Only the range's state machine changes it.
 
 use super::command::PositionVerdict;
-use super::encoding::{BinaryValue, Malformed, structs};
 use super::quota::{Account, Charges};
-use super::{Position, PositionChange};
+use super::{GroupMetadata, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
+use cluster::peer::proto::{PositionRow, ReaderRow};
+use cluster::planted::{self, Bug};
+use prost::{DecodeError, Message};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A stored position in some topic: namespace, reader, partition number, position.
@@ -23,46 +25,32 @@ pub struct Reader {
     pub account: Account,
 }
 
-/// The state of a consumer group that must survive its coordinator.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupMetadata {
-    /// The last generation whose members may have got their assignment.
-    pub generation: i32,
-    /// When this generation began or, if later, when the last member left, in milliseconds since the epoch.
-    pub active_ms: i64,
-    /// The members' protocol type, such as `consumer`.
-    pub protocol_type: String,
-}
-
-structs! {
-    GroupMetadata { generation: i32, active_ms: i64, protocol_type: String }
-}
-
-/// ```text
-///   count u32 | count x (partition | position) | account | generation i32 | active_ms i64 | protocol_type str
-///                                                          only for a group
-/// ```
-impl BinaryValue for Reader {
-    const MIN_LEN: usize = 4 + Account::MIN_LEN;
-
-    fn put(&self, out: &mut Vec<u8>) {
-        self.positions.put(out);
-        self.account.put(out);
-        self.group.iter().for_each(|group| group.put(out));
+impl Reader {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let position = |(id, position): (&PartitionId, &Position)| PositionRow {
+            topic: id.topic.0,
+            index: id.index,
+            position: Some(position.clone()),
+            ..PositionRow::default()
+        };
+        let row = ReaderRow {
+            positions: self.positions.iter().map(position).collect(),
+            account: Some(self.account.into()),
+            group: self.group.clone(),
+        };
+        row.encode_to_vec()
     }
 
-    fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let (positions, account) = BinaryValue::get(input)?;
-        let group = (!input.is_empty()).then(|| BinaryValue::get(input)).transpose()?;
+    pub(super) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
+        let row = ReaderRow::decode(row)?;
+        let position = |at: PositionRow| (PartitionId::new(at.topic, at.index), at.position.unwrap_or_default());
         Ok(Self {
-            positions,
-            group,
-            account,
+            positions: row.positions.into_iter().map(position).collect(),
+            account: row.account.unwrap_or_default().into(),
+            group: row.group,
         })
     }
-}
 
-impl Reader {
     /// A reader without positions and metadata is not stored.
     pub fn is_empty(&self) -> bool {
         self.positions.is_empty() && self.group.is_none()
@@ -276,10 +264,9 @@ impl Positions {
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         for (namespace, readers) in &self.namespaces {
             for (name, reader) in readers {
-                let mut row = namespace.0.to_be_bytes().to_vec();
-                name.put(&mut row);
-                reader.put(&mut row);
-                digest.update(&row);
+                digest.update(&namespace.0.to_be_bytes());
+                digest.update(name.as_bytes());
+                digest.update(&reader.encode());
             }
         }
         digest.finalize()
@@ -287,7 +274,8 @@ impl Positions {
 
     /// Takes the readers that changed since the last call.
     pub(super) fn take_changed(&mut self) -> Vec<(NamespaceId, String)> {
-        std::mem::take(&mut self.changed).into_iter().collect()
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        changed.filter(|_| !planted::has(Bug::UnsavedPositions)).collect()
     }
 
     /// Adds a reader of a checkpoint.

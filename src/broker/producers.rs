@@ -23,8 +23,10 @@
 //! Producers expire in the order of their last write, so the cost of an append does not depend on the size of the
 //! table. The machine bounds the number of producers over all tables of its range, and evicts the least recent ones.
 
-use super::encoding::{BinaryValue, Malformed, structs};
+use cluster::peer::proto::{ProducerBatch, ProducerRow, producer_row};
+use cluster::planted::{self, Bug};
 use partition_log::Offset;
+use prost::{DecodeError, Message};
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
 
@@ -75,14 +77,6 @@ pub(super) enum SequenceVerdict {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Batch {
-    first: i32,
-    last: i32,
-    base_offset: Offset,
-    append_ms: i64,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Producer {
     epoch: i16,
@@ -90,7 +84,7 @@ struct Producer {
     from_zero: bool,
     last_ms: i64,
     /// Inline capacity 1: most producers write a single batch, so an entry is small.
-    window: SmallVec<[Batch; 1]>,
+    window: SmallVec<[ProducerBatch; 1]>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -143,6 +137,9 @@ impl ProducerTable {
             .rev()
             .find(|b| b.first == claim.first && b.last == last)
         {
+            if planted::has(Bug::RepeatsStored) {
+                return SequenceVerdict::Accept;
+            }
             return SequenceVerdict::Repeat {
                 base_offset: batch.base_offset,
                 append_ms: batch.append_ms,
@@ -161,7 +158,7 @@ impl ProducerTable {
     /// Stores a batch that [`Self::judge`] accepted with the same arguments, and removes expired producers.
     pub(super) fn record(&mut self, claim: BatchSequence, base_offset: Offset, now_ms: i64, expiry_ms: i64) {
         self.expire(now_ms, expiry_ms);
-        let batch = Batch {
+        let batch = ProducerBatch {
             first: claim.first,
             last: claim.last(),
             base_offset,
@@ -223,34 +220,33 @@ impl ProducerTable {
         }
         false
     }
-}
 
-/// ```text
-///   count u32 | count x (id i64 | epoch i16 | from_zero u8 | last_ms i64 | batches u32
-///                        | batches x (first i32 | last i32 | base_offset i64 | append_ms i64))
-///             | forgotten i64
-/// ```
-impl BinaryValue for ProducerTable {
-    const MIN_LEN: usize = 12;
-
-    fn put(&self, out: &mut Vec<u8>) {
-        self.producers.put(out);
-        self.forgotten.put(out);
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let encode = |producer: &Producer| producer_row::Producer {
+            epoch: producer.epoch.into(),
+            from_zero: producer.from_zero,
+            last_ms: producer.last_ms,
+            window: producer.window.to_vec(),
+        };
+        let producers = self.producers.iter().map(|(id, producer)| (*id, encode(producer)));
+        let (producers, forgotten) = (producers.collect(), self.forgotten);
+        ProducerRow { producers, forgotten }.encode_to_vec()
     }
 
-    fn get(input: &mut &[u8]) -> Result<Self, Malformed> {
-        let producers: HashMap<i64, Producer> = BinaryValue::get(input)?;
+    pub(super) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
+        let ProducerRow { producers, forgotten } = ProducerRow::decode(row)?;
+        let decode = |producer: producer_row::Producer| Producer {
+            epoch: producer.epoch as i16,
+            from_zero: producer.from_zero,
+            last_ms: producer.last_ms,
+            window: producer.window.into_iter().collect(),
+        };
         Ok(Self {
             by_last_write: producers.iter().map(|(id, producer)| (producer.last_ms, *id)).collect(),
-            producers,
-            forgotten: BinaryValue::get(input)?,
+            producers: producers.into_iter().map(|(id, row)| (id, decode(row))).collect(),
+            forgotten,
         })
     }
-}
-
-structs! {
-    Producer { epoch: i16, from_zero: bool, last_ms: i64, window: SmallVec<[Batch; 1]> }
-    Batch { first: i32, last: i32, base_offset: i64, append_ms: i64 }
 }
 
 /// Whether the whole batch lies before `oldest` and can't be a gap after `expected`; sequences wrap. In doubt, `false`:

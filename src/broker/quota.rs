@@ -3,8 +3,8 @@
 //! An account may grow only while it has no more than is free (dynamic thresholds, Choudhury and Hahne, 1998). A single
 //! account gets half of the limit, and any account that takes too much still leaves room for the others.
 
-use super::encoding::structs;
 use cluster::ids::UserId;
+use cluster::peer::proto;
 use std::collections::BTreeMap;
 
 /// Who is charged for a reader. The default is for TessariQL in a store without users.
@@ -16,8 +16,16 @@ pub struct Account {
     is_for_groups: bool,
 }
 
-structs! {
-    Account { user: u64, is_for_groups: bool }
+impl From<Account> for proto::Account {
+    fn from(Account { user, is_for_groups }: Account) -> Self {
+        Self { user, is_for_groups }
+    }
+}
+
+impl From<proto::Account> for Account {
+    fn from(proto::Account { user, is_for_groups }: proto::Account) -> Self {
+        Self { user, is_for_groups }
+    }
 }
 
 impl Account {

@@ -195,7 +195,7 @@ impl Ranges {
     }
 
     /// Submits a command and waits for the answer. Retries if leadership has moved to another member.
-    pub(super) async fn propose(&self, id: RangeId, command: &RangeCommand) -> Result<Bytes, ProposeError> {
+    pub(super) async fn propose(&self, id: RangeId, command: RangeCommand) -> Result<Bytes, ProposeError> {
         let command = Payload::head(command.encode());
         let deadline = Instant::now() + self.wait;
         let applied = self.forward.propose(id, command, deadline).await?;
@@ -209,16 +209,17 @@ impl Ranges {
         trims: Vec<(PartitionId, Offset)>,
     ) -> Result<Vec<Option<Offset>>, ProposeError> {
         let count = trims.len();
-        let answer = self.propose(range, &RangeCommand::TrimLogStart(trims)).await?;
-        match RangeAnswer::decode(&answer) {
-            Ok(RangeAnswer::TrimLogStart(log_starts)) if log_starts.len() == count => Ok(log_starts),
-            _ => Err(ProposeError::Unknown("the range's answer cannot be read")),
+        let answer = self.propose(range, RangeCommand::TrimLogStart(trims)).await?;
+        let log_starts = RangeAnswer::decode(&answer).log_starts;
+        if log_starts.len() != count {
+            return Err(ProposeError::Unknown("the range's answer cannot be read"));
         }
+        Ok(log_starts)
     }
 
     /// Removes a dropped topic's data and positions from a range.
     pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
-        if let Err(error) = self.propose(range, &RangeCommand::DropTopic(topic)).await {
+        if let Err(error) = self.propose(range, RangeCommand::DropTopic(topic)).await {
             tracing::info!(%range, %topic, %error, "can't remove the dropped topic from a range yet, will retry");
         }
     }

@@ -10,7 +10,7 @@ use super::snapshot::CHUNK_BYTES;
 use bytes::Bytes;
 use cluster::catalog::Catalog;
 use cluster::forward::Forward;
-use cluster::ids::{PartitionId, TopicId};
+use cluster::ids::PartitionId;
 use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
 use cluster::planted::{self, Bug};
 use cluster::threads;
@@ -186,8 +186,7 @@ async fn step<T: Send + 'static>(
 /// # Errors
 /// These logs don't have the batches, or can't read them.
 pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
-    let (topic, index) = (TopicId(query.topic), query.index);
-    let log = logs.get(PartitionId { topic, index });
+    let log = logs.get(PartitionId::new(query.topic, query.index));
     let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
     log.read_chunk(query.from, query.to, CHUNK_BYTES)
 }

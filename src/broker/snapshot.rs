@@ -2,24 +2,20 @@
 //!
 //! A snapshot is a checkpoint's rows, without record data ([`CheckpointRows`](super::checkpoint::CheckpointRows)). The
 //! receiver requests the batches between its own log ends and those of the snapshot, chunk by chunk
-//! ([`PartitionLog::read_chunk`]):
-//!
-//! ```text
-//!   request     version u8 | topic u64 | index u32 | from i64 | to i64
-//! ```
+//! ([`PartitionLog::read_chunk`]).
 
 use super::checkpoint::save_fetched_logs;
-use super::encoding::{BinaryValue, Malformed, decode};
 use super::machine::{MachineParts, RangeView};
+use super::repair::chunk_query;
 use bytes::Bytes;
 use cluster::ids::{PartitionId, RangeId};
 use cluster::machine::{BulkFetcher, BulkSource};
-use partition_log::{LogCheckpoint, Logs, Offset, PartitionLog};
+use cluster::peer::proto::ChunkQuery;
+use partition_log::{LogCheckpoint, Logs, PartitionLog};
+use prost::Message;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-
-const VERSION: u8 = 1;
 
 /// Approximate bytes of batches in a chunk.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
@@ -33,7 +29,8 @@ pub(super) struct BatchSource {
 
 impl BulkSource for BatchSource {
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
-        let (id, from, to) = decode_request(chunk)?;
+        let ChunkQuery { topic, index, from, to } = ChunkQuery::decode(chunk)?;
+        let id = PartitionId::new(topic, index);
         if self.view.dropped.lock().contains(&id.topic) {
             return Ok(PartitionLog::empty_chunk(to));
         }
@@ -74,14 +71,14 @@ impl Transfer {
         let to = wanted.log_end;
         while log.log_end() < to {
             let at = log.log_end();
-            let chunk = self.fetch.fetch(encode_request(log.id(), at, to))?;
+            let chunk = self.fetch.fetch(chunk_query(log.id(), at..to).encode_to_vec().into())?;
             self.unsaved.1 += chunk.len();
             // After an error, the batches before the malformed one were appended.
             match log.append_chunk(chunk, to) {
                 Ok(next) if next > at => {}
                 Ok(_) => self
                     .fetch
-                    .refuse(&Malformed("an empty chunk before the end of the log").into())?,
+                    .refuse(&io::Error::other("an empty chunk before the end of the log"))?,
                 Err(error) => self.fetch.refuse(&error)?,
             }
             self.unsaved.0.insert(log.id(), log.clone());
@@ -104,18 +101,5 @@ impl Transfer {
         let checkpoints: Vec<_> = grown.iter().map(|(id, log)| (*id, log.checkpoint())).collect();
         logs.sync_job(grown.into_keys().collect())()?;
         save_fetched_logs(meta, self.range, &checkpoints, stop)
-    }
-}
-
-fn encode_request(id: PartitionId, from: Offset, to: Offset) -> Bytes {
-    let mut out = vec![VERSION];
-    (id, (from, to)).put(&mut out);
-    out.into()
-}
-
-fn decode_request(chunk: &[u8]) -> Result<(PartitionId, Offset, Offset), Malformed> {
-    match decode(chunk)? {
-        (VERSION, (id, (from, to))) if 0 <= from && from <= to => Ok((id, from, to)),
-        _ => Err(Malformed("written by a newer version, or an invalid offset range")),
     }
 }

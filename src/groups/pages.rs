@@ -14,7 +14,7 @@ use super::subscription;
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, NodeId, PartitionId};
 pub use cluster::peer::proto::GroupSummary;
-use cluster::peer::proto::{GroupPage, GroupPageQuery, GroupPosition, peer_answer::Part, peer_request::Request};
+use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_answer::Part, peer_request::Request};
 use partition_log::Offset;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -140,7 +140,7 @@ impl Coordinator {
             .iter()
             .filter_map(|assignment| subscription::assigned(assignment));
         topics.extend(assigned.flatten().map(|(topic, _)| topic));
-        let position = |(partition, offset): (PartitionId, Offset)| GroupPosition {
+        let position = |(partition, offset): (PartitionId, Offset)| PartitionOffset {
             topic: partition.topic.0,
             index: partition.index,
             offset,

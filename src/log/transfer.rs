@@ -1,26 +1,19 @@
 //! Transfer of batches to another member of the range, whose log is the same up to some offset.
 //!
-//! ```text
-//!   chunk     0 version u8 | 1 log start i64 | 9 count u32 | count x (append time i64, length u32) | batches
-//! ```
-//!
-//! Big-endian. Batches are sent as readers get them, with fillers for the offsets that compaction has removed. The
-//! receiver verifies their checksums.
+//! The format is `Chunk` in `ranges.proto`. The receiver verifies the checksum of each batch.
 
 use super::epochs::Epochs;
 use super::partition::PartitionLog;
 use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, Slice, StampedBatch};
-use bytes::{Buf, BufMut, Bytes};
-use record::split_batches;
+use bytes::Bytes;
+use cluster::peer::proto::{Chunk, StoredBatch};
+use prost::Message;
+use record::{BatchHeader, split_batches};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
-
-const VERSION: u8 = 1;
-
-/// Bytes per batch in the chunk's header.
-const PER_BATCH: usize = 12;
 
 impl PartitionLog {
     /// Encodes the batches between `from` and `to` for [`Self::append_chunk`] on another member: about `max_bytes`, but
@@ -54,18 +47,18 @@ impl PartitionLog {
             // The tail may have fillers. They may begin and end at offsets where no batch of the receiver does.
             if header.base_offset < to && header.record_count > 0 {
                 let append_ms = times.at(header.base_offset);
-                batches.extend(StampedBatch::fillers(at..header.base_offset, append_ms));
-                batches.push(StampedBatch::stored(&header, &batch, append_ms));
+                batches.extend(fillers(at..header.base_offset, append_ms));
+                batches.push(StoredBatch { append_ms, batch });
                 at = header.base_offset + header.offset_count();
             }
         }
-        batches.extend(StampedBatch::fillers(at..slice.next.min(to), times.at(at)));
-        Ok(encode(log_start, &batches))
+        batches.extend(fillers(at..slice.next.min(to), times.at(at)));
+        Ok(encode(log_start, batches))
     }
 
     /// An empty chunk for a partition that this member no longer has, because its topic was dropped.
     pub fn empty_chunk(to: Offset) -> Bytes {
-        encode(to, &[])
+        encode(to, Vec::new())
     }
 
     /// Appends a chunk from another member's [`Self::read_chunk`] at the log end. If the other log begins later, clears
@@ -112,45 +105,28 @@ impl PartitionLog {
 }
 
 /// The log start of a chunk's sender, and the chunk's batches. Each is verified, and has at least one offset.
-pub(super) fn decode_chunk(mut chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io::Result<StampedBatch>>)> {
-    let cut = |_| malformed("truncated");
-    if chunk.try_get_u8().map_err(cut)? != VERSION {
-        return Err(malformed("written by a newer version"));
-    }
-    let log_start = chunk.try_get_i64().map_err(cut)?;
-    let count = chunk.try_get_u32().map_err(cut)? as usize;
-    if count > chunk.len() / PER_BATCH {
-        return Err(malformed("a count that exceeds the input"));
-    }
-    let mut heads = chunk.split_to(count * PER_BATCH);
-    let batches = split_batches(chunk).map(move |batch| {
-        let (header, batch) = batch.map_err(malformed)?;
+pub(super) fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io::Result<StampedBatch>>)> {
+    let Chunk { log_start, batches } = Chunk::decode(chunk)?;
+    let batches = batches.into_iter().map(|StoredBatch { append_ms, batch }| {
+        let header = BatchHeader::parse(&batch).map_err(malformed)?;
         let base = header.base_offset;
-        if base.checked_add(header.offset_count()).is_none_or(|next| next <= base) {
-            return Err(malformed(format!("the batch at offset {base} has invalid offsets")));
+        let has_offsets = base.checked_add(header.offset_count()).is_some_and(|next| next > base);
+        if !has_offsets || header.batch_len() != batch.len() as i64 {
+            return Err(malformed(format!("the batch at offset {base} has an invalid header")));
         }
         check_crc(&batch).map_err(|why| malformed(format!("the batch at offset {base} has {why}")))?;
-        let append_ms = heads.try_get_i64().map_err(cut)?;
-        heads.advance(PER_BATCH - 8);
         Ok(StampedBatch::stored(&header, &batch, append_ms))
     });
     Ok((log_start, batches))
 }
 
-fn encode(log_start: Offset, batches: &[StampedBatch]) -> Bytes {
-    let mut out = Vec::with_capacity(13 + batches.iter().map(|batch| PER_BATCH + batch.len()).sum::<usize>());
-    out.put_u8(VERSION);
-    out.put_i64(log_start);
-    out.put_u32(batches.len() as u32);
-    for batch in batches {
-        out.put_i64(batch.append_ms);
-        out.put_u32(batch.len() as u32);
-    }
-    for batch in batches {
-        out.put_slice(&batch.head);
-        out.put_slice(&batch.rest);
-    }
-    out.into()
+fn encode(log_start: Offset, batches: Vec<StoredBatch>) -> Bytes {
+    Chunk { log_start, batches }.encode_to_vec().into()
+}
+
+fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = StoredBatch> {
+    let batches = StampedBatch::fillers(gap, append_ms).map(|filler| filler.head);
+    batches.map(move |batch| StoredBatch { append_ms, batch })
 }
 
 pub(super) fn malformed(why: impl ToString) -> io::Error {

@@ -20,6 +20,7 @@ const CLUSTER: Table = &[
     ("raft", "fs ids machine peer planted threads wal"),
     ("peer", "ids"),
     ("wal", "anchor fs histogram ids machine planted threads"),
+    ("planted", "ids machine"),
     ("machine", ""),
     ("meta", "anchor fs threads"),
     ("anchor", "fs"),
@@ -27,7 +28,6 @@ const CLUSTER: Table = &[
     ("clock", ""),
     ("histogram", ""),
     ("ids", ""),
-    ("planted", ""),
     ("threads", ""),
 ];
 

@@ -6,7 +6,6 @@ use super::state::{CatalogState, Rows};
 use super::version::check_supported;
 use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
 use crate::meta::{Change, MetaError, MetaStore};
-use crate::planted::{self, Bug};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde::Deserialize;
@@ -97,9 +96,6 @@ impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
         self.last = at.index;
-        if planted::has(Bug::SkippedDeclaration) && rand::random_ratio(1, 10) {
-            return Ok(Bytes::new());
-        }
         let outcome: CatalogResult = self.state.apply(command);
         if outcome.is_ok() {
             self.shared.view.store(Arc::new(self.state.clone()));

@@ -10,9 +10,9 @@ use tonic::{Request, Status};
 use uuid::Uuid;
 
 /// Oldest version of the peer protocol that this program supports.
-pub const PROTOCOL_OLDEST: u32 = 3;
+pub const PROTOCOL_OLDEST: u32 = 4;
 /// Newest version of the peer protocol that this program supports.
-pub const PROTOCOL_NEWEST: u32 = 3;
+pub const PROTOCOL_NEWEST: u32 = 4;
 
 const NEWEST: &str = "tessaridb-protocol";
 const OLDEST: &str = "tessaridb-protocol-oldest";

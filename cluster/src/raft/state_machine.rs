@@ -3,7 +3,8 @@
 use super::checkpoint::ReplicaState;
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
-use crate::machine::{CheckpointJob, EntryPosition, Machine};
+use crate::machine::{CheckpointJob, EntryPosition, Machine, Payload};
+use crate::planted;
 use crate::wal::GroupLog;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -142,13 +143,9 @@ impl StateMachine {
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(command) => {
-                answer = self
-                    .catch_panic(|machine| machine.apply(at, command))?
-                    .map_err(|newer| {
-                        let why = format!("range {} at index {}: {newer}", self.group.id(), at.index);
-                        self.state.fail(&why);
-                        io::Error::other(why)
-                    })?;
+                if let Some((at, command)) = planted::tamper(self.group.id(), at, command) {
+                    answer = self.apply_command(at, command)?;
+                }
             }
             EntryPayload::Membership(membership) => self.set_position(SnapshotMeta {
                 last_log_id: self.position.last_log_id,
@@ -160,6 +157,15 @@ impl StateMachine {
             self.take_digest();
         }
         Ok(answer)
+    }
+
+    fn apply_command(&mut self, at: EntryPosition, command: Payload) -> io::Result<Bytes> {
+        self.catch_panic(|machine| machine.apply(at, command))?
+            .map_err(|newer| {
+                let why = format!("range {} at index {}: {newer}", self.group.id(), at.index);
+                self.state.fail(&why);
+                io::Error::other(why)
+            })
     }
 
     /// Publishes what was applied, `bytes` of commands, and then sends the answers, so that a client reads its own

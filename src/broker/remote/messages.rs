@@ -5,17 +5,12 @@ use crate::batch_run::BatchRun;
 use crate::fetch::{FetchFrom, Fetched};
 use crate::offset_query::{OffsetQuery, OffsetQueryResult};
 use crate::{AccessError, PartitionOffsets};
-use cluster::ids::{PartitionId, TopicId};
+use cluster::ids::PartitionId;
 use cluster::peer::proto::offset_query::Find;
 use cluster::peer::proto::read_failure::Reason;
 use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch, StoredBatch};
 use partition_log::{ReadError, Slice};
 use std::time::Duration;
-
-pub(super) fn partition(topic: u64, index: u32) -> PartitionId {
-    let topic = TopicId(topic);
-    PartitionId { topic, index }
-}
 
 pub(super) fn size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
@@ -50,7 +45,7 @@ impl From<RecordFetch> for RemoteFetchRequest {
                 leader_epoch: from.leader_epoch,
                 last_fetched_epoch: from.last_fetched_epoch,
             };
-            (partition(from.topic, from.index), read)
+            (PartitionId::new(from.topic, from.index), read)
         };
         Self {
             wait: Duration::from_millis(fetch.wait_ms.into()),

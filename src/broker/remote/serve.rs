@@ -1,7 +1,7 @@
 //! Answers other members for the partitions and positions that this node leads.
 
 use super::RemoteFetchRequest;
-use super::messages::{self, PartitionResult, encode, partition};
+use super::messages::{self, PartitionResult, encode};
 use crate::batch_run::BatchQuery;
 use crate::compaction::compacted_end;
 use crate::declare::DeclarationTarget;
@@ -56,7 +56,8 @@ impl MemberServer {
             Request::Fetch(fetch) => return self.answer_fetch(fetch.into(), answer).await,
             Request::Offsets(offsets) => {
                 let queries = offsets.queries.into_iter();
-                let queries = queries.map(|query| Some((partition(query.topic, query.index), query.find?.into())));
+                let queries =
+                    queries.map(|query| Some((PartitionId::new(query.topic, query.index), query.find?.into())));
                 let queries: Vec<_> = queries.collect::<Option<_>>().ok_or_else(unknown)?;
                 let query = move |server: &Self| {
                     let find = |(id, query): (PartitionId, _)| {
@@ -70,7 +71,7 @@ impl MemberServer {
             Request::Batches(BatchReads { reads }) => {
                 let read = move |server: &Self| {
                     let query = |read: BatchRead| {
-                        let id = partition(read.topic, read.index);
+                        let id = PartitionId::new(read.topic, read.index);
                         Ok(BatchQuery {
                             topic: server.topic(id)?,
                             index: id.index,
@@ -99,7 +100,8 @@ impl MemberServer {
             }
             Request::Compaction(query) => {
                 let partitions = query.topics.into_iter().zip(query.indexes);
-                let ends = partitions.map(|(topic, index)| compacted_end(&self.local.logs, partition(topic, index)));
+                let ends =
+                    partitions.map(|(topic, index)| compacted_end(&self.local.logs, PartitionId::new(topic, index)));
                 Part::Compacted(CompactedEnds {
                     offsets: ends.collect(),
                 })

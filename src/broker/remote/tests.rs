@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cluster::ids::NamespaceId;
 use cluster::peer::proto::RecordFetch;
 use cluster::peer::proto::offset_query::Find;
-use messages::{decode, encode, partition};
+use messages::{decode, encode};
 use partition_log::{Offset, ReadError, Slice};
 use proptest::prelude::*;
 use record::BatchHeader;
@@ -383,7 +383,7 @@ fn query() -> impl Strategy<Value = OffsetQuery> {
 }
 
 fn fetch() -> impl Strategy<Value = RemoteFetchRequest> {
-    let id = (any::<u64>(), any::<u32>()).prop_map(|(topic, index)| partition(topic, index));
+    let id = (any::<u64>(), any::<u32>()).prop_map(|(topic, index)| PartitionId::new(topic, index));
     let part = (id, any::<i64>(), any::<usize>(), any::<i32>(), any::<i32>()).prop_map(
         |(partition, offset, max_bytes, leader_epoch, last_fetched_epoch)| {
             let from = FetchFrom {

@@ -49,7 +49,8 @@ fn change() -> impl Strategy<Value = PositionChange> {
 
 fn command() -> impl Strategy<Value = RangeCommand> {
     let item = (partition(), any::<(bool, bool)>()).prop_map(|(partition, (split, resumes))| AppendItem {
-        partition,
+        topic: partition.topic.0,
+        index: partition.index,
         split,
         resumes,
     });
@@ -94,56 +95,47 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
 }
 
 fn answer() -> impl Strategy<Value = RangeAnswer> {
-    prop_oneof![
-        vec(verdict(), 0..30).prop_map(RangeAnswer::Append),
-        vec(proptest::option::of(0..=i64::MAX), 0..30).prop_map(RangeAnswer::TrimLogStart),
-        proptest::sample::select(&[Changed, Moved, NoRoom][..]).prop_map(RangeAnswer::ChangePositions),
-        Just(RangeAnswer::DropTopic),
-        Just(RangeAnswer::NotUnderstood),
-    ]
+    let log_starts = vec(proptest::option::of(0..=i64::MAX), 0..30);
+    let positions = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
+    (vec(verdict(), 0..30), log_starts, positions).prop_map(|(verdicts, log_starts, positions)| RangeAnswer {
+        verdicts,
+        log_starts,
+        positions,
+    })
 }
 
 proptest! {
     #[test]
     fn commands_round_trip(command in command()) {
-        let bytes = command.encode();
-        prop_assert_eq!(RangeCommand::decode(&bytes), Ok(command));
+        let bytes = command.clone().encode();
+        prop_assert!(!RangeCommand::is_newer(&bytes));
+        prop_assert_eq!(RangeCommand::is_trim(&bytes), matches!(command, RangeCommand::TrimLogStart(_)));
+        prop_assert_eq!(RangeCommand::decode(&bytes), Some(command));
     }
 
     #[test]
     fn truncated_commands_and_trailing_bytes_are_refused(command in command(), cut in any::<prop::sample::Index>()) {
         let mut bytes = command.encode();
-        prop_assert!(RangeCommand::decode(&bytes[..cut.index(bytes.len())]).is_err());
+        prop_assert!(RangeCommand::decode(&bytes[..cut.index(bytes.len())]).is_none());
         bytes.push(0);
-        prop_assert!(RangeCommand::decode(&bytes).is_err());
+        prop_assert!(RangeCommand::decode(&bytes).is_none());
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(mut bytes in vec(any::<u8>(), 0..200), kind in 0..6u8) {
+    fn any_bytes_are_read_or_refused(bytes in vec(any::<u8>(), 0..200), kind in 2..7u8) {
         let _ = RangeCommand::decode(&bytes);
-        if bytes.len() >= 2 {
-            (bytes[0], bytes[1]) = (kind, 1);
-            let _ = RangeCommand::decode(&bytes);
-        }
+        // Version 1, and the bytes as the content of a kind.
+        let _ = RangeCommand::decode(&[&[8, 1, kind << 3 | 2, bytes.len() as u8][..], &bytes].concat());
         let _ = RangeAnswer::decode(&bytes);
     }
 
     #[test]
     fn answers_round_trip(answer in answer()) {
-        prop_assert_eq!(RangeAnswer::decode(&answer.encode()), Ok(answer));
+        prop_assert_eq!(RangeAnswer::decode(&answer.clone().encode()), answer);
     }
 }
 
 #[test]
-fn an_oversized_count_allocates_no_memory() {
-    let mut bytes = RangeCommand::Append(Append {
-        append_ms: 0,
-        producer_expiry_ms: 0,
-        max_producers: 0,
-        items: vec![],
-    })
-    .encode();
-    let at = bytes.len() - 8;
-    bytes[at..at + 4].copy_from_slice(&u32::MAX.to_be_bytes());
-    assert!(RangeCommand::decode(&bytes).is_err());
+fn an_oversized_length_allocates_no_memory() {
+    assert!(RangeCommand::decode(&[8, 1, 18, 0xff, 0xff, 0xff, 0xff, 0x0f]).is_none());
 }

@@ -61,7 +61,8 @@ pub(super) fn append(append_ms: i64, batches: Vec<(PartitionId, Bytes)>) -> Payl
 
 pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(PartitionId, Bytes)>) -> Payload {
     let items = batches.iter().map(|(partition, _)| AppendItem {
-        partition: *partition,
+        topic: partition.topic.0,
+        index: partition.index,
         split: false,
         resumes: false,
     });
@@ -78,10 +79,7 @@ pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(P
 }
 
 pub(super) fn verdicts(answer: &[u8]) -> Vec<BatchVerdict> {
-    match RangeAnswer::decode(answer) {
-        Ok(RangeAnswer::Append(verdicts)) => verdicts,
-        other => panic!("not the answer to an append: {other:?}"),
-    }
+    RangeAnswer::decode(answer).verdicts
 }
 
 pub(super) fn content(logs: &Logs, id: PartitionId) -> Vec<u8> {
@@ -170,7 +168,7 @@ impl Node {
     }
 
     fn run(&mut self, command: &RangeCommand) -> Bytes {
-        self.apply(1, 1, Payload::head(command.encode()))
+        self.apply(1, 1, Payload::head(command.clone().encode()))
     }
 
     fn checkpoint(&mut self, marker: &[u8]) -> std::io::Result<()> {

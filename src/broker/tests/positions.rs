@@ -1,7 +1,6 @@
 //! Reader positions and groups' metadata.
 
 use crate::command::PositionVerdict::Changed;
-use crate::encoding::{BinaryValue, decode};
 use crate::positions::Positions;
 use crate::{GroupMetadata, Position, PositionChange, Reader};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
@@ -130,9 +129,7 @@ fn readers_are_separate_by_namespace_and_found_by_topic() {
 }
 
 fn encoded(positions: &Positions, namespace: NamespaceId, reader: &str) -> Option<Vec<u8>> {
-    let mut encoded = Vec::new();
-    positions.reader(namespace, reader)?.put(&mut encoded);
-    Some(encoded)
+    positions.reader(namespace, reader).map(Reader::encode)
 }
 
 #[test]
@@ -151,13 +148,11 @@ fn changed_readers_are_reported_once_and_can_be_restored() {
     let mut restored = Positions::default();
     for (namespace, reader) in positions.take_changed() {
         if let Some(encoded) = encoded(&positions, namespace, &reader) {
-            restored.restore(namespace, reader, decode(&encoded).unwrap());
+            restored.restore(namespace, reader, Reader::decode(&encoded).unwrap());
         }
     }
     assert_eq!(restored, positions);
     assert!(positions.take_changed().is_empty());
     let encoded = encoded(&positions, NAMESPACE, "a").unwrap();
-    for cut in 0..encoded.len() {
-        assert!(decode::<Reader>(&encoded[..cut]).is_err());
-    }
+    assert!(Reader::decode(&encoded[..encoded.len() - 1]).is_err());
 }

@@ -1,9 +1,10 @@
 //! The producer table against a model that never forgets.
 
-use crate::encoding::{BinaryValue, decode};
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict, WINDOW};
+use cluster::peer::proto::ProducerRow;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use prost::Message;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -28,8 +29,12 @@ struct Partition {
 impl Partition {
     /// A partition that has forgotten the largest producer id: any producer may have written before.
     fn with_forgotten_producers(log_end: i64) -> Self {
+        let row = ProducerRow {
+            forgotten: i64::MAX,
+            ..ProducerRow::default()
+        };
         Self {
-            table: decode(&[&0u32.to_be_bytes()[..], &i64::MAX.to_be_bytes()].concat()).unwrap(),
+            table: ProducerTable::decode(&row.encode_to_vec()).unwrap(),
             log_end,
             ..Self::default()
         }
@@ -152,9 +157,8 @@ fn only_ids_up_to_the_last_that_was_forgotten_may_have_written() {
     };
     assert_eq!(partition.append_at(of(5, 0), 0), SequenceVerdict::Accept);
     assert_eq!(partition.append_at(of(9, 0), 1 + DAY_MS), SequenceVerdict::Accept);
-    let mut encoded = Vec::new();
-    partition.table.put(&mut encoded);
-    partition.table = decode(&encoded).unwrap();
+    let encoded = partition.table.encode();
+    partition.table = ProducerTable::decode(&encoded).unwrap();
     assert_eq!(partition.append_at(of(6, 3), 1 + DAY_MS), out_of_order(0));
     assert_eq!(partition.append_at(of(4, 3), 1 + DAY_MS), SequenceVerdict::Accept);
     assert_eq!(partition.append_at(of(5, 1), 1 + DAY_MS), SequenceVerdict::Accept);
@@ -235,13 +239,7 @@ fn expired_producers_leave_the_table() {
         table.record(of(id), id, id, DAY_MS);
     }
     table.record(of(500), 100, 60 + DAY_MS, DAY_MS);
-    let mut encoded = Vec::new();
-    table.put(&mut encoded);
-    assert_eq!(
-        u32::from_be_bytes(*encoded.first_chunk().unwrap()),
-        41,
-        "60 to 99, and the new one"
-    );
+    assert_eq!(table.len(), 41, "60 to 99, and the new one");
 }
 
 /// A step of the model's client.
@@ -319,9 +317,8 @@ proptest! {
                     prop_assert_eq!(partition.append(claim(epoch - 1, next, count)), fenced);
                 }
                 Step::Restart => {
-                    let mut encoded = Vec::new();
-                    partition.table.put(&mut encoded);
-                    let table = decode(&encoded).unwrap();
+                    let encoded = partition.table.encode();
+                    let table = ProducerTable::decode(&encoded).unwrap();
                     prop_assert_eq!(&table, &partition.table);
                     partition.table = table;
                 }
@@ -370,6 +367,6 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_do_not_panic_the_table_decoder(bytes in vec(any::<u8>(), 0..200)) {
-        let _ = decode::<ProducerTable>(&bytes);
+        let _ = ProducerTable::decode(&bytes);
     }
 }

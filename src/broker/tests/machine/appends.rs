@@ -47,7 +47,8 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
         producer_expiry_ms: DAY_MS,
         max_producers: u32::MAX,
         items: vec![AppendItem {
-            partition: id,
+            topic: id.topic.0,
+            index: id.index,
             split: true,
             resumes: false,
         }],
@@ -108,10 +109,7 @@ fn invalid_batches_are_refused() {
     assert_eq!(stored(got[0]), (0, false));
     assert_eq!(got[1], BatchVerdict::Unreadable, "a part is missing");
     for head in [&b""[..], &[1], &[1, 1, 0, 0]] {
-        assert_eq!(
-            node.apply(1, 1, Payload::head(head)),
-            RangeAnswer::NotUnderstood.encode()
-        );
+        assert_eq!(node.apply(1, 1, Payload::head(head)), RangeAnswer::default().encode());
     }
     assert_eq!(node.logs.partition(id).log_end(), 3);
 }

@@ -3,10 +3,7 @@
 use super::*;
 
 fn trimmed(answer: &[u8]) -> Vec<Option<i64>> {
-    match RangeAnswer::decode(answer) {
-        Ok(RangeAnswer::TrimLogStart(log_starts)) => log_starts,
-        other => panic!("not the answer to a trim: {other:?}"),
-    }
+    RangeAnswer::decode(answer).log_starts
 }
 
 #[test]

@@ -57,15 +57,17 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// An answer without its log starts: a trim may have moved them before a replay.
 fn comparable(answer: &[u8]) -> String {
-    let Ok(RangeAnswer::Append(mut verdicts)) = RangeAnswer::decode(answer) else {
-        return format!("{:?}", &answer[..1]);
-    };
+    let RangeAnswer {
+        mut verdicts,
+        positions,
+        ..
+    } = RangeAnswer::decode(answer);
     for verdict in &mut verdicts {
         if let BatchVerdict::Stored { log_start, .. } = verdict {
             *log_start = 0;
         }
     }
-    format!("{verdicts:?}")
+    format!("{verdicts:?} {positions:?}")
 }
 
 /// A node that crashes, next to one that never does.

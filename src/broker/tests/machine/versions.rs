@@ -5,12 +5,15 @@ use crate::admit;
 use cluster::ids::SYSTEM_RANGE;
 use cluster::raft::ProposeError;
 
+/// A command of version 2, of a kind with the number 15.
+const NEW_KIND: &[u8] = &[8, 2, 122, 0];
+
 /// Regression: a member of an older version skipped unknown commands, and assigned other offsets than the rest from
 /// then on.
 #[test]
 fn a_command_of_a_newer_version_is_an_error() {
     let mut node = node();
-    for head in [&[1, 2, 0, 0][..], &[2, 2, 0, 0], &[77, 1]] {
+    for head in [&[8, 2, 18, 0][..], &[8, 2, 40, 1], NEW_KIND] {
         let newer = node
             .machine
             .apply(EntryPosition { index: 1, term: 1 }, Payload::head(head));
@@ -22,10 +25,7 @@ fn a_command_of_a_newer_version_is_an_error() {
 fn a_command_of_a_newer_version_is_refused_before_it_is_proposed() {
     let node = node();
     let ask = |range, command: Payload| admit(&node.logs)(range, &command);
-    let newer = [
-        (RangeId(1), &[77, 1][..]),
-        (SYSTEM_RANGE, br#"{"do":"drop_everything"}"#),
-    ];
+    let newer = [(RangeId(1), NEW_KIND), (SYSTEM_RANGE, br#"{"do":"drop_everything"}"#)];
     for (range, head) in newer {
         let refused = ask(range, Payload::head(head));
         assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");

@@ -1,0 +1,217 @@
+//! Applies an append: checks each batch against its producer, assigns its offsets, and stores it.
+
+use super::{Partition, PartitionMachine};
+use crate::command::{Append, AppendItem, BatchVerdict};
+use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
+use bytes::{Bytes, BytesMut};
+use cluster::ids::PartitionId;
+use cluster::machine::{Payload, StoredParts};
+use cluster::wal::Extent;
+use metrics::BrokerMetrics;
+use partition_log::{ClientTraffic, Offset, StampedBatch};
+use record::{BatchHeader, HEADER_LEN};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// What the batches of one command have in common.
+struct AppendContext<'c> {
+    append: &'c Append,
+    leader_epoch: i32,
+    /// Whether this member counts them in its metrics.
+    leads: bool,
+    /// One buffer for all rewritten headers.
+    heads: BytesMut,
+}
+
+impl PartitionMachine {
+    /// Applies the command of an entry of `term`. `payload` has its batches.
+    pub(super) fn append(&mut self, term: u64, append: &Append, payload: &Payload) -> Vec<BatchVerdict> {
+        let mut context = AppendContext {
+            append,
+            leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
+            leads: self.view.leads(term),
+            heads: BytesMut::with_capacity(HEADER_LEN * append.items.len()),
+        };
+        let (mut parts, mut stored) = (payload.parts.iter(), payload.stored);
+        let verdicts = append.items.iter().map(|item| {
+            let Some(batch) = IncomingBatch::take(item, &mut parts, &mut stored) else {
+                return BatchVerdict::Unreadable;
+            };
+            match self.refusal(&batch, &context) {
+                Some(verdict) => verdict,
+                None => self.store(batch, &mut context),
+            }
+        });
+        let verdicts = verdicts.collect();
+        self.bound_producers(append.max_producers as usize);
+        verdicts
+    }
+
+    /// The verdict on a batch that must not be stored. Creates no partition: a checkpoint has only those with records.
+    fn refusal(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
+        let known = self.partitions.get(&batch.id);
+        if known.is_none() && self.view.dropped.lock().contains(&batch.id.topic) {
+            return Some(BatchVerdict::Gone);
+        }
+        let (claim, none) = (batch.claim?, ProducerTable::default());
+        let producers = known.map_or(&none, |partition| &partition.producers);
+        Some(
+            match producers.judge(claim, context.append.append_ms, context.append.producer_expiry_ms) {
+                SequenceVerdict::Accept => return None,
+                SequenceVerdict::Repeat { base_offset, append_ms } => {
+                    self.parts.metrics.duplicate_batches.inc_by(context.leads.into());
+                    BatchVerdict::Stored {
+                        base_offset,
+                        append_ms,
+                        log_start: known.map_or(0, |partition| partition.log.log_start()),
+                        repeat: true,
+                    }
+                }
+                SequenceVerdict::TooOld => BatchVerdict::TooOld,
+                SequenceVerdict::OutOfOrder { expected } => BatchVerdict::OutOfOrder {
+                    expected,
+                    got: claim.first,
+                },
+                SequenceVerdict::Fenced { current } => BatchVerdict::Fenced {
+                    current,
+                    got: claim.epoch,
+                },
+            },
+        )
+    }
+
+    fn store(&mut self, batch: IncomingBatch, context: &mut AppendContext<'_>) -> BatchVerdict {
+        let (id, append_ms) = (batch.id, context.append.append_ms);
+        let partition = self.partitions.entry(id).or_insert_with(|| {
+            self.view.topics.lock().insert(id.topic);
+            Partition::new(self.parts.logs.partition(id), ProducerTable::default(), 0)
+        });
+        let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
+        partition.end += batch.header.offset_count();
+        if let Some(claim) = batch.claim {
+            let before = partition.producers.len();
+            partition
+                .producers
+                .record(claim, base_offset, append_ms, context.append.producer_expiry_ms);
+            self.producers = self.producers + partition.producers.len() - before;
+        }
+        if context.leads {
+            batch.count(&self.parts.metrics, &partition.log.traffic);
+        }
+        *self.unsaved.partitions.entry(id).or_default() |= batch.claim.is_some();
+        // A log that was fetched from another member may have the batch already.
+        if partition.end > log_end {
+            let stamped = batch.stamp(base_offset, context.leader_epoch, append_ms, &mut context.heads);
+            partition.log.append(stamped);
+        }
+        if self.to_wake.last() != Some(&id) {
+            self.to_wake.push(id);
+        }
+        BatchVerdict::Stored {
+            base_offset,
+            append_ms,
+            log_start,
+            repeat: false,
+        }
+    }
+
+    /// Evicts producers until at most `most` remain. The partition with the most producers loses the least recent half.
+    /// So a flood of producers evicts its own entries, and evictions are rare enough to cost little per append.
+    fn bound_producers(&mut self, most: usize) {
+        while self.producers > most {
+            let largest = self
+                .partitions
+                .iter_mut()
+                .max_by_key(|(id, p)| (p.producers.len(), **id));
+            let Some((id, partition)) = largest else { return };
+            let before = partition.producers.len();
+            partition.producers.shrink(before / 2);
+            self.unsaved.partitions.insert(*id, true);
+            self.producers -= before - partition.producers.len();
+        }
+    }
+}
+
+/// A batch as received: its header, and the bytes after it.
+struct IncomingBatch {
+    id: PartitionId,
+    header: BatchHeader,
+    head: [u8; HEADER_LEN],
+    rest: Bytes,
+    /// Where the write-ahead log has `rest`.
+    extent: Option<Extent>,
+    /// Of an idempotent producer.
+    claim: Option<BatchSequence>,
+}
+
+impl IncomingBatch {
+    /// Takes the item's batch from one or two parts. `None` if they are not a whole batch. `stored` is the location of
+    /// the remaining parts.
+    fn take(
+        item: &AppendItem,
+        parts: &mut std::slice::Iter<'_, Bytes>,
+        stored: &mut Option<StoredParts>,
+    ) -> Option<Self> {
+        let first = parts.next()?;
+        let second = if item.split { parts.next() } else { None };
+        if let Some(stored) = stored {
+            stored.position += (first.len() + second.map_or(0, Bytes::len)) as u32;
+        }
+        let head = *first.first_chunk::<HEADER_LEN>()?;
+        let rest = match item.split {
+            true => second?.clone(),
+            false => first.slice(HEADER_LEN..),
+        };
+        let extent = stored.map(|next| Extent {
+            segment: next.segment,
+            position: next.position - rest.len() as u32,
+            len: rest.len() as u32,
+        });
+        let header = BatchHeader::parse(&head).ok()?;
+        let whole = header.batch_len() == (HEADER_LEN + rest.len()) as i64;
+        let claim = BatchSequence {
+            producer_id: header.producer_id,
+            epoch: header.producer_epoch,
+            first: header.base_sequence,
+            delta: header.last_offset_delta,
+            resumes: item.resumes,
+        };
+        (whole && header.last_offset_delta >= 0).then_some(Self {
+            header,
+            head,
+            rest,
+            extent,
+            id: PartitionId::new(item.topic, item.index),
+            claim: Some(claim).filter(|claim| claim.producer_id >= 0),
+        })
+    }
+
+    /// Fills in the fields of the header that the broker assigns. `heads` provides the memory.
+    fn stamp(mut self, base_offset: Offset, leader_epoch: i32, append_ms: i64, heads: &mut BytesMut) -> StampedBatch {
+        self.head[..8].copy_from_slice(&base_offset.to_be_bytes());
+        self.head[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
+        heads.extend_from_slice(&self.head);
+        StampedBatch {
+            head: heads.split().freeze(),
+            rest: self.rest,
+            base_offset,
+            last_offset: base_offset + i64::from(self.header.last_offset_delta),
+            leader_epoch,
+            append_ms,
+            max_timestamp: self.header.max_timestamp,
+            extent: self.extent,
+        }
+    }
+
+    /// Counts the batch as appended.
+    fn count(&self, metrics: &BrokerMetrics, traffic: &ClientTraffic) {
+        let (bytes, records) = (
+            (HEADER_LEN + self.rest.len()) as u64,
+            self.header.record_count.max(0) as u64,
+        );
+        metrics.appended_bytes.inc_by(bytes);
+        metrics.appended_records.inc_by(records);
+        metrics.appended_batches.inc();
+        traffic.appended_records.fetch_add(records, Relaxed);
+        traffic.appended_bytes.fetch_add(bytes, Relaxed);
+    }
+}
