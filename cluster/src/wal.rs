@@ -320,10 +320,15 @@ impl Wal {
         self.shared.groups.read().keys().copied().collect()
     }
 
-    /// Whether new work may begin. While the disk is full, bulk writes are refused. Small commands, which can free
-    /// space, are accepted while a quarter of the headroom is left. Cheap.
-    pub fn admits(&self, bulk: bool) -> bool {
-        self.shared.segments.admits(bulk)
+    /// Whether the disk has space for records. Cheap.
+    pub fn admits_records(&self) -> bool {
+        self.shared.segments.full_space().is_none()
+    }
+
+    /// Whether it has space for small commands, which can free space: they may use three quarters of the headroom.
+    pub fn admits_commands(&self) -> bool {
+        let space = self.shared.segments.full_space();
+        space.is_none_or(|space| space.free >= space.headroom / 4)
     }
 
     /// The free space of the disk.

@@ -159,7 +159,8 @@ impl Auth {
         password: &[u8],
         origin: &Origin,
     ) -> Result<Principal, SignInError> {
-        self.sign_in_and_audit(name, password, origin, false).await
+        let again = false;
+        self.sign_in_and_audit(name, password, origin, again).await
     }
 
     /// The same for a client that is signed in under this name already: it does not wait behind others.
@@ -172,7 +173,8 @@ impl Auth {
         password: &[u8],
         origin: &Origin,
     ) -> Result<Principal, SignInError> {
-        self.sign_in_and_audit(name, password, origin, true).await
+        let again = true;
+        self.sign_in_and_audit(name, password, origin, again).await
     }
 
     async fn sign_in_and_audit(

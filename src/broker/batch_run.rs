@@ -83,7 +83,7 @@ impl LocalReader {
             }
             let bytes = match query.backwards {
                 false => self
-                    .read(topic, index, start, query.max_bytes, true)
+                    .read(topic, index, start, query.max_bytes)
                     .and_then(|(_, slice)| Ok(slice.load().map_err(|why| storage(start, why))?)),
                 true => self.read_up_to(query, start..end, &marks),
             };
@@ -126,7 +126,7 @@ impl LocalReader {
         loop {
             count = count.clamp(1, stored);
             let from = range.end.saturating_sub_unsigned(count).max(range.start);
-            let (_, slice) = self.read(&query.topic, query.index, from, query.max_bytes, true)?;
+            let (_, slice) = self.read(&query.topic, query.index, from, query.max_bytes)?;
             if slice.next < range.end && count > 1 {
                 count /= 2;
                 continue;

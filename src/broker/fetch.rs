@@ -13,7 +13,7 @@
 use super::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
-use partition_log::{Offset, Slice};
+use partition_log::{DiskAccess, Offset, ReadLimit, Slice};
 
 /// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
 pub(super) const MAX_COLD_READS: usize = 32;
@@ -21,15 +21,6 @@ pub(super) const MAX_COLD_READS: usize = 32;
 /// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
 /// read.
 pub const MAX_WARM_PASSES: usize = 4;
-
-/// Whether a read may block on the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskAccess {
-    /// May block. Use it on a blocking thread, or right after [`LocalReader::warm`].
-    Wait,
-    /// Must not block. Use it on an async worker.
-    Avoid,
-}
 
 /// A read that was skipped because it would block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,16 +70,14 @@ impl Fetched {
 }
 
 impl LocalReader {
-    /// Checks the client's epochs and reads from a partition that this node leads. The read is limited by `max_bytes`
-    /// and by `from`; with `first_whole`, the first batch is returned whatever its size. `None`, only with
-    /// [`DiskAccess::Avoid`]: the data is cold, and the caller must [`Self::warm`] it first.
+    /// Checks the client's epochs and reads from a partition that this node leads. Both `limit` and `from`
+    /// limit the read. `None`, only with [`DiskAccess::Avoid`]: the data is cold, and the caller must [`Self::warm`] it first.
     pub fn fetch(
         &self,
         topic: &Topic,
         index: u32,
         from: &FetchFrom,
-        max_bytes: usize,
-        first_whole: bool,
+        mut limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<Fetched>, AccessError> {
         if from.leader_epoch >= 0 {
@@ -99,8 +88,8 @@ impl LocalReader {
         {
             return Ok(Some(diverging));
         }
-        let max_bytes = from.max_bytes.min(max_bytes);
-        let read = self.read_if_warm(topic, index, from.offset, max_bytes, first_whole, disk)?;
+        limit.max_bytes = limit.max_bytes.min(from.max_bytes);
+        let read = self.read_within(topic, index, from.offset, limit, disk)?;
         Ok(read.map(|(marks, slice)| Fetched {
             marks,
             diverging: None,

@@ -82,10 +82,11 @@ pub use checkpoint::{forget_range, given_up, log_checkpoints, range_marker, repl
 pub use cluster::peer::proto::{GroupMetadata, Position};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
-pub use fetch::{ColdRead, DiskAccess, FetchFrom, Fetched, MAX_WARM_PASSES};
+pub use fetch::{ColdRead, FetchFrom, Fetched, MAX_WARM_PASSES};
 pub use hosting::Hosting;
 pub use machine::PartitionMachine;
 pub use offset_query::{OffsetQuery, OffsetQueryResult, PartitionQuery};
+pub use partition_log::{DiskAccess, ReadLimit};
 pub use position_store::PositionStore;
 pub use positions::{Reader, StoredPosition};
 pub use producer_ids::ProducerIds;

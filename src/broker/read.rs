@@ -4,7 +4,7 @@ use super::fetch::MAX_COLD_READS;
 use super::machine::MachineParts;
 use super::ranges::Ranges;
 use super::wakeups::{Subscription, Wakeups};
-use super::{AccessError, DiskAccess, PartitionOffsets};
+use super::{AccessError, DiskAccess, PartitionOffsets, ReadLimit};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
@@ -81,38 +81,35 @@ impl LocalReader {
     }
 
     /// Stored bytes from `from` up to the high watermark: whole batches, beginning with the one that contains `from`,
-    /// at most `max_bytes`. With `first_whole`, the first batch is returned whatever its size.
+    /// at most `max_bytes`, but at least one batch. May block on the disk.
     pub fn read(
         &self,
         topic: &Topic,
         index: u32,
         from: Offset,
         max_bytes: usize,
-        first_whole: bool,
     ) -> Result<(PartitionOffsets, Slice), AccessError> {
-        let read = self.read_if_warm(topic, index, from, max_bytes, first_whole, DiskAccess::Wait)?;
+        let read = self.read_within(topic, index, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         // `DiskAccess::Wait` always gives a result.
         read.ok_or(AccessError::NotLeader)
     }
 
     /// Like [`Self::read`]. `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
-    pub(super) fn read_if_warm(
+    pub(super) fn read_within(
         &self,
         topic: &Topic,
         index: u32,
         from: Offset,
-        max_bytes: usize,
-        first_whole: bool,
+        limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<(PartitionOffsets, Slice)>, AccessError> {
         let led = self.led_partition(topic, index)?;
         // Take the marks first. A read that ends below their high watermark was then ended by its size limit.
         let mut marks = led.marks();
-        let slice = match (&led.log, disk) {
-            (Some(log), DiskAccess::Wait) => Some(log.read(from, max_bytes, first_whole)?),
-            (Some(log), DiskAccess::Avoid) => log.read_warm(from, max_bytes, first_whole)?,
-            (None, _) if from == 0 => Some(Slice::default()),
-            (None, _) => return Err(marks.out_of_range(from)),
+        let slice = match &led.log {
+            Some(log) => log.read_within(from, limit, disk)?,
+            None if from == 0 => Some(Slice::default()),
+            None => return Err(marks.out_of_range(from)),
         };
         let Some(slice) = slice else { return Ok(None) };
         if slice.bytes > 0 {
@@ -241,7 +238,7 @@ fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option
 fn read_batch(log: &PartitionLog, mut offset: Offset) -> Result<Option<(BatchHeader, Bytes)>, ReadError> {
     offset = offset.max(log.log_start());
     let slice = loop {
-        match log.read(offset, 0, true) {
+        match log.read(offset, 0) {
             Err(ReadError::OutOfRange {
                 requested, log_start, ..
             }) if requested < log_start => offset = log_start,

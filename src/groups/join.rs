@@ -110,7 +110,7 @@ impl Group {
         };
         if answer_at_once {
             self.renew(&id, now);
-            let answer = self.joined(&id, false);
+            let answer = self.joined(&id);
             return self.effects.push(GroupEffect::Joined(ticket, answer));
         }
         let earlier = JoinAnswer::refused(GroupError::RebalanceInProgress, id.clone());
@@ -155,7 +155,8 @@ impl Group {
             // In CompletingRebalance, the leader may already assign partitions to the old id.
             return self.rebalance_or_complete(now);
         }
-        let mut answer = self.joined(&id, was_leader && can_skip_assignment);
+        let mut answer = self.joined(&id);
+        answer.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
             // An older client can't skip the assignment. Name the old leader, so that it does not act as the leader.
             answer.leader = old_leader;

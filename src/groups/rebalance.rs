@@ -118,7 +118,7 @@ impl Group {
         self.sync_deadline = now + self.rebalance_timeout();
         self.wake = self.wake.min(self.sync_deadline);
         for id in self.ids_of(|_| true) {
-            let answer = self.joined(&id, false);
+            let answer = self.joined(&id);
             self.answer_join(&id, answer);
             if let Some(member) = self.members.get_mut(&id) {
                 member.new = false;
@@ -140,7 +140,7 @@ impl Group {
     }
 
     /// The JoinGroup response for a member of the current generation. The leader gets all members.
-    pub(super) fn joined(&self, member_id: &Arc<str>, skip_assignment: bool) -> JoinAnswer {
+    pub(super) fn joined(&self, member_id: &Arc<str>) -> JoinAnswer {
         let protocol = self.protocol.as_deref().unwrap_or("");
         let member = |m: &GroupMember| JoinedMember {
             id: m.id.clone(),
@@ -156,7 +156,7 @@ impl Group {
             leader: self.leader.clone().unwrap_or_default(),
             member_id: member_id.clone(),
             members: members.into_iter().flatten().collect(),
-            skip_assignment,
+            skip_assignment: false,
         }
     }
 

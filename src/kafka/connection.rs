@@ -191,7 +191,8 @@ fn open(
     shared: &Arc<KafkaContext>,
     peer: &Arc<KafkaPeer>,
 ) -> Result<Arrival, RequestError> {
-    let request = |api, version, correlation, client_id, body, hold, bare_token| {
+    let bare_token = peer.sign_in.awaits_token();
+    let request = |api, version, correlation, client_id, body, hold| {
         let call = KafkaCall {
             shared: shared.clone(),
             peer: peer.clone(),
@@ -211,10 +212,10 @@ fn open(
             running: None,
         }))
     };
-    if peer.sign_in.awaits_token() {
+    if bare_token {
         // After a handshake of version 0, the frame is a SASL token without a header.
         let api = Api::of(ApiKey::SaslAuthenticate as i16).ok_or(RequestError::NoHeader)?;
-        return Ok(request(api, 0, 0, None, frame, hold, true));
+        return Ok(request(api, 0, 0, None, frame, hold));
     }
     let head = Head::read(&frame).ok_or(RequestError::NoHeader)?;
     let not_served = RequestError::NotServed {
@@ -241,15 +242,7 @@ fn open(
             .unwrap_or_else(|_| StrBytes::from_string(String::from_utf8_lossy(&frame[at]).into_owned()))
     });
     let body = frame.slice(body..);
-    Ok(request(
-        api,
-        head.version,
-        head.correlation,
-        client_id,
-        body,
-        hold,
-        false,
-    ))
+    Ok(request(api, head.version, head.correlation, client_id, body, hold))
 }
 
 /// The answering half of a connection.

@@ -323,14 +323,14 @@ pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, Requ
             let state = call.view();
             let scope = groups::scope(call, &Access::new(call, &state));
             let brokers = call.brokers(&state);
-            let requested = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
-            let here = requested(call.shared.node);
+            let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
+            let here = broker_of(call.shared.node);
             let alone = brokers.listed().len() == 1;
             let others = call.shared.groups.other_coordinators(scope, alone);
             others.map(|nodes| {
                 nodes
                     .into_iter()
-                    .filter(|node| requested(*node) == here)
+                    .filter(|node| broker_of(*node) == here)
                     .collect::<Vec<_>>()
             })
         }

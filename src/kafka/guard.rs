@@ -66,7 +66,8 @@ pub(crate) fn header_rest(
     version: i16,
     frame: &[u8],
 ) -> Result<(Option<std::ops::Range<usize>>, usize), InvalidFrame> {
-    let mut walk = FrameWalker::new(frame, version, false);
+    let flexible = false;
+    let mut walk = FrameWalker::new(frame, version, flexible);
     walk.skip(8)?;
     let len = walk.u16()? as i16;
     let client = match len {
@@ -210,7 +211,8 @@ impl<'a> FrameWalker<'a> {
 
     /// A count of elements. Each takes at least one byte of the rest of the frame, and decodes to `size` bytes.
     fn count(&mut self, size: usize) -> Result<usize, InvalidFrame> {
-        let count = self.length(true)?;
+        let wide = true;
+        let count = self.length(wide)?;
         if count > self.left() {
             return Err(InvalidFrame::Beyond);
         }

@@ -372,7 +372,7 @@ impl<'a> CompactionPass<'a> {
         mut visit: impl FnMut(&BatchHeader, &Bytes) -> io::Result<ControlFlow<()>>,
     ) -> io::Result<()> {
         while !offsets.is_empty() {
-            let slice = match self.log.read(offsets.start, READ_BYTES, true) {
+            let slice = match self.log.read(offsets.start, READ_BYTES) {
                 Ok(slice) if slice.next > offsets.start => slice,
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
                 Err(damage) => return Err(io::Error::other(damage)),

@@ -8,7 +8,7 @@
 
 use super::partition::PartitionLog;
 use super::scan::compare_crc;
-use super::{Piece, ReadError};
+use super::{DiskAccess, Piece, ReadError};
 use bytes::{Buf, Bytes};
 use cluster::fs::File;
 use cluster::wal::Extent;
@@ -68,10 +68,10 @@ impl Reference {
 }
 
 impl PartitionLog {
-    /// The file with an extent. `None` if it is not open, unless the caller `may_wait`.
-    pub(super) fn open_extent(&self, extent: Extent, may_wait: bool) -> Result<Option<Arc<dyn File>>, ReadError> {
+    /// The file with an extent. `None` if it is not open, and the caller must avoid the disk.
+    pub(super) fn open_extent(&self, extent: Extent, disk: DiskAccess) -> Result<Option<Arc<dyn File>>, ReadError> {
         let file = match &self.shared.config.extents {
-            Some(extents) if may_wait => extents.open(extent.segment).map(Some),
+            Some(extents) if disk == DiskAccess::Wait => extents.open(extent.segment).map(Some),
             Some(extents) => Ok(extents.opened(extent.segment)),
             None => Err(io::ErrorKind::NotFound.into()),
         };

@@ -44,7 +44,7 @@ mod tests;
 pub use compaction::Compaction;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
-pub use piece::{Piece, Slice};
+pub use piece::{DiskAccess, Piece, ReadLimit, Slice};
 pub use repair::{Repair, RepairStart};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;

@@ -5,7 +5,7 @@ use super::format::FileId;
 use super::partition::{ClientTraffic, PartitionLog, PartitionLogState};
 use super::recovery::Listing;
 use super::shared::{LogContext, LogHealth};
-use super::writer::{remove_files, retry_while_full, write_rounds};
+use super::writer::{IndexFlush, remove_files, retry_while_full, write_rounds};
 use super::{LogCheckpoint, LogConfig, Offset};
 use cluster::fs::{FileSystem, WriteTimer, is_full};
 use cluster::ids::{PartitionId, TopicId};
@@ -227,7 +227,7 @@ impl Logs {
         };
         Box::new(move || {
             for log in &logs {
-                retry_while_full(&shared, || log.flush(true))?;
+                retry_while_full(&shared, || log.flush(IndexFlush::Always))?;
             }
             if let Some(extents) = shared.config.extents.as_ref() {
                 retry_while_full(&shared, || sync_extents(&shared, extents))?;

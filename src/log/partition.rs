@@ -221,7 +221,7 @@ impl PartitionLog {
         let state = self.state.lock();
         let to = to.min(state.log_end);
         if to > state.log_start {
-            self.remove_below(to, state, false);
+            self.remove_below(to, state);
         }
     }
 
@@ -229,11 +229,13 @@ impl PartitionLog {
     pub(super) fn drop_all(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.dropped = true;
-        self.remove_below(state.log_end, state, true);
+        self.remove_below(state.log_end, state);
     }
 
-    fn remove_below(self: &Arc<Self>, to: Offset, mut guard: MutexGuard<'_, PartitionLogState>, last: bool) {
+    fn remove_below(self: &Arc<Self>, to: Offset, mut guard: MutexGuard<'_, PartitionLogState>) {
         let state = &mut *guard;
+        let (last, offsets) = (state.dropped, state.log_start..=state.log_end);
+        assert!(offsets.contains(&to), "the new log start {to} is not in {offsets:?}");
         state.log_start = to;
         state.epochs.trim(to);
         let mut segments = Vec::new();
@@ -356,7 +358,9 @@ impl PartitionLog {
 
     /// Reports that a checkpoint with this log end is durable. Compaction may replace the segments below it.
     pub fn checkpointed(&self, log_end: Offset) {
-        self.state.lock().checkpoint_end = log_end;
+        let mut state = self.state.lock();
+        assert!(log_end <= state.log_end, "a checkpoint at {log_end} is beyond the log");
+        state.checkpoint_end = log_end;
     }
 
     /// Runs a lookup in files, and repeats it if compaction has replaced segments meanwhile.

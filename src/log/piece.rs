@@ -59,6 +59,32 @@ impl Piece {
     }
 }
 
+/// How much a read may return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadLimit {
+    /// Maximal bytes of all batches.
+    pub max_bytes: usize,
+    /// The first batch is returned whatever its size.
+    pub first_whole: bool,
+}
+
+impl ReadLimit {
+    /// Up to `max_bytes`, but at least one batch.
+    pub fn at_least_one(max_bytes: usize) -> Self {
+        let first_whole = true;
+        Self { max_bytes, first_whole }
+    }
+}
+
+/// Whether a read may block on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskAccess {
+    /// May block. Use it on a blocking thread, or right after [`PartitionLog::warm`](crate::PartitionLog::warm).
+    Wait,
+    /// Must not block. Use it on an async worker.
+    Avoid,
+}
+
 /// The result of a read.
 #[derive(Clone, Default)]
 pub struct Slice {
@@ -71,10 +97,9 @@ pub struct Slice {
 }
 
 impl Slice {
-    /// Whether a batch of `size` bytes may be added: it fits in `max_bytes`, or it is the first one and `first_whole`
-    /// is set.
-    pub(super) fn admits(&self, size: usize, max_bytes: usize, first_whole: bool) -> bool {
-        let fits = self.bytes.saturating_add(size) <= max_bytes || first_whole && self.bytes == 0;
+    /// Whether a batch of `size` bytes may be added.
+    pub(super) fn admits(&self, size: usize, limit: ReadLimit) -> bool {
+        let fits = self.bytes.saturating_add(size) <= limit.max_bytes || limit.first_whole && self.bytes == 0;
         fits && self.pieces.len() < MAX_PIECES
     }
 

@@ -8,7 +8,7 @@ use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::{Cursor, PartitionLog, PartitionLogState};
 use super::scan::{BatchLocation, BatchScanner, Damage, WINDOW};
-use super::{Offset, Piece, ReadError, Slice};
+use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
 use cluster::fs::File;
 use std::sync::Arc;
 
@@ -84,22 +84,17 @@ impl SegmentView {
 }
 
 impl PartitionLog {
-    /// Whole batches from the one that contains `from` up to the high watermark, at most `max_bytes`. With
-    /// `first_whole`, the first batch is returned whatever its size.
-    pub fn read(&self, from: Offset, max_bytes: usize, first_whole: bool) -> Result<Slice, ReadError> {
-        let slice = self.read_if(from, max_bytes, first_whole, true)?;
+    /// Whole batches from the one that contains `from` up to the high watermark: at most `max_bytes`, but at least one
+    /// batch. May block on the disk.
+    pub fn read(&self, from: Offset, max_bytes: usize) -> Result<Slice, ReadError> {
+        let slice = self.read_within(from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         Ok(slice.unwrap_or_default())
     }
 
-    /// [`Self::read`] for async workers: returns what is in memory. `None` if that is nothing.
-    pub fn read_warm(&self, from: Offset, max_bytes: usize, first_whole: bool) -> Result<Option<Slice>, ReadError> {
-        self.read_if(from, max_bytes, first_whole, false)
-    }
-
-    /// Loads what [`Self::read_warm`] then returns. Blocks on the disk.
+    /// Loads what a read with [`DiskAccess::Avoid`] then returns. Blocks on the disk.
     pub fn warm(&self, from: Offset, max_bytes: usize) {
         // On an error, the next read meets it again and reports it.
-        let _ = self.read(from, max_bytes, true);
+        let _ = self.read(from, max_bytes);
         let view = {
             let state = self.state.lock();
             let end = state.tail.first().unwrap_or(state.log_end);
@@ -124,14 +119,9 @@ impl PartitionLog {
         load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
-    fn read_if(
-        &self,
-        from: Offset,
-        max_bytes: usize,
-        first_whole: bool,
-        may_wait: bool,
-    ) -> Result<Option<Slice>, ReadError> {
-        let read = self.between_rewrites(|| self.read_segments(from, max_bytes, first_whole, may_wait));
+    /// Like [`Self::read`]. With [`DiskAccess::Avoid`] it returns what is in memory, or `None` if that is nothing.
+    pub fn read_within(&self, from: Offset, limit: ReadLimit, disk: DiskAccess) -> Result<Option<Slice>, ReadError> {
+        let read = self.between_rewrites(|| self.read_segments(from, limit, disk));
         {
             // A trim may have come before the read held the files. Their extents may be holes by now.
             let state = self.state.lock();
@@ -152,9 +142,8 @@ impl PartitionLog {
     fn read_segments(
         &self,
         from: Offset,
-        max_bytes: usize,
-        first_whole: bool,
-        may_wait: bool,
+        limit: ReadLimit,
+        disk: DiskAccess,
     ) -> Result<Option<Slice>, (Offset, ReadError)> {
         let mut slice = Slice {
             next: from,
@@ -166,12 +155,12 @@ impl PartitionLog {
                 if slice.bytes == 0 && !state.dropped && !(state.log_start..=state.log_end).contains(&from) {
                     return Err((from, out_of_range(state, from)));
                 }
-                let full = slice.bytes >= max_bytes && !(first_whole && slice.bytes == 0);
+                let full = slice.bytes >= limit.max_bytes && !(limit.first_whole && slice.bytes == 0);
                 if full || !(state.log_start..state.log_end).contains(&slice.next) {
                     return Ok(Some(slice));
                 }
                 if state.tail.first().is_some_and(|first| first <= slice.next) {
-                    if let Some(end) = state.tail.read(&mut slice, max_bytes, first_whole) {
+                    if let Some(end) = state.tail.read(&mut slice, limit) {
                         state.set_cursor(from, end);
                     }
                     return Ok(Some(slice));
@@ -179,8 +168,10 @@ impl PartitionLog {
                 state.view(slice.next)
             };
             let stop = match view {
-                Some(view) if !may_wait && !self.is_warm(&view, max_bytes - slice.bytes) => Ok(Stop::Cold),
-                Some(view) => self.read_file(&view, &mut slice, max_bytes, first_whole, may_wait),
+                Some(view) if disk == DiskAccess::Avoid && !self.is_warm(&view, limit.max_bytes - slice.bytes) => {
+                    Ok(Stop::Cold)
+                }
+                Some(view) => self.read_file(&view, &mut slice, limit, disk),
                 None => Err(self.missing(slice.next)),
             };
             match stop {
@@ -199,18 +190,17 @@ impl PartitionLog {
         &self,
         view: &SegmentView,
         slice: &mut Slice,
-        max_bytes: usize,
-        first_whole: bool,
-        may_wait: bool,
+        limit: ReadLimit,
+        disk: DiskAccess,
     ) -> Result<Stop, ReadError> {
         let file = self.open_segment(view.id)?;
         let start = self.seek(view);
         let mut scanner = BatchScanner::new(&*file, start, view.end);
-        scanner.read_ahead_to(view.reach(start.0, max_bytes.saturating_sub(slice.bytes)));
+        scanner.read_ahead_to(view.reach(start.0, limit.max_bytes.saturating_sub(slice.bytes)));
         let (mut added, mut end) = (0, 0);
         let stop = loop {
             // The next header may lie far behind the bytes that are known to be in memory.
-            if slice.bytes > 0 && slice.bytes >= max_bytes {
+            if slice.bytes > 0 && slice.bytes >= limit.max_bytes {
                 break Stop::Full;
             }
             let Some(batch) = scanner.next().map_err(|damage| self.damaged(view.id, damage))? else {
@@ -222,10 +212,10 @@ impl PartitionLog {
             if batch.is_filler {
                 scanner.verify(&batch).map_err(|damage| self.damaged(view.id, damage))?;
             } else {
-                if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, max_bytes, first_whole) {
+                if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, limit) {
                     break Stop::Full;
                 }
-                if !self.add_batch(view, &file, &mut scanner, &batch, slice, may_wait)? {
+                if !self.add_batch(view, &file, &mut scanner, &batch, slice, disk)? {
                     break Stop::Cold;
                 }
             }
@@ -243,8 +233,8 @@ impl PartitionLog {
         Ok(stop)
     }
 
-    /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if that needs the disk, unless the caller
-    /// `may_wait`.
+    /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if that needs the disk, and the caller
+    /// must avoid it.
     fn add_batch(
         &self,
         view: &SegmentView,
@@ -252,7 +242,7 @@ impl PartitionLog {
         scanner: &mut BatchScanner<'_>,
         batch: &BatchLocation,
         slice: &mut Slice,
-        may_wait: bool,
+        disk: DiskAccess,
     ) -> Result<bool, ReadError> {
         let damaged = |damage| self.damaged(view.id, damage);
         // The batch's checksum leaves this field out.
@@ -264,10 +254,10 @@ impl PartitionLog {
             return Err(damaged(Damage { position, why }));
         }
         if let Some(reference) = &batch.reference {
-            let Some(file) = self.open_extent(reference.extent, may_wait)? else {
+            let Some(file) = self.open_extent(reference.extent, disk)? else {
                 return Ok(false);
             };
-            if !may_wait && !reference.is_cached(&*file) {
+            if disk == DiskAccess::Avoid && !reference.is_cached(&*file) {
                 return Ok(false);
             }
             self.verify_extent(reference, &*file)?;

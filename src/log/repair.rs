@@ -104,7 +104,7 @@ impl Repair {
         let log = self.log.clone();
         let mut times = AppendTimes::new(&log);
         while self.has_index && !self.rest.is_empty() {
-            let slice = match log.read(self.rest.start, READ_BYTES, true) {
+            let slice = match log.read(self.rest.start, READ_BYTES) {
                 Ok(slice) if slice.next > self.rest.start => slice,
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
                 Err(ReadError::Storage { .. }) => break,

@@ -28,7 +28,7 @@ impl PartitionLog {
     /// headers of its files. Blocks.
     pub fn scrub(&self, from: Offset) -> Scrubbed {
         let (segment, end) = self.segment_around(from);
-        let (next, bytes, damage) = match self.read(from, STEP_BYTES, true) {
+        let (next, bytes, damage) = match self.read(from, STEP_BYTES) {
             Ok(slice) if (from + 1..end).contains(&slice.next) => (slice.next, slice.bytes, None),
             Ok(slice) => {
                 let damage = segment.and_then(|id| self.verify_files(id).err());
@@ -65,7 +65,7 @@ impl PartitionLog {
 
     /// Whether a read of this offset meets no damage. Blocks.
     pub(super) fn is_readable(&self, offset: Offset) -> bool {
-        !matches!(self.read(offset, 0, true), Err(ReadError::Storage { .. }))
+        !matches!(self.read(offset, 0), Err(ReadError::Storage { .. }))
     }
 
     /// Looks at known damage again, and forgets it if it is gone: the error was temporary, or the file was restored.

@@ -2,7 +2,7 @@
 
 use super::format::SegmentId;
 use super::partition::Cursor;
-use super::{Offset, Piece, Slice, StampedBatch};
+use super::{Offset, Piece, ReadLimit, Slice, StampedBatch};
 use std::collections::VecDeque;
 
 /// Memory of a batch in the tail, beyond its bytes.
@@ -56,13 +56,12 @@ impl Tail {
         self.batches.iter()
     }
 
-    /// Adds batches from `slice.next` on, within `max_bytes`; with `first_whole`, the first one in any case. Returns
-    /// where the last one added ends.
-    pub fn read(&self, slice: &mut Slice, max_bytes: usize, first_whole: bool) -> Option<Cursor> {
+    /// Adds batches from `slice.next` on, within `limit`. Returns where the last one added ends.
+    pub fn read(&self, slice: &mut Slice, limit: ReadLimit) -> Option<Cursor> {
         let mut end = None;
         for tail in self.from(slice.next) {
             let batch = &tail.batch;
-            if !slice.admits(batch.len(), max_bytes, first_whole) {
+            if !slice.admits(batch.len(), limit) {
                 break;
             }
             slice.push(Piece::Memory(batch.head.clone()));

@@ -35,7 +35,7 @@ impl PartitionLog {
             if from.max(log_start) >= to {
                 break Slice::default();
             }
-            match self.read(from.max(log_start), max_bytes, true) {
+            match self.read(from.max(log_start), max_bytes) {
                 // A trim removed the first batches meanwhile.
                 Err(ReadError::OutOfRange { log_start: now, .. }) => log_start = now,
                 read => break read.map_err(io::Error::other)?,

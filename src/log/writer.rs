@@ -40,10 +40,17 @@ struct BatchRun {
     next: Offset,
 }
 
+/// When a flush writes the pending index entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IndexFlush {
+    Always,
+    IfMany,
+}
+
 impl PartitionLog {
-    /// Writes everything appended before the call. With `index`, writes all index entries, otherwise only if there are
-    /// many. After an error, unwritten data is still in memory, and the call can be repeated.
-    pub(super) fn flush(&self, index: bool) -> io::Result<()> {
+    /// Writes all batches appended before the call. After an error, unwritten data is still in memory, and the call can
+    /// be repeated.
+    pub(super) fn flush(&self, index: IndexFlush) -> io::Result<()> {
         let _io = self.io.lock();
         let end = {
             let mut state = self.state.lock();
@@ -69,6 +76,8 @@ impl PartitionLog {
         let cost = {
             let state = &mut *self.state.lock();
             if let Some(segment) = state.segment(run.segment) {
+                let is_next = segment.written.max(FILE_HEADER) == run.position && end <= segment.len;
+                assert!(is_next, "bytes {}..{end} do not continue their segment", run.position);
                 segment.written = end;
                 segment.dirty = true;
                 if segment.written - segment.write_back_to >= WRITE_BACK {
@@ -150,13 +159,13 @@ impl PartitionLog {
 
 impl PartitionLogState {
     /// The next write, until everything before `end` is in files.
-    fn next_job(&self, index: bool, end: Offset) -> Option<WriteJob> {
+    fn next_job(&self, index: IndexFlush, end: Offset) -> Option<WriteJob> {
         let settled = self.segments.iter().rev().take_while(|s| !s.is_settled()).count();
         for segment in self.segments.range(self.segments.len() - settled..) {
             if segment.written < segment.len && self.tail.first().is_some_and(|first| first < end) {
                 return self.next_run(segment.base, segment.written.max(FILE_HEADER));
             }
-            let due = index || segment.closed || segment.pending.len() >= INDEX_RUN;
+            let due = index == IndexFlush::Always || segment.closed || segment.pending.len() >= INDEX_RUN;
             if due && !segment.pending.is_empty() {
                 let entries = segment.pending.clone();
                 return Some(WriteJob::Entries(segment.id(), segment.indexed, entries));
@@ -221,7 +230,7 @@ pub(super) fn write_rounds(shared: &LogContext) {
             let timed = || {
                 let bytes = shared.unwritten() as u64;
                 shared.timer.begin();
-                let flushed = log.flush(false);
+                let flushed = log.flush(IndexFlush::IfMany);
                 shared.timer.end(bytes);
                 flushed
             };

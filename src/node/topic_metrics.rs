@@ -86,7 +86,7 @@ mod tests {
                 .iter()
                 .all(Result::is_ok)
         );
-        let (_, slice) = store.broker.local.read(&topic, 1, 0, 1 << 20, true).unwrap();
+        let (_, slice) = store.broker.local.read(&topic, 1, 0, 1 << 20).unwrap();
         let size = |index| store.broker.local.marks(&topic, index).unwrap().size;
         let (sent, read) = (batch.len(), slice.bytes);
         assert_eq!(

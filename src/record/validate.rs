@@ -197,7 +197,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         walk(batch, &header, limits.max_decompressed_bytes, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
     } else {
-        note(0, header.base_timestamp, true);
+        let has_key = true;
+        note(0, header.base_timestamp, has_key);
         header.max_timestamp
     };
     if !without_key.is_empty() {

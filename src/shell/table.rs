@@ -3,6 +3,7 @@
 use super::answer::{Part, parts};
 use super::text::{harmless, headers, shown, width};
 use ql::{Object, Value};
+use std::fmt::Alignment;
 use std::fmt::Write;
 
 /// The fields of a message or an object, in the order of their columns.
@@ -102,7 +103,7 @@ struct Column<'r> {
     cells: Vec<String>,
     width: usize,
     /// Numbers are aligned on the right.
-    right: bool,
+    alignment: Alignment,
 }
 
 impl<'r> Column<'r> {
@@ -126,7 +127,11 @@ impl<'r> Column<'r> {
         Self {
             name,
             width: cells.iter().map(|cell| width(cell)).max().unwrap_or(0).max(width(name)),
-            right: values.iter().all(is_number),
+            alignment: if values.iter().all(is_number) {
+                Alignment::Right
+            } else {
+                Alignment::Left
+            },
             cells,
         }
     }
@@ -137,20 +142,24 @@ fn table(out: &mut String, columns: &[Column<'_>], screen: usize) {
         let cells: Vec<String> = columns.iter().map(cell).collect();
         format!(" {}", cells.join(" | ")).trim_end().to_owned() + "\n"
     };
-    out.push_str(&row(&|column| pad(&harmless(column.name), column.width, false)));
+    out.push_str(&row(&|column| {
+        pad(&harmless(column.name), column.width, Alignment::Left)
+    }));
     let dashes: Vec<String> = columns.iter().map(|column| "-".repeat(column.width + 2)).collect();
     out.extend(dashes.join("+").chars().take(screen));
     out.push('\n');
     for index in 0..columns[0].cells.len() {
-        out.push_str(&row(&|column| pad(&column.cells[index], column.width, column.right)));
+        out.push_str(&row(&|column| {
+            pad(&column.cells[index], column.width, column.alignment)
+        }));
     }
 }
 
-fn pad(text: &str, to: usize, right: bool) -> String {
+fn pad(text: &str, to: usize, alignment: Alignment) -> String {
     let blanks = " ".repeat(to.saturating_sub(width(text)));
-    match right {
-        true => blanks + text,
-        false => text.to_owned() + &blanks,
+    match alignment {
+        Alignment::Right => blanks + text,
+        _ => text.to_owned() + &blanks,
     }
 }
 
@@ -160,7 +169,7 @@ fn list(out: &mut String, fields: &[(String, Value)]) {
     fields.iter().for_each(|(name, value)| flatten(name, value, &mut flat));
     let most = flat.iter().map(|(name, _)| width(name)).max().unwrap_or(0);
     for (name, value) in flat {
-        line(out, &format!("{} | {value}", pad(&name, most, false)));
+        line(out, &format!("{} | {value}", pad(&name, most, Alignment::Left)));
     }
 }
 

@@ -115,7 +115,8 @@ impl RangeHost {
             leader: leader.filter(|leader| *leader != self.inner.node),
         };
         let local = self.range(range).ok_or_else(|| not_leader(None))?;
-        let error = match local.raft().change_membership(change, true).await {
+        let retain_as_learners = true;
+        let error = match local.raft().change_membership(change, retain_as_learners).await {
             Ok(_) => return Ok(()),
             Err(RaftError::Fatal(fatal)) => return Err(fatal.into()),
             Err(RaftError::APIError(error)) => error,

@@ -113,7 +113,7 @@ impl NodeLog {
     /// nothing while the disk is full.
     fn first_kept(&self, group: &GroupLog) -> u64 {
         let keep = self.config.keep_bytes;
-        let share = match self.wal.admits(true) {
+        let share = match self.wal.admits_records() {
             true => keep / self.wal.groups().len().max(1) as u64,
             false => 0,
         };
@@ -184,7 +184,7 @@ async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log
     raft.trigger().purge_log(upto).await.ok()?;
     // Raft does not purge entries that it is sending. That is right for a member that lags a little. But a member that
     // can't keep up must not make the log grow without bound or fill the disk.
-    if !log.wal.admits(true) || log.wal.span() > 2 * log.longest() {
+    if !log.wal.admits_records() || log.wal.span() > 2 * log.longest() {
         state.floor.send_replace(upto);
     }
     Some(())

@@ -55,6 +55,6 @@ impl RangeHost {
             let space = self.space();
             space.free >= space.headroom / 2 && self.range(range).is_some_and(|range| range.lacks_space())
         };
-        self.inner.log.wal.admits(true) || is_needed()
+        self.inner.log.wal.admits_records() || is_needed()
     }
 }

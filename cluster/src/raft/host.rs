@@ -265,7 +265,7 @@ impl RangeHost {
         let raft = Raft::new(inner.node, inner.raft.clone(), network, store, machine).await;
         let raft = raft.map_err(|error| failed(&error))?;
         state.started.store(true, Ordering::Release);
-        let alone = found(&raft, how).await.map_err(|error| failed(&error))?;
+        let alone = bootstrap(&raft, how).await.map_err(|error| failed(&error))?;
 
         let capacity = inner.log.config.in_flight_bytes;
         let range = Range::new(id, raft.clone(), inner.log.wal.clone(), state.clone(), capacity);
@@ -385,7 +385,7 @@ impl RangeHost {
 
 /// Creates the range if `how` says so and it has no data yet. Returns whether this node is the only voter. It then
 /// stands for election at once.
-async fn found(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
     let me = *raft.node_id();
     let founders = match how {
         Start::Bootstrap => Some(BTreeSet::from([me])),
@@ -405,7 +405,8 @@ async fn found(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::Erro
         .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([me]))
         .await?;
     if alone {
-        raft.trigger().elect(false).await?;
+        let pre_vote = false;
+        raft.trigger().elect(pre_vote).await?;
     }
     Ok(alone)
 }

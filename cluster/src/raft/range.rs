@@ -207,7 +207,7 @@ impl Range {
         }
         inner.check_leads()?;
         let has_records = !command.parts.is_empty();
-        if !inner.wal.admits(has_records) || has_records && self.lacks_space() {
+        if !inner.wal.admits_commands() || has_records && (!inner.wal.admits_records() || self.lacks_space()) {
             return Err(ProposeError::NoSpace);
         }
         let bytes = inner.acquire_capacity(size).await?;

@@ -139,6 +139,10 @@ impl StateMachine {
             index: entry.log_id.index,
             term: entry.log_id.leader_id.term,
         };
+        if let Some(last) = self.position.last_log_id {
+            let follows = entry.log_id.index == last.index + 1 && at.term >= last.leader_id.term;
+            assert!(follows, "entry {} is applied after {last}", entry.log_id);
+        }
         let mut answer = Bytes::new();
         match entry.payload {
             EntryPayload::Blank => {}

@@ -108,7 +108,8 @@ impl RangeHost {
                     }
                 } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
                     // Otherwise another candidate has stood since the last turn. It gets the time until the next one.
-                    range.raft().trigger().elect(true).await?;
+                    let pre_vote = true;
+                    range.raft().trigger().elect(pre_vote).await?;
                 }
                 seen = now;
             }

@@ -162,7 +162,7 @@ impl GroupLog {
             let synced = self.shared.synced.notified();
             let record = self.log.lock().records_from(index).next().copied();
             let record = record.filter(|record| record.id.index == index)?;
-            if record.seq > 0 {
+            if record.is_written() {
                 // The parts are the end of the record.
                 let before = record.len.checked_sub((command.size() - command.head.len()) as u32)?;
                 return Some(StoredParts {
@@ -183,8 +183,7 @@ impl GroupLog {
         let mut sum = 0;
         let last = log.records_from(0).rev().take_while(|record| {
             sum += u64::from(record.len);
-            // An entry that was not written yet has no segment.
-            sum <= bytes && (record.seq == 0 || record.seq >= oldest)
+            sum <= bytes && (!record.is_written() || record.seq >= oldest)
         });
         log.state.next() - last.count() as u64
     }

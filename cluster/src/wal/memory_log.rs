@@ -23,6 +23,12 @@ pub(super) struct EntryRecord {
     pub len: u32,
 }
 
+impl EntryRecord {
+    pub fn is_written(&self) -> bool {
+        self.seq > 0
+    }
+}
+
 #[derive(Default)]
 pub(super) struct MemoryLog {
     pub state: GroupLogState,
@@ -55,6 +61,7 @@ impl MemoryLog {
         });
         self.cached_bytes += entry.body.size();
         self.cache.push_back(entry.body.clone());
+        self.assert_consistent();
     }
 
     /// Drops entries from index `from` on.
@@ -66,6 +73,7 @@ impl MemoryLog {
             }
         }
         self.state.last = self.records.back().map(|record| record.id).or(self.state.purged);
+        self.assert_consistent();
     }
 
     /// Drops entries up to `upto`, inclusive. It may lie beyond the end.
@@ -81,6 +89,21 @@ impl MemoryLog {
         while self.cache.len() > self.records.len() {
             self.drop_first_cached();
         }
+        self.assert_consistent();
+    }
+
+    /// There is one record for each index from the first to the last, and the cache is a suffix of them.
+    fn assert_consistent(&self) {
+        let ends = self.records.front().zip(self.records.back());
+        let are_all = ends.is_none_or(|(first, last)| {
+            let count = last.id.index + 1 - first.id.index;
+            (first.id.index, Some(last.id), count) == (self.state.first, self.state.last, self.records.len() as u64)
+        });
+        assert!(
+            are_all && self.cache.len() <= self.records.len(),
+            "the entries contradict {:?}",
+            self.state
+        );
     }
 
     /// Reports that entries before index `next` were applied. They leave the cache.
@@ -109,7 +132,7 @@ impl MemoryLog {
     fn shrink_cache(&mut self, limit: usize) {
         while !self.cache.is_empty()
             && (self.first_cached() < self.applied || self.cached_bytes > limit)
-            && self.records[self.records.len() - self.cache.len()].seq > 0
+            && self.records[self.records.len() - self.cache.len()].is_written()
         {
             self.drop_first_cached();
         }

@@ -81,7 +81,8 @@ impl WalShared {
 
     /// The main function of the writer thread.
     pub(super) fn run_writer(&self) {
-        self.segments.prepare(true);
+        let fill = true;
+        self.segments.prepare(fill);
         while self.wait_for_jobs() {
             let mut writer = self.writer.lock();
             *writer = writer.take().and_then(Writer::write_queue);

@@ -202,15 +202,10 @@ impl Segments {
         }
     }
 
-    /// Whether the disk has space for new work. Small commands, which can free space, may use most of the headroom.
-    pub fn admits(&self, bulk: bool) -> bool {
-        if !self.full.load(Ordering::Acquire) {
-            return true;
-        }
-        let Space {
-            free, headroom, full, ..
-        } = self.space();
-        !full || (!bulk && free >= headroom / 4)
+    /// The space of a full disk; `None` if it is not full.
+    pub fn full_space(&self) -> Option<Space> {
+        let was_full = self.full.load(Ordering::Acquire);
+        was_full.then(|| self.space()).filter(|space| space.full)
     }
 
     /// The free space. Checked again if the last check is old.

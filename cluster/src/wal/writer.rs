@@ -228,6 +228,15 @@ impl Writer {
 
     /// Writes the gathered pages, followed by bytes of a large part. Together they are whole pages.
     fn write_pages(&mut self, large: &[u8]) -> io::Result<()> {
+        let (from, to) = (self.pages_at, self.end() + large.len() as u64);
+        assert!(
+            from >= self.batch_begin(),
+            "a write at {from} would change durable bytes"
+        );
+        assert!(
+            from.is_multiple_of(PAGE) && to.is_multiple_of(PAGE),
+            "{from}..{to} are not whole pages"
+        );
         let begin = Instant::now();
         self.retry_while_full(|writer| {
             let (file, pages, at) = (&writer.tail.segment.file, &writer.pages, writer.pages_at);
@@ -236,7 +245,7 @@ impl Writer {
                 _ => file.write_all_vectored_at(&mut [IoSlice::new(pages), IoSlice::new(large)], at),
             }
         })?;
-        self.pages_at = self.end() + large.len() as u64;
+        self.pages_at = to;
         self.pages.clear();
         self.write_time += begin.elapsed();
         Ok(())
@@ -255,7 +264,7 @@ impl Writer {
             self.write_pages(&[])?;
             let sync_begin = Instant::now();
             self.tail.segment.file.sync_data()?;
-            self.tail.synced = end as u32;
+            self.tail.synced = end.try_into().expect("a segment is shorter than 4 GiB");
             self.tail.segment.set_durable(self.tail.synced, self.tail.chain);
             self.retry_while_full(|writer| writer.anchor.advance(writer.tail.seq, writer.tail.synced))?;
             self.shared.timer.end(end - begin);

@@ -15,7 +15,7 @@ use cluster::ids::{PartitionId, TopicId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
-use partition_log::Piece;
+use partition_log::{Piece, ReadLimit};
 use std::io;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
@@ -194,10 +194,13 @@ impl MemberServer {
         let mut bytes = 0;
         for (partition, from) in &requested.parts {
             let left = requested.max_bytes.saturating_sub(bytes);
-            let first_whole = requested.first_whole && bytes == 0;
+            let limit = ReadLimit {
+                max_bytes: left,
+                first_whole: requested.first_whole && bytes == 0,
+            };
             let read = self
                 .topic(*partition)
-                .and_then(|topic| self.local.fetch(&topic, partition.index, from, left, first_whole, disk));
+                .and_then(|topic| self.local.fetch(&topic, partition.index, from, limit, disk));
             let reported = match read {
                 Ok(Some(fetched)) => {
                     pass.failed |= fetched.diverging.is_some();

@@ -23,13 +23,13 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
     let answers = store.broker.appender.append(batches).await.await;
     let offsets: Vec<_> = answers.into_iter().map(|a| a.unwrap().base_offset).collect();
     assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4]);
-    let (marks, slice) = store.broker.local.read(&topic, 3, 0, 1 << 20, true).unwrap();
+    let (marks, slice) = store.broker.local.read(&topic, 3, 0, 1 << 20).unwrap();
     assert_eq!((marks.log_start, marks.high_watermark, marks.log_end), (0, 6, 6));
     assert_eq!((slice.next, slice.bytes as u64), (6, marks.size));
     let header = BatchHeader::parse(&content(&slice)).unwrap();
     assert_eq!(header.leader_epoch, marks.leader_epoch);
     assert!(matches!(
-        store.broker.local.read(&topic, 3, 7, 1, true),
+        store.broker.local.read(&topic, 3, 7, 1),
         Err(AccessError::Read(ReadError::OutOfRange { requested: 7, .. }))
     ));
     assert!(store.broker.appender.append(Vec::new()).await.await.is_empty());
@@ -39,9 +39,9 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
 async fn an_untouched_partition_reads_as_empty() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    let (marks, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20, true).unwrap();
+    let (marks, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20).unwrap();
     assert_eq!((marks.log_end, slice.bytes), (0, 0));
-    assert!(store.broker.local.read(&topic, 0, 1, 1, true).is_err());
+    assert!(store.broker.local.read(&topic, 0, 1, 1).is_err());
     assert!(matches!(
         store.broker.local.marks(&topic, 1),
         Err(AccessError::NotLeader)
@@ -128,7 +128,7 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
         .await;
     let appended = answer[0].clone().unwrap();
     assert!((before..=own_ms()).contains(&appended.log_append_time));
-    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1, true).unwrap();
+    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1).unwrap();
     let stored = content(&slice);
     let header = BatchHeader::parse(&stored).unwrap();
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);

@@ -84,7 +84,7 @@ pub(super) fn verdicts(answer: &[u8]) -> Vec<BatchVerdict> {
 
 pub(super) fn content(logs: &Logs, id: PartitionId) -> Vec<u8> {
     let log = logs.partition(id);
-    let slice = log.read(log.log_start(), usize::MAX, true).unwrap();
+    let slice = log.read(log.log_start(), usize::MAX).unwrap();
     slice.load().unwrap().into()
 }
 

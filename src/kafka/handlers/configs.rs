@@ -99,7 +99,7 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
         }
         BROKER => {
             access.cluster(Action::Describe)?;
-            if !names_broker(call, state, name, true)? {
+            if !names_broker(call, state, name, Accept::AnyListed)? {
                 // The configuration of all brokers is empty, as nothing can be set at run time.
                 return Ok(Vec::new());
             }
@@ -123,17 +123,24 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
     }
 }
 
+/// The brokers that a request may name.
+#[derive(PartialEq, Eq)]
+enum Accept {
+    Own,
+    AnyListed,
+}
+
 /// True if the resource is this broker, false if it stands for all brokers. `others`: any listed broker will do. Behind
 /// a load balancer, requests for another member may arrive here. All members should have the same configuration, so
 /// this node answers with its own.
-fn names_broker(call: &KafkaCall, state: &CatalogState, name: &str, others: bool) -> Result<bool, AdminError> {
+fn names_broker(call: &KafkaCall, state: &CatalogState, name: &str, accept: Accept) -> Result<bool, AdminError> {
     if name.is_empty() {
         return Ok(false);
     }
     let own = state.member(call.shared.node).map(|m| m.broker.0);
     let listed = |id: i32| call.brokers(state).listed().iter().any(|e| e.broker == id);
     match name.parse::<i32>() {
-        Ok(id) if Some(id) == own || others && listed(id) => Ok(true),
+        Ok(id) if Some(id) == own || accept == Accept::AnyListed && listed(id) => Ok(true),
         _ => {
             let own = own.unwrap_or(-1);
             Err(invalid_request(format!("this is broker {own}, not {name:?}")))
@@ -168,7 +175,8 @@ pub(crate) async fn incremental_alter_configs(
     call: &KafkaCall,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let outcomes = alter_all(call, request.resources, request.validate_only, false).await;
+    let replaces_all = false;
+    let outcomes = alter_all(call, request.resources, request.validate_only, replaces_all).await;
     let responses = outcomes.into_iter().map(|(kind, name, (code, message))| {
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -193,7 +201,8 @@ pub(crate) async fn alter_configs(call: &KafkaCall, request: AlterConfigsRequest
             .with_resource_name(resource.resource_name)
             .with_configs(configs.collect())
     });
-    let outcomes = alter_all(call, resources.collect(), request.validate_only, true).await;
+    let replaces_all = true;
+    let outcomes = alter_all(call, resources.collect(), request.validate_only, replaces_all).await;
     let responses = outcomes.into_iter().map(|(kind, name, (code, message))| {
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -252,7 +261,7 @@ async fn alter(
         TOPIC => {}
         BROKER => {
             access.cluster(Action::Administer)?;
-            names_broker(call, &state, &resource.resource_name, false)?;
+            names_broker(call, &state, &resource.resource_name, Accept::Own)?;
             let why = "a broker's configuration can't be changed at run time";
             return Err(invalid_request(why.to_owned()));
         }

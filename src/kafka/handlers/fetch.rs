@@ -17,7 +17,7 @@ use crate::fetch_sessions::{FetchContext, RequestedPartition, RequestedPartition
 use crate::partitions::{self, LeaderLookup};
 use crate::response::{KafkaResponse, RequestError};
 use auth::Action;
-use broker::{AccessError, ColdRead, DiskAccess, Fetched, MAX_WARM_PASSES};
+use broker::{AccessError, ColdRead, DiskAccess, Fetched, MAX_WARM_PASSES, ReadLimit};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use connections::BytePermit;
@@ -234,9 +234,12 @@ impl Topics {
             let left = bounds.max_bytes.saturating_sub(pass.bytes);
             let answer = match self.find(wanted) {
                 Ok((topic, index)) => {
-                    let first_whole = bounds.first_whole && pass.bytes == 0;
+                    let limit = ReadLimit {
+                        max_bytes: left,
+                        first_whole: bounds.first_whole && pass.bytes == 0,
+                    };
                     let from = wanted.from;
-                    match call.broker().local.fetch(topic, index, &from, left, first_whole, disk) {
+                    match call.broker().local.fetch(topic, index, &from, limit, disk) {
                         Ok(Some(fetched)) => {
                             pass.available += fetched.available(from.max_bytes);
                             answer(wanted, fetched)

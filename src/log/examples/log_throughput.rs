@@ -236,7 +236,7 @@ fn consume(logs: &[Arc<partition_log::PartitionLog>], max: usize, buf: &mut [u8]
     for log in logs {
         let mut at = log.log_start();
         while at < log.log_end() {
-            let slice = log.read(at, max, true).expect("read");
+            let slice = log.read(at, max).expect("read");
             at = slice.next;
             for piece in &slice.pieces {
                 if let (Piece::File { file, position, len }, false) = (piece, buf.is_empty()) {

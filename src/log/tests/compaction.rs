@@ -77,7 +77,7 @@ fn rows(log: &PartitionLog) -> Vec<Row> {
     let (mut rows, mut at) = (Vec::new(), log.log_start());
     while at < log.log_end() {
         let (slice, batches) = log.between_rewrites(|| {
-            let slice = log.read(at, 900, true).unwrap();
+            let slice = log.read(at, 900).unwrap();
             let batches = split_batches(slice.load().unwrap()).map(Result::unwrap);
             let timed = batches.map(|(header, batch)| (header, batch, log.append_ms(at.max(header.base_offset))));
             (slice, Vec::from_iter(timed))

@@ -1,6 +1,7 @@
 //! Damaged files: the damage is reported, never served, and never mistaken for a shorter log.
 
 use super::*;
+use crate::{DiskAccess, ReadLimit};
 use cluster::fs::MemoryFs;
 use format::{ENTRY_LEN, FILE_HEADER};
 use std::path::Path;
@@ -50,9 +51,9 @@ fn damaged_batches_are_reported_and_never_served() {
         let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
         let logs = open(&fs, &config(DIR), &at);
         let log = logs.partition(id(0));
-        let slice = log.read(0, 1 << 20, true).unwrap();
+        let slice = log.read(0, 1 << 20).unwrap();
         assert_eq!((slice.next, fetched(&slice)), (2, content(&written[0])), "byte {byte}");
-        let error = log.read(2, 1 << 20, true).err().unwrap();
+        let error = log.read(2, 1 << 20).err().unwrap();
         match error {
             ReadError::Storage { file, position, .. } => {
                 assert_eq!((file, position), (first.clone(), second_batch), "byte {byte}");
@@ -65,7 +66,7 @@ fn damaged_batches_are_reported_and_never_served() {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     for _ in 0..2 {
-        let all = fetched(&logs.partition(id(0)).read(0, 1 << 20, true).unwrap());
+        let all = fetched(&logs.partition(id(0)).read(0, 1 << 20).unwrap());
         assert!(all == written.iter().flat_map(content).collect::<Vec<u8>>());
     }
 }
@@ -80,17 +81,21 @@ fn batches_of_this_process_are_verified_when_read_back_from_the_disk() {
     let log = logs.partition(id(0));
     log.append(batch(10, 2, 239, 1, 5, 5));
     checkpoint(&logs, &[id(0)]).unwrap();
-    assert_eq!(log.read(0, 1 << 20, true).unwrap().next, 12);
+    assert_eq!(log.read(0, 1 << 20).unwrap().next, 12);
     memory.forget_pages(Path::new(DIR));
     let last = path(&names(&memory, ".log")[0]);
     memory.flip_bit(&last, (FILE_HEADER + 6 * 300 - 1) * 8).unwrap();
-    assert!(log.read_warm(10, 1 << 20, true).unwrap().is_none());
+    assert!(
+        log.read_within(10, ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid)
+            .unwrap()
+            .is_none()
+    );
     log.warm(10, 1 << 20);
     assert!(matches!(
-        log.read_warm(10, 1 << 20, true),
+        log.read_within(10, ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
         Err(ReadError::Storage { .. })
     ));
-    assert!(matches!(log.read(10, 1 << 20, true), Err(ReadError::Storage { .. })));
+    assert!(matches!(log.read(10, 1 << 20), Err(ReadError::Storage { .. })));
 }
 
 #[test]
@@ -108,7 +113,7 @@ fn a_damaged_index_costs_no_data() {
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
     for batch in &written {
-        let slice = log.read(batch.last_offset, 0, true).unwrap();
+        let slice = log.read(batch.last_offset, 0).unwrap();
         assert!(fetched(&slice) == content(batch));
     }
     assert_eq!(log.batch_by_timestamp(30).unwrap(), Some(60));
@@ -116,7 +121,7 @@ fn a_damaged_index_costs_no_data() {
     log.append(next.clone());
     assert_eq!(log.append_ms(80), Some(99));
     checkpoint(&logs, &[id(0)]).unwrap();
-    assert!(fetched(&log.read(80, 0, true).unwrap()) == content(&next));
+    assert!(fetched(&log.read(80, 0).unwrap()) == content(&next));
 }
 
 #[test]
@@ -143,7 +148,7 @@ fn a_file_replaces_no_segment_by_its_name_alone() {
     memory.create(&path(&stray)).unwrap();
     let logs = open(&memory.for_process(), &config(DIR), &at);
     for batch in &written {
-        assert!(fetched(&logs.partition(id(0)).read(batch.base_offset, 0, true).unwrap()) == content(batch));
+        assert!(fetched(&logs.partition(id(0)).read(batch.base_offset, 0).unwrap()) == content(batch));
     }
 }
 
@@ -168,7 +173,7 @@ fn missing_durable_bytes_are_reported_and_their_offsets_are_not_used_again() {
         let logs = open(&memory.for_process(), &config(DIR), &at);
         let log = logs.partition(id(0));
         assert!(
-            log.read(last.base_offset, 0, true)
+            log.read(last.base_offset, 0)
                 .err()
                 .unwrap()
                 .to_string()
@@ -205,10 +210,10 @@ fn records_of_missing_files_are_reported_until_their_deletion_is_replayed() {
             let log = logs.partition(id(0));
             assert_eq!(log.bounds(), (0, 81));
             for offset in [0, first - 1] {
-                let error = log.read(offset, 1 << 20, true).err();
+                let error = log.read(offset, 1 << 20).err();
                 assert!(matches!(error, Some(ReadError::Storage { .. })), "offset {offset}");
             }
-            assert!(fetched(&log.read(first, 1 << 20, true).unwrap()) == rest);
+            assert!(fetched(&log.read(first, 1 << 20).unwrap()) == rest);
             assert!(log.read_chunk(0, 80, 1000).is_err());
             for found in [log.batch_by_timestamp(0), log.batch_with_max_timestamp()] {
                 assert!(matches!(found, Err(ReadError::Storage { .. })));
@@ -219,8 +224,8 @@ fn records_of_missing_files_are_reported_until_their_deletion_is_replayed() {
         }
         let log = logs.partition(id(0));
         log.trim(first);
-        assert!(matches!(log.read(0, 1, true), Err(ReadError::OutOfRange { .. })));
-        assert!(fetched(&log.read(first, 1 << 20, true).unwrap()) == rest);
+        assert!(matches!(log.read(0, 1), Err(ReadError::OutOfRange { .. })));
+        assert!(fetched(&log.read(first, 1 << 20).unwrap()) == rest);
         assert_eq!(log.batch_by_timestamp(99).unwrap(), Some(80));
     }
 }
@@ -234,10 +239,10 @@ fn a_newest_segment_with_a_bad_header_is_not_served_and_appends_go_on() {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     let (log, next) = (logs.partition(id(0)), batch(10, 1, 10, 1, 99, 99));
-    assert!(matches!(log.read(0, 0, true), Err(ReadError::Storage { file, .. }) if file == name));
+    assert!(matches!(log.read(0, 0), Err(ReadError::Storage { file, .. }) if file == name));
     log.append(next.clone());
     checkpoint(&logs, &[id(0)]).unwrap();
-    assert!(fetched(&log.read(10, 0, true).unwrap()) == content(&next));
+    assert!(fetched(&log.read(10, 0).unwrap()) == content(&next));
 }
 
 #[test]
@@ -251,7 +256,7 @@ fn files_without_a_checkpoint_are_removed_and_unknown_files_ignored() {
     let before = names(&memory, "");
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
-    assert!(fetched(&logs.partition(id(0)).read(0, 1 << 20, true).unwrap()).len() == written.len() * 300);
+    assert!(fetched(&logs.partition(id(0)).read(0, 1 << 20).unwrap()).len() == written.len() * 300);
     let after = names(&memory, "");
     assert_eq!(after.len(), before.len() - 3);
     assert!(after.contains(&"README".to_owned()));
@@ -267,12 +272,12 @@ fn a_batch_that_was_read_before_is_verified_again() {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
-    assert_eq!(log.read(0, 1 << 20, true).unwrap().next, 10);
+    assert_eq!(log.read(0, 1 << 20).unwrap().next, 10);
     memory
         .flip_bit(&path(&names(&memory, ".log")[0]), (FILE_HEADER + 299) * 8)
         .unwrap();
     assert!(matches!(
-        log.read_warm(0, 1 << 20, true),
+        log.read_within(0, ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
         Err(ReadError::Storage { .. })
     ));
 }

@@ -2,6 +2,7 @@
 
 use super::store::{LARGE, Store, eventually};
 use super::*;
+use crate::{DiskAccess, ReadLimit};
 use cluster::fs::Disk;
 use std::path::Path;
 
@@ -30,7 +31,7 @@ fn release(store: &Store) {
 
 fn all(store: &Store, partition: u32) -> Vec<u8> {
     let log = store.log(partition);
-    fetched(&log.read(log.log_start(), usize::MAX, true).unwrap())
+    fetched(&log.read(log.log_start(), usize::MAX).unwrap())
 }
 
 #[test]
@@ -108,7 +109,7 @@ fn extents_stay_readable_for_a_reader_that_holds_them() {
     let (_, mut store) = Store::in_memory(3, 16 << 20);
     let written = fill(&mut store);
     release(&store);
-    let held = store.log(0).read(0, 0, true).unwrap();
+    let held = store.log(0).read(0, 0).unwrap();
     store.logs.drop_partition(id(0));
     eventually("later files are swept", || {
         store.allocated(EXTENTS) <= written.len() as u64 * 3 / 2
@@ -145,10 +146,10 @@ fn a_damaged_or_missing_extent_is_reported_and_never_served() {
     memory.remove(files.last().unwrap()).unwrap();
     memory.forget_pages(Path::new("/wal/extents"));
     for offset in [0, 0, 29] {
-        let read = store.log(0).read(offset, 0, true);
+        let read = store.log(0).read(offset, 0);
         assert!(matches!(read, Err(ReadError::Storage { file, .. }) if file.ends_with(".data")));
     }
-    assert!(fetched(&store.log(0).read(1, 0, true).unwrap()) == numbered(1, SIZE));
+    assert!(fetched(&store.log(0).read(1, 0).unwrap()) == numbered(1, SIZE));
 }
 
 #[test]
@@ -162,10 +163,16 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
     for (from, also_cold) in [(0, "/logs"), (0, "/"), (15, "/"), (15, "/logs")] {
         memory.forget_pages(Path::new(also_cold));
         memory.forget_pages(Path::new("/wal/extents"));
-        assert!(log.read_warm(from, 11 * SIZE, true).unwrap().is_none());
+        assert!(
+            log.read_within(from, ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
+                .unwrap()
+                .is_none()
+        );
         assert!(!memory.waited().contains(&std::thread::current().id()));
         log.warm(from, 11 * SIZE);
-        let slice = log.read_warm(from, 11 * SIZE, true).unwrap();
+        let slice = log
+            .read_within(from, ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
+            .unwrap();
         assert_eq!(slice.map(|slice| slice.next), Some(from + 10));
     }
 }

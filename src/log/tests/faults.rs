@@ -26,7 +26,7 @@ fn all(log: &PartitionLog) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut at = log.log_start();
     while at < log.log_end() {
-        let slice = log.read(at, 5_000, true).unwrap();
+        let slice = log.read(at, 5_000).unwrap();
         bytes.extend(fetched(&slice));
         at = slice.next;
     }

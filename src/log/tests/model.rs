@@ -1,6 +1,7 @@
 //! Random histories of appends, trims, rolls, checkpoints, crashes and restarts, compared with a plain vector.
 
 use super::*;
+use crate::{DiskAccess, ReadLimit};
 use cluster::fs::{Disk, MemoryFs};
 use proptest::prelude::*;
 
@@ -219,19 +220,19 @@ fn check(log: &PartitionLog, model: &Model) {
         (model.log_start - 1, model.log_start),
         (model.log_end + 1, model.log_end),
     ] {
-        let error = log.read(from, 1, true).err();
+        let error = log.read(from, 1).err();
         assert!(
             matches!(error, Some(ReadError::OutOfRange { .. })),
             "{from} beside {to}"
         );
     }
-    assert!(log.read(model.log_end, 1000, true).unwrap().pieces.is_empty());
+    assert!(log.read(model.log_end, 1000).unwrap().pieces.is_empty());
     // A consumer that reads from the start, with several fetch sizes.
     for max in [1, 700, 5_000, 1 << 20] {
         let mut at = model.log_start;
         let mut wanted = model.batches.iter();
         while at < model.log_end {
-            let slice = log.read(at, max, true).unwrap();
+            let slice = log.read(at, max).unwrap();
             let bytes = fetched(&slice);
             let first = wanted.next().unwrap();
             let mut expected = content(first);
@@ -252,9 +253,19 @@ fn check(log: &PartitionLog, model: &Model) {
         let first = batch.base_offset.max(model.log_start);
         for offset in [first, batch.last_offset] {
             assert_eq!(log.append_ms(offset), Some(batch.append_ms), "offset {offset}");
-            let slice = log.read(offset, 0, true).unwrap();
+            let slice = log.read(offset, 0).unwrap();
             assert!(fetched(&slice) == content(batch), "batch of {offset}");
-            let small = log.read(offset, content(batch).len() - 1, false).unwrap();
+            let small = log
+                .read_within(
+                    offset,
+                    ReadLimit {
+                        max_bytes: content(batch).len() - 1,
+                        first_whole: false,
+                    },
+                    DiskAccess::Wait,
+                )
+                .unwrap()
+                .unwrap();
             assert_eq!((small.bytes, small.next), (0, offset));
         }
         if n % 3 == 0 {

@@ -84,7 +84,7 @@ impl Replica {
     fn assert_whole(&self) {
         assert_eq!(self.scrub(), [0i64; 0]);
         for batch in written() {
-            assert!(fetched(&self.log().read(batch.base_offset, 0, true).unwrap()) == content(&batch));
+            assert!(fetched(&self.log().read(batch.base_offset, 0).unwrap()) == content(&batch));
             assert_eq!(self.log().append_ms(batch.base_offset), Some(batch.append_ms));
         }
     }
@@ -242,7 +242,7 @@ fn files_that_were_missing_at_a_checkpoint_count_when_they_are_back() {
         .for_each(|dir| copy.memory.sync_dir(Path::new(dir)).unwrap());
     let copy = copy.restart();
     let all: Vec<u8> = written().iter().flat_map(content).collect();
-    assert!(fetched(&copy.log().read(0, 1 << 20, true).unwrap()) == all);
+    assert!(fetched(&copy.log().read(0, 1 << 20).unwrap()) == all);
 }
 
 #[test]
@@ -264,5 +264,5 @@ fn giving_up_removes_only_the_damaged_batches() {
         .into_iter()
         .filter(|batch| ![2, 14].contains(&batch.base_offset));
     let kept: Vec<u8> = kept.flat_map(|batch| content(&batch)).collect();
-    assert!(fetched(&copy.log().read(0, usize::MAX, true).unwrap()) == kept);
+    assert!(fetched(&copy.log().read(0, usize::MAX).unwrap()) == kept);
 }

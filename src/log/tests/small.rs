@@ -1,6 +1,7 @@
 //! Pieces, retention, idle partitions, and many partitions at once.
 
 use super::*;
+use crate::{DiskAccess, ReadLimit};
 use cluster::fs::{Disk, MemoryFs};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +30,7 @@ fn one_file_is_returned_as_one_piece() {
     for _ in 0..3 {
         fill(&log, 20, 500);
         checkpoint(&logs, &[id(0)]).unwrap();
-        let slice = log.read(0, 1 << 20, true).unwrap();
+        let slice = log.read(0, 1 << 20).unwrap();
         assert!(
             matches!(&slice.pieces[..], [Piece::File { .. }]),
             "{} pieces",
@@ -47,7 +48,7 @@ fn pieces_stay_readable_when_their_segment_goes() {
     let log = logs.partition(id(0));
     fill(&log, 100, 500);
     checkpoint(&logs, &[id(0)]).unwrap();
-    let before = log.read(0, 1 << 20, true).unwrap();
+    let before = log.read(0, 1 << 20).unwrap();
     let bytes = fetched(&before);
     assert_eq!(before.next, 100);
     log.trim(60);
@@ -70,7 +71,7 @@ fn a_partition_that_never_held_a_record_has_no_file_and_little_memory() {
     drop(logs);
     let logs = open(&fs, &config("/logs"), &at);
     assert!(logs.get(id(999)).is_some() && logs.get(id(1000)).is_none());
-    assert_eq!(logs.partition(id(5)).read(0, 1, true).unwrap().next, 0);
+    assert_eq!(logs.partition(id(5)).read(0, 1).unwrap().next, 0);
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn checkpoints_of_many_partitions_are_durable() {
         let logs = open(&fs, &config("/logs"), &at);
         for id in &ids {
             let log = logs.partition(*id);
-            assert_eq!(fetched(&log.read(0, 1 << 20, true).unwrap()).len(), 20 * 361);
+            assert_eq!(fetched(&log.read(0, 1 << 20).unwrap()).len(), 20 * 361);
         }
         memory.fail_sync(0);
         ids.iter().for_each(|id| fill(&logs.partition(*id), 1, 1));
@@ -163,7 +164,7 @@ fn retention_lets_whole_segments_go() {
     log.trim(1000);
     assert_eq!((log.log_start(), log.log_end(), log.size()), (30, 30, 0));
     fill(&log, 1, 10);
-    assert_eq!(log.read(30, 1000, true).unwrap().next, 31);
+    assert_eq!(log.read(30, 1000).unwrap().next, 31);
     logs.close();
     assert!(
         fs.list(Path::new("/logs"))
@@ -232,7 +233,7 @@ fn a_large_index_is_searched() {
             // A few sequential reads from there, like a consumer.
             for _ in 0..4 {
                 let Some(first) = made.get(n) else { break };
-                let slice = log.read(first.base_offset + 1, max, true).unwrap();
+                let slice = log.read(first.base_offset + 1, max).unwrap();
                 let bytes = fetched(&slice);
                 let end = made
                     .iter()
@@ -270,9 +271,22 @@ fn a_batch_larger_than_a_segment_has_one_of_its_own() {
     }
     checkpoint(&logs, &[id(0)]).unwrap();
     assert_eq!(fs.list(Path::new("/logs")).unwrap().len(), 6);
-    let slice = log.read(1, 10, true).unwrap();
+    let slice = log.read(1, 10).unwrap();
     assert_eq!((slice.bytes, slice.next), (10_061, 2));
-    assert_eq!(log.read(1, 10, false).unwrap().bytes, 0);
+    assert_eq!(
+        log.read_within(
+            1,
+            ReadLimit {
+                max_bytes: 10,
+                first_whole: false
+            },
+            DiskAccess::Wait
+        )
+        .unwrap()
+        .unwrap()
+        .bytes,
+        0
+    );
 }
 
 #[test]
@@ -294,7 +308,7 @@ fn readers_follow_a_writer_while_old_segments_go() {
             scope.spawn(move || {
                 let mut at = 0;
                 while at < BATCHES {
-                    let slice = match log.read(at, max, true) {
+                    let slice = match log.read(at, max) {
                         Ok(slice) => slice,
                         Err(ReadError::OutOfRange { log_start, .. }) => {
                             at = log_start;

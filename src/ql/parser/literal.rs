@@ -28,9 +28,9 @@ impl<'s> Parser<'s> {
             Token::Mark('{') => self.object(depth).map(Value::Object),
             Token::Mark('-') => {
                 self.next()?;
-                self.number(true, span.start)
+                self.number("-", span.start)
             }
-            Token::Int(_) | Token::Float(_) => self.number(false, span.start),
+            Token::Int(_) | Token::Float(_) => self.number("", span.start),
             Token::String(text) => self.take(Value::String(text)),
             Token::Bytes(bytes) => self.take(Value::Bytes(bytes)),
             Token::Duration(duration) => self.take(Value::Duration(duration)),
@@ -103,8 +103,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    fn number(&mut self, negative: bool, start: usize) -> Result<Value, Error> {
-        let sign = if negative { "-" } else { "" };
+    fn number(&mut self, sign: &str, start: usize) -> Result<Value, Error> {
         let value = match self.peek()?.0 {
             Token::Int(digits) => format!("{sign}{digits}").parse().ok().map(Value::Int),
             Token::Float(text) => {

@@ -343,7 +343,7 @@ fn compare(world: &World, topic: &Topic) {
             let mut offset = log.log_start();
             while offset < log.log_end() {
                 // A node that is being crashed or fills up from a snapshot reads nothing now.
-                let Ok(slice) = log.read(offset, 1, true) else { break };
+                let Ok(slice) = log.read(offset, 1) else { break };
                 let Ok(sum) = sum(&slice) else { break };
                 if slice.bytes == 0 {
                     break;

@@ -15,17 +15,17 @@ fn a_full_disk_accepts_commands_that_free_space() {
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.set_capacity(files.used() + (1 << 19));
     let mut n = 1;
-    while wal.admits(true) {
+    while wal.admits_records() {
         append(&group, vec![entry(1, n, 20_000)]).unwrap();
         n += 1;
     }
-    assert!(wal.admits(false), "half the headroom is left");
+    assert!(wal.admits_commands(), "half the headroom is left");
     files.set_capacity(files.used());
-    while wal.admits(false) {
+    while wal.admits_commands() {
         std::thread::yield_now();
     }
     files.set_capacity(u64::MAX);
-    while !wal.admits(true) {
+    while !wal.admits_records() {
         std::thread::yield_now();
     }
 }
@@ -45,14 +45,14 @@ fn an_append_that_meets_a_full_disk_waits_for_space() {
             .unwrap();
     }
     // Wait until the log has noticed the full disk, which `admits` shows.
-    while wal.admits(true) {
+    while wal.admits_records() {
         std::thread::yield_now();
     }
     files.set_capacity(u64::MAX);
     for _ in 1..40 {
         done.recv().unwrap().unwrap();
     }
-    while !wal.admits(true) {
+    while !wal.admits_records() {
         std::thread::yield_now();
     }
     drop(wal);
@@ -75,7 +75,7 @@ fn no_space_is_seen_before_the_disk_is_full() {
     let wal = Wal::open(files.for_process(), Path::new("/wal"), config).unwrap();
     let group = wal.group(RangeId(1));
     let mut next = 0;
-    while wal.admits(true) {
+    while wal.admits_records() {
         append(&group, vec![entry(1, next, 5000)]).unwrap();
         next += 1;
     }

@@ -98,7 +98,7 @@ async fn a_kafka_consumer_gets_plain_json_without_a_key() {
     let store = Store::with_topic().await;
     store.text("CREATE orders = { customer: 'c-42', total: 19.99 };").await;
     let topic = store.topic("orders");
-    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20, true).unwrap();
+    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20).unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut reader = record::RecordReader::new(&stored, 1 << 20).unwrap();
     assert_eq!(reader.header().timestamp_type(), record::TimestampType::LogAppendTime);
@@ -306,11 +306,7 @@ async fn an_insert_is_split_into_batches_within_the_limit() {
         assert!(line.starts_with(&expected), "{}", &line[..100]);
     }
     assert_eq!(created.lines().count(), 10);
-    let (_, slice) = store
-        .broker
-        .local
-        .read(&store.topic("plain"), 0, 0, 1 << 20, true)
-        .unwrap();
+    let (_, slice) = store.broker.local.read(&store.topic("plain"), 0, 0, 1 << 20).unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut counts = Vec::new();
     let mut rest = &stored[..];

@@ -40,7 +40,7 @@ pub fn copy(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
 fn offsets(log: &PartitionLog) -> anyhow::Result<Vec<i64>> {
     let (mut offsets, mut at) = (Vec::new(), 0);
     while at < log.log_end() {
-        let slice = log.read(at, 1 << 20, true)?;
+        let slice = log.read(at, 1 << 20)?;
         for batch in split_batches(slice.load()?) {
             let (_, batch) = batch?;
             let mut records = RecordReader::new(&batch, 1 << 20)?;

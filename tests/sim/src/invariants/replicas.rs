@@ -26,7 +26,7 @@ impl Replicas {
     /// Everything has healed and settled: a node can read all of its copy.
     pub fn readable(&self, log: &PartitionLog, node: u128) -> Checked {
         let first_offset = |offset| {
-            let batch = log.read(offset, 0, true)?.load()?;
+            let batch = log.read(offset, 0)?.load()?;
             anyhow::Ok(BatchHeader::parse(&batch)?.base_offset)
         };
         (log.log_start()..log.log_end()).try_for_each(|offset| {

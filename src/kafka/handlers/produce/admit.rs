@@ -1,0 +1,92 @@
+//! Decides which valid batches are submitted. It refuses unknown producers, sends clients to the leader where they must
+//! connect there, and lets producers of an earlier topic or store continue their sequences.
+
+use super::answers::{BatchError, name_leaders, refuse};
+use super::{ReceivedBatch, Target};
+use crate::call::KafkaCall;
+use crate::refused_batches::Sequenced;
+use broker::AppendBatch;
+use cluster::catalog::{CatalogState, PreviousTopic};
+use cluster::ids::TopicId;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ProduceResponse;
+use record::BatchHeader;
+
+pub(super) struct SubmittedBatch {
+    pub target: Target,
+    pub sequenced: Option<Sequenced>,
+    /// The producer wrote to an earlier topic of this name or to an earlier store. Preceding batches
+    /// may still be on their way to other members.
+    pub waits: bool,
+}
+
+/// Returns the batches to append, and what their answers will need. Writes the refusals of the others into `response`.
+pub(super) async fn admit(
+    call: &KafkaCall,
+    state: &CatalogState,
+    validated: Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)>,
+    response: &mut ProduceResponse,
+) -> (Vec<AppendBatch>, Vec<SubmittedBatch>) {
+    let valid = validated.iter().filter_map(|(_, outcome)| outcome.as_ref().ok());
+    let next_producer_id = match valid.map(|batch| batch.header.producer_id).max() {
+        Some(highest) if highest >= state.next_producer_id() => call.broker().producer_ids.next(highest).await,
+        _ => state.next_producer_id(),
+    };
+    let (mut batches, mut submitted) = (Vec::with_capacity(validated.len()), Vec::with_capacity(validated.len()));
+    let mut redirected = Vec::new();
+    for (ReceivedBatch { target, .. }, outcome) in validated {
+        let leader = call
+            .broker()
+            .ranges
+            .remote_leader(&target.topic, target.partition.index);
+        match outcome {
+            Err(error) => refuse(call, response, &target, error),
+            Ok(batch) if batch.header.producer_id >= next_producer_id => {
+                refuse(call, response, &target, unknown_producer(&batch.header));
+            }
+            Ok(batch) if leader.is_some_and(|leader| call.must_redirect(leader)) => {
+                let sequenced = Sequenced::new(batch.partition, &batch.header).into_iter();
+                sequenced.for_each(|batch| call.peer.refused_batches.refused(batch));
+                refuse(call, response, &target, ResponseError::NotLeaderOrFollower.into());
+                redirected.push(target);
+            }
+            Ok(mut batch) => {
+                submitted.push(follow_sequence(call, state, target, &mut batch));
+                batches.push(batch);
+            }
+        }
+    }
+    name_leaders(call, response, &redirected);
+    (batches, submitted)
+}
+
+/// Marks the batch if its producer wrote to an earlier topic of this name or to an earlier store, and may go on here.
+fn follow_sequence(call: &KafkaCall, state: &CatalogState, target: Target, batch: &mut AppendBatch) -> SubmittedBatch {
+    // Topic ids begin at 1, so 0 stands for the earlier store.
+    let earlier_store = PreviousTopic {
+        topic: TopicId(0),
+        producers: state.first_producer_id(),
+    };
+    let mut earlier = target.topic.previous.into_iter().chain([earlier_store]);
+    let earlier = earlier.find(|earlier| batch.header.producer_id < earlier.producers);
+    let (sequenced, mut waits) = (Sequenced::new(batch.partition, &batch.header), false);
+    if let Some((sequenced, earlier)) = sequenced.zip(earlier) {
+        let (known, has_peers) = (&call.peer.refused_batches, call.broker().forward().reaches_others());
+        batch.resumes = known.may_begin(sequenced, earlier.topic, has_peers);
+        waits = has_peers && !batch.resumes && known.may_be_in_flight(sequenced);
+    }
+    SubmittedBatch {
+        target,
+        sequenced,
+        waits,
+    }
+}
+
+/// Unknown ids would fill the producer tables and collide with ids issued later.
+fn unknown_producer(header: &BatchHeader) -> BatchError {
+    let why = format!(
+        "producer id {} was never issued by this store: restart the producer",
+        header.producer_id
+    );
+    BatchError::new(ResponseError::UnknownProducerId, why)
+}

@@ -1,0 +1,168 @@
+//! Writes the outcome of each batch into the produce response.
+
+use super::Target;
+use super::admit::SubmittedBatch;
+use crate::call::KafkaCall;
+use crate::endpoints::Endpoint;
+use crate::errors;
+use crate::partitions::LeaderLookup;
+use broker::{AppendError, Appended};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_response::{BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint};
+use kafka_protocol::messages::{BrokerId, ProduceResponse};
+use kafka_protocol::protocol::StrBytes;
+use record::RecordBatchError;
+
+/// Why a batch is refused.
+pub(super) struct BatchError {
+    code: ResponseError,
+    message: Option<String>,
+    /// The result of the validation.
+    pub invalid: Option<RecordBatchError>,
+}
+
+impl BatchError {
+    pub fn new(code: ResponseError, message: impl Into<String>) -> Self {
+        Self {
+            message: Some(message.into()),
+            ..code.into()
+        }
+    }
+
+    /// True if Kafka finds this error in the partition. Its log start offset is then part of the response.
+    fn is_of_partition(&self) -> bool {
+        let no_batch = matches!(
+            self.invalid,
+            Some(RecordBatchError::NoBatch { .. } | RecordBatchError::SeveralBatches | RecordBatchError::Magic(_))
+        );
+        !no_batch
+            && matches!(
+                self.code,
+                ResponseError::InvalidRecord
+                    | ResponseError::InvalidTimestamp
+                    | ResponseError::OutOfOrderSequenceNumber
+                    | ResponseError::InvalidProducerEpoch
+                    | ResponseError::UnknownProducerId
+            )
+    }
+}
+
+impl From<ResponseError> for BatchError {
+    fn from(code: ResponseError) -> Self {
+        Self {
+            code,
+            message: None,
+            invalid: None,
+        }
+    }
+}
+
+impl From<RecordBatchError> for BatchError {
+    fn from(invalid: RecordBatchError) -> Self {
+        Self {
+            code: ResponseError::try_from_code(invalid.error_code()).unwrap_or(ResponseError::InvalidRecord),
+            message: Some(invalid.to_string()),
+            invalid: Some(invalid),
+        }
+    }
+}
+
+pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &Target, error: BatchError) {
+    let answer = target.answer(response);
+    answer.error_code = error.code.code();
+    if error.is_of_partition()
+        && let Ok(marks) = call.broker().local.marks(&target.topic, target.partition.index)
+    {
+        answer.log_start_offset = marks.log_start;
+    }
+    answer.error_message = error.message.map(StrBytes::from_string);
+    let indexes = match error.invalid {
+        Some(RecordBatchError::Record { index, .. }) => vec![index],
+        Some(RecordBatchError::NoKey(indexes)) => indexes,
+        _ => Vec::new(),
+    };
+    let named = indexes.into_iter().map(|index| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(index)
+            .with_batch_index_error_message(answer.error_message.clone())
+    });
+    answer.record_errors = named.collect();
+}
+
+/// Writes the results into the response; `None`: they were not ready in time.
+pub(super) fn fill(
+    call: &KafkaCall,
+    response: &mut ProduceResponse,
+    submitted: Vec<SubmittedBatch>,
+    answers: Option<Vec<Result<Appended, AppendError>>>,
+) {
+    let mut answers = answers.into_iter().flatten();
+    let mut moved = Vec::new();
+    let known = &call.peer.refused_batches;
+    for batch in submitted {
+        let (target, sequenced) = (batch.target, batch.sequenced);
+        match answers.next() {
+            Some(Ok(appended)) => {
+                let answer = target.answer(response);
+                answer.base_offset = appended.base_offset;
+                answer.log_append_time_ms = appended.log_append_time;
+                answer.log_start_offset = appended.log_start;
+                sequenced.into_iter().for_each(|batch| known.stored(batch));
+            }
+            Some(Err(error)) => {
+                let code = match (&error, sequenced) {
+                    (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced))
+                        if known.is_gap_after_refusal(sequenced, *expected)
+                            // Use the decision at arrival: the waiting time may have passed by now.
+                            || batch.waits
+                            || call.broker().forward().reaches_others() && known.may_be_in_flight(sequenced) =>
+                    {
+                        ResponseError::NotLeaderOrFollower
+                    }
+                    _ => errors::append(&error),
+                };
+                if let (AppendError::Propose(_), Some(sequenced)) = (&error, sequenced) {
+                    known.refused(sequenced);
+                }
+                refuse(call, response, &target, BatchError::new(code, error.to_string()));
+                if code == ResponseError::NotLeaderOrFollower {
+                    moved.push(target);
+                }
+            }
+            // The batch may still be stored. Only the producer may repeat it; an idempotent producer uses the same
+            // sequence.
+            None => {
+                sequenced.into_iter().for_each(|batch| known.refused(batch));
+                refuse(call, response, &target, ResponseError::RequestTimedOut.into());
+            }
+        }
+    }
+    name_leaders(call, response, &moved);
+}
+
+/// KIP-951: names the current leaders, which saves the client a metadata request. Earlier versions have no field for
+/// them.
+pub(super) fn name_leaders(call: &KafkaCall, response: &mut ProduceResponse, moved: &[Target]) {
+    if call.version < 10 || moved.is_empty() {
+        return;
+    }
+    let state = call.view();
+    let mut leaders = LeaderLookup::new(call, &state);
+    for target in moved {
+        if let Some((broker, epoch)) = leaders.of(target.range()) {
+            target.answer(response).current_leader = LeaderIdAndEpoch::default()
+                .with_leader_id(BrokerId(broker))
+                .with_leader_epoch(epoch);
+            if response.node_endpoints.is_empty() {
+                response.node_endpoints = leaders.brokers().listed().iter().map(endpoint).collect();
+            }
+        }
+    }
+}
+
+fn endpoint(broker: &Endpoint) -> NodeEndpoint {
+    NodeEndpoint::default()
+        .with_node_id(BrokerId(broker.broker))
+        .with_host(StrBytes::from_string(broker.host.clone()))
+        .with_port(i32::from(broker.port))
+}

@@ -1,0 +1,155 @@
+//! Checks the batches of a produce request: their records, and the topic's rules for timestamps.
+
+use super::ReceivedBatch;
+use super::answers::BatchError;
+use crate::call::{KafkaCall, now_ms};
+use crate::topic_configs::MAX_AHEAD_MS;
+use broker::AppendBatch;
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFault, TimestampType, restamp_time};
+
+/// Maximum decompressed size of a batch, as a protection against decompression bombs.
+const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
+/// Decompressed size up to which batches are validated in parallel. Larger ones are validated again, one request at a
+/// time, because a decoder may need as much memory as its output.
+const USUAL_DECOMPRESSED: u64 = 8 << 20;
+/// Maximum decompressed size on the async worker, where a small bomb would delay other connections.
+const INLINE_DECOMPRESSED: u64 = 1 << 20;
+/// Requests with more bytes are validated on a blocking thread.
+const INLINE_BYTES: usize = 256 << 10;
+/// The same for compressed batches, where a byte may expand to a thousand.
+const INLINE_COMPRESSED: usize = 1 << 10;
+/// Validates the batches, on a blocking thread if that takes long.
+pub(super) async fn validate(
+    call: &KafkaCall,
+    items: Vec<ReceivedBatch>,
+) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
+    let (version, walk) = (call.version, call.shared.config.walk_records);
+    let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
+        items
+            .into_iter()
+            .map(|item| {
+                let outcome = check(&item, version, walk, cap);
+                (item, outcome)
+            })
+            .collect()
+    };
+    let mut outcomes = match is_light(&items) {
+        true => work(items, INLINE_DECOMPRESSED),
+        false => {
+            let _turn = call.shared.validators.acquire().await;
+            off_reactor(move || work(items, USUAL_DECOMPRESSED)).await
+        }
+    };
+    if outcomes.iter().any(|(_, outcome)| exceeds_cap(outcome)) {
+        let _turn = call.shared.large_validations.acquire().await;
+        outcomes = off_reactor(move || {
+            for (item, outcome) in &mut outcomes {
+                if exceeds_cap(outcome) {
+                    *outcome = check(item, version, walk, MAX_DECOMPRESSED);
+                }
+            }
+            outcomes
+        })
+        .await;
+    }
+    outcomes
+}
+
+/// True if the decompressed size exceeds the limit of this validation.
+fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
+    let fault = match outcome.as_ref().map_err(|error| &error.invalid) {
+        Err(Some(RecordBatchError::Record { fault, .. })) => Some(fault),
+        _ => None,
+    };
+    matches!(fault, Some(RecordFault::Expansion(_)))
+}
+
+async fn off_reactor<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        // The runtime is stopping, or the validation panicked: the connection ends with it.
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => std::future::pending().await,
+    }
+}
+
+fn is_light(items: &[ReceivedBatch]) -> bool {
+    // The codec is in the low bits of the attributes, at byte 21.
+    let is_compressed = |sent: &[u8]| sent.get(22).is_some_and(|b| b & 7 != 0);
+    let (mut plain, mut compressed) = (0, 0);
+    for item in items {
+        match is_compressed(&item.sent) {
+            true => compressed += item.sent.len(),
+            false => plain += item.sent.len(),
+        }
+    }
+    plain <= INLINE_BYTES && compressed <= INLINE_COMPRESSED
+}
+
+/// `cap` is the maximum decompressed size.
+fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<AppendBatch, BatchError> {
+    let limits = BatchLimits {
+        max_batch_bytes: item.limit,
+        max_decompressed_bytes: cap,
+        walk,
+        needs_keys: item.target.topic.cleanup.policy.compacts(),
+    };
+    let valid = record::validate(&item.sent, &limits)?;
+    if valid.header.is_transactional() {
+        return Err(ResponseError::TransactionalIdAuthorizationFailed.into());
+    }
+    if valid.compression == Compression::Zstd && version < 7 {
+        return Err(ResponseError::UnsupportedCompressionType.into());
+    }
+    let topic = &item.target.topic;
+    let mut header = valid.header;
+    let mut bytes = item.sent.slice(..valid.len);
+    let mut max_timestamp = valid.max_timestamp;
+    if header.timestamp_type() == TimestampType::LogAppendTime {
+        if topic.log_append_time {
+            let why = "producers can't use the timestamp type LogAppendTime";
+            return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
+        }
+        // As in Kafka, the topic's timestamp type applies. The actual record times become visible.
+        (bytes, header) = create_time(&bytes, max_timestamp)?;
+        max_timestamp = record::validate(&bytes, &limits)?.max_timestamp;
+    }
+    let max_ahead_ms = topic.max_ahead_ms.unwrap_or(MAX_AHEAD_MS);
+    if !topic.log_append_time && max_timestamp > now_ms().saturating_add_unsigned(max_ahead_ms) {
+        let why = format!(
+            "a timestamp more than {max_ahead_ms} ms ahead of this node's clock (message.timestamp.after.max.ms)"
+        );
+        return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
+    }
+    if let Some(max_behind_ms) = topic.max_behind_ms.filter(|_| !topic.log_append_time)
+        && valid.min_timestamp < now_ms().saturating_sub_unsigned(max_behind_ms)
+    {
+        let why = format!(
+            "a timestamp more than {max_behind_ms} ms behind this node's clock (message.timestamp.before.max.ms)"
+        );
+        return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
+    }
+    if max_timestamp != header.max_timestamp && !topic.log_append_time {
+        // As in Kafka, the header is corrected, because lookups by time rely on it.
+        (bytes, header) = create_time(&bytes, max_timestamp)?;
+    }
+    Ok(AppendBatch {
+        partition: item.target.partition,
+        range: item.target.range(),
+        header,
+        bytes,
+        log_append_time: topic.log_append_time,
+        resumes: false,
+    })
+}
+
+fn create_time(bytes: &Bytes, max_timestamp: i64) -> Result<(Bytes, BatchHeader), BatchError> {
+    let invalid = |_| BatchError::from(ResponseError::InvalidRecord);
+    let bytes = restamp_time(bytes, TimestampType::CreateTime, max_timestamp)
+        .map_err(invalid)?
+        .to_bytes();
+    let header = BatchHeader::parse(&bytes).map_err(invalid)?;
+    Ok((bytes, header))
+}
