@@ -72,11 +72,15 @@ impl std::fmt::Display for Payload {
     }
 }
 
+/// The number of an entry in a range's Raft log. It has nothing to do with the offsets of records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogIndex(pub u64);
+
 /// The position of an entry in the range's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryPosition {
-    /// Raft log index. Never an offset.
-    pub index: u64,
+    /// Its index.
+    pub index: LogIndex,
     /// Raft term of the entry: the leader epoch of what it appends.
     pub term: u64,
 }

@@ -120,12 +120,12 @@ impl LocalReader {
         mut range: Range<Offset>,
         marks: &PartitionOffsets,
     ) -> Result<Bytes, AccessError> {
-        let stored = marks.high_watermark.abs_diff(marks.log_start);
+        let stored = (marks.high_watermark - marks.log_start) as u64;
         // The number of records that have the wanted size on average. If those at the end are larger, fewer fit.
         let mut count = (query.max_bytes as u64).saturating_mul(stored) / marks.size.max(1);
         loop {
             count = count.clamp(1, stored);
-            let from = range.end.saturating_sub_unsigned(count).max(range.start);
+            let from = (range.end - count as i64).max(range.start);
             let (_, slice) = self.read(&query.topic, query.index, from, query.max_bytes)?;
             if slice.next < range.end && count > 1 {
                 count /= 2;

@@ -67,7 +67,10 @@ impl RangeState {
         match table {
             LOGS => self.partitions.entry(partition_of(key)?).or_default().0 = decode_log(value)?,
             PRODUCERS => self.partitions.entry(partition_of(key)?).or_default().1 = ProducerTable::decode(value)?,
-            APPLIED_ENDS => drop(self.applied_ends.insert(partition_of(key)?, i64::decode(value)?)),
+            APPLIED_ENDS => drop(
+                self.applied_ends
+                    .insert(partition_of(key)?, Offset(i64::decode(value)?)),
+            ),
             POSITIONS => {
                 let namespace = NamespaceId(row.try_get_u32()?);
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
@@ -166,9 +169,9 @@ pub(super) fn save_fetched_logs(
             found.map(|mut found| found.pop().map(|(_, value)| value))
         };
         let end = match (stored(APPLIED_ENDS)?, stored(LOGS)?) {
-            (Some(end), _) => i64::decode(&end[..])?,
+            (Some(end), _) => Offset(i64::decode(&end[..])?),
             (None, Some(log)) => decode_log(&log)?.log_end,
-            (None, None) => 0,
+            (None, None) => Offset(0),
         };
         rows.log(*id, checkpoint);
         rows.applied_end(*id, end, checkpoint.log_end);
@@ -228,7 +231,7 @@ impl CheckpointRows {
     /// The offset of a partition's next append. It has a row only while the log is ahead of it.
     pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
         if end < log_end {
-            self.put(APPLIED_ENDS, id, end.encode_to_vec());
+            self.put(APPLIED_ENDS, id, end.0.encode_to_vec());
         } else {
             self.changes.push(Change::delete(APPLIED_ENDS, self.partition_key(id)));
         }
@@ -293,13 +296,13 @@ fn partition_of(mut key: &[u8]) -> io::Result<PartitionId> {
 
 fn encode_log(log: &LogCheckpoint) -> Vec<u8> {
     let row = LogRow {
-        log_start: log.log_start,
-        log_end: log.log_end,
-        segment: log.segment,
+        log_start: log.log_start.0,
+        log_end: log.log_end.0,
+        segment: log.segment.map(|base| base.0),
         segment_len: log.segment_len,
         last_append_ms: log.last_append_ms,
-        epochs: log.epochs.iter().copied().collect(),
-        extent_bytes: log.extent_bytes.iter().copied().collect(),
+        epochs: log.epochs.iter().map(|(epoch, start)| (*epoch, start.0)).collect(),
+        extent_bytes: log.extent_bytes.iter().map(|(base, bytes)| (base.0, *bytes)).collect(),
     };
     row.encode_to_vec()
 }
@@ -307,12 +310,12 @@ fn encode_log(log: &LogCheckpoint) -> Vec<u8> {
 fn decode_log(row: &[u8]) -> io::Result<LogCheckpoint> {
     let row = LogRow::decode(row)?;
     Ok(LogCheckpoint {
-        log_start: row.log_start,
-        log_end: row.log_end,
-        segment: row.segment,
+        log_start: Offset(row.log_start),
+        log_end: Offset(row.log_end),
+        segment: row.segment.map(Offset),
         segment_len: row.segment_len,
         last_append_ms: row.last_append_ms,
-        epochs: row.epochs.into_iter().collect(),
-        extent_bytes: row.extent_bytes.into_iter().collect(),
+        epochs: row.epochs.iter().map(|(epoch, at)| (*epoch, Offset(*at))).collect(),
+        extent_bytes: row.extent_bytes.iter().map(|(at, n)| (Offset(*at), *n)).collect(),
     })
 }

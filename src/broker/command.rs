@@ -15,9 +15,6 @@ pub(super) use proto::{Append, AppendItem, PositionVerdict};
 /// The version of the commands that this build proposes.
 const VERSION: u32 = 1;
 
-/// Stands for an absent offset.
-const NO_OFFSET: i64 = -1;
-
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum RangeCommand {
@@ -41,7 +38,7 @@ impl RangeCommand {
         let trim = |(id, offset): (PartitionId, Offset)| PartitionOffset {
             topic: id.topic.0,
             index: id.index,
-            offset,
+            offset: offset.0,
         };
         let kind = Some(match self {
             Self::Append(append) => Kind::Append(append),
@@ -67,7 +64,7 @@ impl RangeCommand {
     /// `None` if the command is malformed, or of another version.
     pub(super) fn decode(head: &[u8]) -> Option<Self> {
         let command = proto::RangeCommand::decode(head).ok();
-        let trim = |trim: PartitionOffset| (PartitionId::new(trim.topic, trim.index), trim.offset);
+        let trim = |trim: PartitionOffset| (PartitionId::new(trim.topic, trim.index), Offset(trim.offset));
         Some(match command.filter(|command| command.version == VERSION)?.kind? {
             Kind::Append(append) => Self::Append(append),
             Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
@@ -95,7 +92,7 @@ impl RangeCommand {
 fn encode_change(change: PositionChange) -> proto::PositionChange {
     let (id, seen, kind) = match change {
         PositionChange::Set(id, position) => (Some(id), None, ChangeKind::Set(position)),
-        PositionChange::SetIf(id, seen, position) => (Some(id), seen.or(Some(NO_OFFSET)), ChangeKind::Set(position)),
+        PositionChange::SetIf(id, seen, position) => (Some(id), Some(or_absent(seen)), ChangeKind::Set(position)),
         PositionChange::Delete(id) => (Some(id), None, ChangeKind::Delete(true)),
         PositionChange::SetGroup(group) => (None, None, ChangeKind::SetGroup(group)),
         PositionChange::SetGroupIf(seen, group) => (None, Some(seen.into()), ChangeKind::SetGroup(group)),
@@ -126,8 +123,12 @@ fn decode_change(change: proto::PositionChange) -> Option<PositionChange> {
     })
 }
 
+fn or_absent(offset: Option<Offset>) -> i64 {
+    offset.map_or(-1, |offset| offset.0)
+}
+
 fn present(offset: i64) -> Option<Offset> {
-    (offset >= 0).then_some(offset)
+    (offset >= 0).then_some(Offset(offset))
 }
 
 /// The outcome for one batch.
@@ -166,7 +167,7 @@ impl From<BatchVerdict> for proto::BatchVerdict {
                 log_start,
                 repeat,
             } => {
-                (message.base_offset, message.append_ms, message.log_start) = (base_offset, append_ms, log_start);
+                (message.base_offset, message.append_ms, message.log_start) = (base_offset.0, append_ms, log_start.0);
                 (if repeat { Outcome::Repeat } else { Outcome::Stored }, 0, 0)
             }
             BatchVerdict::OutOfOrder { expected, got } => (Outcome::OutOfOrder, expected, got),
@@ -185,9 +186,9 @@ impl From<proto::BatchVerdict> for BatchVerdict {
         let (expected, got) = (message.expected, message.got);
         match message.outcome() {
             outcome @ (Outcome::Stored | Outcome::Repeat) => Self::Stored {
-                base_offset: message.base_offset,
+                base_offset: Offset(message.base_offset),
                 append_ms: message.append_ms,
-                log_start: message.log_start,
+                log_start: Offset(message.log_start),
                 repeat: outcome == Outcome::Repeat,
             },
             Outcome::OutOfOrder => Self::OutOfOrder { expected, got },
@@ -216,7 +217,7 @@ impl RangeAnswer {
     pub(super) fn encode(self) -> Bytes {
         let message = proto::RangeAnswer {
             verdicts: self.verdicts.into_iter().map(Into::into).collect(),
-            log_starts: self.log_starts.iter().map(|start| start.unwrap_or(NO_OFFSET)).collect(),
+            log_starts: self.log_starts.into_iter().map(or_absent).collect(),
             positions: self.positions.map(Into::into),
         };
         message.encode_to_vec().into()

@@ -38,7 +38,7 @@ const BACKOFF: Duration = Duration::from_secs(30);
 const MAX_KEYS: usize = 900_000;
 
 /// The answer for [`PartitionLog::compacted_end`] of a member without a copy.
-const NO_COPY: Offset = -1;
+const NO_COPY: Offset = Offset(-1);
 
 /// Compacts the copies on this member.
 pub(super) struct Compactor {
@@ -80,7 +80,7 @@ impl Compactor {
         let is_full = !logs.is_empty() && held.range.space().full;
         let rules = |id: PartitionId, up_to| {
             let topic = self.compacted_topic(id)?;
-            let mut rules = self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(0));
+            let mut rules = self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(Offset(0)));
             if is_full {
                 rules.min_dirty_ratio = 0.0;
             }
@@ -163,7 +163,10 @@ impl Compactor {
             let Some((topic, held)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
                 continue;
             };
-            let (rules, pace) = (self.compaction_rules(&topic, offsets.end, 0), self.pace.yielding(&held));
+            let (rules, pace) = (
+                self.compaction_rules(&topic, offsets.end, Offset(0)),
+                self.pace.yielding(&held),
+            );
             let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
             if let Ok(Err(error)) = relocated
                 && error.kind() != io::ErrorKind::Interrupted

@@ -13,6 +13,7 @@ use super::BrokerParts;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::ids::{NodeId, TopicId};
+use cluster::machine::LogIndex;
 use cluster::peer::proto::{self, peer_answer::Part, peer_request::Request};
 use cluster::routes::Routes;
 use futures::future::join_all;
@@ -32,7 +33,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclarationTarget {
     /// The index of the last command in the catalog's log.
-    pub(super) index: u64,
+    pub(super) index: LogIndex,
     /// Topics whose partitions must have a known leader.
     pub(super) topics: Vec<TopicId>,
 }
@@ -125,20 +126,20 @@ impl Declarations {
         let DeclarationTarget { index, topics } = &declared;
         let requests = others.into_iter().filter(|node| *node != self.node).map(|node| {
             let request = Request::Declaration(proto::DeclarationTarget {
-                index: *index,
+                index: index.0,
                 topics: topics.iter().map(|topic| topic.0).collect(),
             });
             async move {
                 match self.forward.request(node, request, MEMBER_TIMEOUT).await {
                     Ok(Part::Known(true)) => {}
-                    Ok(_) => tracing::info!(%node, index, "a member has not applied a declaration yet"),
-                    Err(error) => tracing::info!(%node, index, %error, "a member may lack a declaration"),
+                    Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
+                    Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
                 }
             }
         });
         let (_, known) = tokio::join!(join_all(requests), self.wait_until_applied(declared.clone()));
         if !known {
-            tracing::info!(index, "some partitions of a topic have no known leader yet");
+            tracing::info!(?index, "some partitions of a topic have no known leader yet");
         }
     }
 

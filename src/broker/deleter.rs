@@ -29,7 +29,7 @@ impl Deleter {
     ) -> Result<Offset, DeleteError> {
         let marks = self.queries.query_offset(topic, index, OffsetQuery::Marks).await?.marks;
         let to = to.unwrap_or(marks.high_watermark);
-        if to < 0 || to > marks.high_watermark {
+        if to < Offset(0) || to > marks.high_watermark {
             return Err(marks.out_of_range(to).into());
         }
         let range = topic.partitions.get(index as usize).ok_or(AccessError::NotLeader)?;

@@ -231,7 +231,7 @@ pub struct PartitionOffsets {
 impl PartitionOffsets {
     /// Number of messages that a reader at `position` has yet to read; `None`: a reader without a position.
     pub fn unread(&self, position: Option<Offset>) -> i64 {
-        let next = position.unwrap_or(0).max(self.log_start);
+        let next = position.unwrap_or(Offset(0)).max(self.log_start);
         (self.high_watermark - next).max(0)
     }
 

@@ -166,7 +166,7 @@ impl PartitionMachine {
                 self.unsaved.partitions.entry(*id).or_default();
                 Some(partition.log.log_start())
             }
-            None => (!self.view.dropped.lock().contains(&id.topic)).then_some(0),
+            None => (!self.view.dropped.lock().contains(&id.topic)).then_some(Offset(0)),
         };
         trims.iter().map(trim).collect()
     }
@@ -206,7 +206,7 @@ impl Machine for PartitionMachine {
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
             None if RangeCommand::is_newer(&command.head) => return Err(NewerVersion("a range's command".into())),
-            None => tracing::error!(range = %self.range, index = at.index, "malformed command in the log, skipped"),
+            None => tracing::error!(range = %self.range, index = at.index.0, "malformed command in the log, skipped"),
         }
         Ok(answer.encode())
     }
@@ -225,9 +225,12 @@ impl Machine for PartitionMachine {
     /// Log starts are left out: a member with a full disk raises its own ahead of the range's log.
     fn digest(&self) -> Option<u64> {
         let hash = |numbers: [u64; 4]| u64::from(crc_fast::crc32_iscsi(numbers.map(u64::to_be_bytes).as_flattened()));
-        let stored = self.partitions.iter().filter(|(_, partition)| partition.end > 0);
+        let stored = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.end > Offset(0));
         let partitions =
-            stored.map(|(id, p)| hash([id.topic.0, id.index.into(), p.end as u64, p.producers.len() as u64]));
+            stored.map(|(id, p)| hash([id.topic.0, id.index.into(), p.end.0 as u64, p.producers.len() as u64]));
         let dropped: u64 = self
             .view
             .dropped

@@ -119,7 +119,7 @@ impl PositionStore {
             for name in readers {
                 let reader = positions.reader(namespace, name);
                 let offsets = reader.into_iter().flat_map(|reader| &reader.positions);
-                let offsets: Vec<_> = offsets.map(|(id, position)| (*id, position.offset)).collect();
+                let offsets: Vec<_> = offsets.map(|(id, position)| (*id, Offset(position.offset))).collect();
                 count += offsets.len();
                 all.push(offsets);
                 if count >= most {
@@ -171,7 +171,7 @@ impl PositionStore {
         let positions = held.view.positions.lock();
         let own = positions.reader(namespace, reader).into_iter();
         own.flat_map(|reader| &reader.positions)
-            .map(|(id, position)| (*id, position.offset))
+            .map(|(id, position)| (*id, Offset(position.offset)))
             .collect()
     }
 

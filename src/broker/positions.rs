@@ -8,6 +8,7 @@ use super::{GroupMetadata, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use cluster::peer::proto::{PositionRow, ReaderRow};
 use cluster::planted::{self, Bug};
+use partition_log::Offset;
 use prost::{DecodeError, Message};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,7 +152,10 @@ impl Positions {
         let reader = self.reader(namespace, name);
         let holds = |change: &PositionChange| match change {
             PositionChange::SetIf(partition, seen, _) => {
-                reader.and_then(|r| r.positions.get(partition)).map(|p| p.offset) == *seen
+                reader
+                    .and_then(|r| r.positions.get(partition))
+                    .map(|p| Offset(p.offset))
+                    == *seen
             }
             PositionChange::SetGroupIf(seen, _) => {
                 let group = reader.and_then(|r| r.group.as_ref());

@@ -141,7 +141,7 @@ impl ProducerTable {
                 return SequenceVerdict::Accept;
             }
             return SequenceVerdict::Repeat {
-                base_offset: batch.base_offset,
+                base_offset: Offset(batch.base_offset),
                 append_ms: batch.append_ms,
             };
         }
@@ -161,7 +161,7 @@ impl ProducerTable {
         let batch = ProducerBatch {
             first: claim.first,
             last: claim.last(),
-            base_offset,
+            base_offset: base_offset.0,
             append_ms: now_ms,
         };
         let producer = self.producers.entry(claim.producer_id).or_insert_with(|| Producer {

@@ -25,7 +25,7 @@ struct LedPartition {
 impl LedPartition {
     fn marks(&self) -> PartitionOffsets {
         // Only committed entries are appended, so the high watermark is the log end.
-        let (log_start, log_end) = self.log.as_ref().map_or((0, 0), |log| log.bounds());
+        let (log_start, log_end) = self.log.as_ref().map(|log| log.bounds()).unwrap_or_default();
         PartitionOffsets {
             log_start,
             high_watermark: log_end,
@@ -108,7 +108,7 @@ impl LocalReader {
         let mut marks = led.marks();
         let slice = match &led.log {
             Some(log) => log.read_within(from, limit, disk)?,
-            None if from == 0 => Some(Slice::default()),
+            None if from == Offset(0) => Some(Slice::default()),
             None => return Err(marks.out_of_range(from)),
         };
         let Some(slice) = slice else { return Ok(None) };

@@ -179,7 +179,7 @@ impl RemoteReader {
         let request = |at: &usize| BatchRead {
             topic: queries[*at].topic.id.0,
             index: queries[*at].index,
-            offset: queries[*at].offset,
+            offset: queries[*at].offset.0,
             max_bytes: queries[*at].max_bytes as u64,
             backwards: queries[*at].backwards,
         };
@@ -229,7 +229,9 @@ impl RemoteReader {
         let (topics, indexes) = partitions.iter().map(|id| (id.topic.0, id.index)).unzip();
         let request = Request::Compaction(CompactionQuery { topics, indexes });
         match self.forward.request(node, request, ANSWER_TIMEOUT).await {
-            Ok(Part::Compacted(ends)) if ends.offsets.len() == partitions.len() => Some(ends.offsets),
+            Ok(Part::Compacted(ends)) if ends.offsets.len() == partitions.len() => {
+                Some(ends.offsets.into_iter().map(Offset).collect())
+            }
             _ => None,
         }
     }

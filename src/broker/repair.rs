@@ -62,7 +62,7 @@ impl Repairer {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    tracing::warn!(%partition, offset, %error, "can't repair a damaged segment yet");
+                    tracing::warn!(%partition, %offset, %error, "can't repair a damaged segment yet");
                     self.failed.insert((partition, offset), Instant::now());
                 }
             }
@@ -96,7 +96,7 @@ impl Repairer {
                 self.complete(repair, partition, &held).await?;
             }
         }
-        tracing::info!(%partition, offset, "repaired a damaged segment from another copy");
+        tracing::info!(%partition, %offset, "repaired a damaged segment from another copy");
         self.metrics.repaired_segments.inc();
         Ok(())
     }
@@ -188,7 +188,7 @@ async fn step<T: Send + 'static>(
 pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
     let log = logs.get(PartitionId::new(query.topic, query.index));
     let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
-    log.read_chunk(query.from, query.to, CHUNK_BYTES)
+    log.read_chunk(Offset(query.from), Offset(query.to), CHUNK_BYTES)
 }
 
 /// A request for these offsets of a partition.
@@ -196,7 +196,7 @@ pub(super) fn chunk_query(partition: PartitionId, offsets: Range<Offset>) -> Chu
     ChunkQuery {
         topic: partition.topic.0,
         index: partition.index,
-        from: offsets.start,
-        to: offsets.end,
+        from: offsets.start.0,
+        to: offsets.end.0,
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cluster::ids::{PartitionId, RangeId};
 use cluster::machine::{BulkFetcher, BulkSource};
 use cluster::peer::proto::ChunkQuery;
+use partition_log::Offset;
 use partition_log::{LogCheckpoint, Logs, PartitionLog};
 use prost::Message;
 use std::collections::BTreeMap;
@@ -32,13 +33,13 @@ impl BulkSource for BatchSource {
         let ChunkQuery { topic, index, from, to } = ChunkQuery::decode(chunk)?;
         let id = PartitionId::new(topic, index);
         if self.view.dropped.lock().contains(&id.topic) {
-            return Ok(PartitionLog::empty_chunk(to));
+            return Ok(PartitionLog::empty_chunk(Offset(to)));
         }
         let none = || io::Error::new(io::ErrorKind::NotFound, format!("partition {id} is not stored here"));
         self.logs
             .get(id)
             .ok_or_else(none)?
-            .read_chunk(from, to, self.chunk_bytes)
+            .read_chunk(Offset(from), Offset(to), self.chunk_bytes)
     }
 }
 

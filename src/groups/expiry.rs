@@ -12,6 +12,7 @@ use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
 use broker::{PositionChange, PositionError, Reader};
 use cluster::ids::NamespaceId;
+use partition_log::Offset;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -100,7 +101,7 @@ impl Coordinator {
         }
         let mut changes = Vec::with_capacity(2 * stored.positions.len() + 2);
         for (id, position) in stored.positions {
-            changes.push(PositionChange::SetIf(id, Some(position.offset), position));
+            changes.push(PositionChange::SetIf(id, Some(Offset(position.offset)), position));
             changes.push(PositionChange::Delete(id));
         }
         if let Some(metadata) = stored.group {

@@ -82,11 +82,11 @@ impl Coordinator {
         let Some(namespace) = namespace else { return Ok(()) };
         let now = self.broker.now_ms();
         let changes = commits.into_iter().map(|c| match c.offset {
-            ..0 => PositionChange::Delete(c.partition),
+            Offset(..0) => PositionChange::Delete(c.partition),
             offset => PositionChange::Set(
                 c.partition,
                 Position {
-                    offset,
+                    offset: offset.0,
                     leader_epoch: c.leader_epoch,
                     metadata: c.metadata,
                     commit_ms: now,

@@ -144,7 +144,7 @@ impl Coordinator {
         let position = |(partition, offset): (PartitionId, Offset)| PartitionOffset {
             topic: partition.topic.0,
             index: partition.index,
-            offset,
+            offset: offset.0,
         };
         GroupSummary {
             group: row.group.to_string(),

@@ -133,6 +133,7 @@ fn refused(error: &CatalogError) -> ResponseError {
 mod tests {
     use super::*;
     use cluster::ids::RangeId;
+    use partition_log::Offset;
 
     fn proposals() -> [(ProposeError, i16); 5] {
         let not_leader = ProposeError::NotLeader {
@@ -182,9 +183,9 @@ mod tests {
     #[test]
     fn reads() {
         let range = ReadError::OutOfRange {
-            requested: 9,
-            log_start: 0,
-            log_end: 5,
+            requested: Offset(9),
+            log_start: Offset(0),
+            log_end: Offset(5),
         };
         let storage = ReadError::Storage {
             file: "f".into(),

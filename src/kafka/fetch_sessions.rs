@@ -12,6 +12,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
+use partition_log::Offset;
 use std::collections::HashSet;
 use std::collections::hash_map::{Entry, HashMap};
 use std::time::Duration;
@@ -112,7 +113,7 @@ impl RequestedPartitions {
                 topic: index,
                 partition: p.partition,
                 from: FetchFrom {
-                    offset: p.fetch_offset,
+                    offset: Offset(p.fetch_offset),
                     max_bytes: usize::try_from(p.partition_max_bytes).unwrap_or(0),
                     leader_epoch: p.current_leader_epoch,
                     last_fetched_epoch: p.last_fetched_epoch,

@@ -99,7 +99,7 @@ impl KeyTable {
 
 impl PartitionLogState {
     fn compacted_end(&self) -> Offset {
-        let mut end = 0;
+        let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate() {
             end = segment.marks.compacted_end.max(end);
             // Later segments may be compacted further, if a repair has brought old records back into this one.
@@ -131,7 +131,7 @@ impl PartitionLogState {
 fn is_dirty_enough(segments: &[Candidate], compacted_end: Offset, min_ratio: f64) -> bool {
     let bytes = |from| segments.iter().filter(|s| s.end > from).map(|s| s.bytes).sum::<u64>() as f64;
     let dirty = bytes(compacted_end);
-    dirty > 0.0 && dirty >= bytes(0) * min_ratio
+    dirty > 0.0 && dirty >= bytes(Offset(0)) * min_ratio
 }
 
 impl PartitionLog {
@@ -204,7 +204,7 @@ impl PartitionLog {
         let mut segments = self.state.lock().candidates(rules);
         segments.retain(|segment| segment.end > from);
         let pass = CompactionPass {
-            end: 0,
+            end: Offset(0),
             ..CompactionPass::new(self, rules, pace)
         };
         pass.rewrite_all(&segments).map(drop)

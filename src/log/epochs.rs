@@ -58,12 +58,12 @@ mod tests {
     #[test]
     fn past_present_and_future_epochs() {
         let mut epochs = Epochs::default();
-        assert_eq!(epochs.end(0, 0), None);
+        assert_eq!(epochs.end(0, Offset(0)), None);
         for (epoch, offset) in [(2, 0), (2, 5), (5, 10), (6, 30), (6, 40)] {
-            epochs.note(epoch, offset);
+            epochs.note(epoch, Offset(offset));
         }
-        let ends = |epochs: &Epochs| [0, 2, 4, 5, 6, 7].map(|e| epochs.end(e, 50));
-        let some = Some;
+        let ends = |epochs: &Epochs| [0, 2, 4, 5, 6, 7].map(|e| epochs.end(e, Offset(50)));
+        let some = |(epoch, end)| Some((epoch, Offset(end)));
         assert_eq!(
             ends(&epochs),
             [
@@ -75,7 +75,7 @@ mod tests {
                 None
             ]
         );
-        epochs.trim(10);
+        epochs.trim(Offset(10));
         assert_eq!(
             ends(&epochs),
             [
@@ -87,8 +87,8 @@ mod tests {
                 None
             ]
         );
-        epochs.trim(50);
-        assert_eq!(epochs.list, [(6, 50)]);
-        assert_eq!(epochs.end(6, 50), Some((6, 50)));
+        epochs.trim(Offset(50));
+        assert_eq!(epochs.list, [(6, Offset(50))]);
+        assert_eq!(epochs.end(6, Offset(50)), Some((6, Offset(50))));
     }
 }

@@ -78,8 +78,8 @@ impl CompactionMarks {
     pub fn decode(head: &[u8; FILE_HEADER as usize]) -> Self {
         let mut marks = &head[32..];
         Self {
-            compacted_end: marks.get_i64(),
-            tombstone: Some((marks.get_i64(), marks.get_i64())).filter(|_| marks.get_u8() != 0),
+            compacted_end: Offset(marks.get_i64()),
+            tombstone: Some((marks.get_i64(), Offset(marks.get_i64()))).filter(|_| marks.get_u8() != 0),
         }
     }
 }
@@ -115,10 +115,10 @@ impl FileId {
                 index: parts.next()?.parse().ok()?,
             },
             segment: SegmentId {
-                base: parts.next()?.parse().ok()?,
+                base: Offset(parts.next()?.parse().ok()?),
                 rewrite: match parts.next() {
                     Some(end) => Some(Rewrite {
-                        end: end.parse().ok()?,
+                        end: Offset(end.parse().ok()?),
                         generation: parts.next()?.parse().ok()?,
                     }),
                     None => None,
@@ -136,11 +136,11 @@ impl FileId {
         head[8..12].copy_from_slice(&VERSION.to_be_bytes());
         head[12..16].copy_from_slice(&self.partition.index.to_be_bytes());
         head[16..24].copy_from_slice(&self.partition.topic.0.to_be_bytes());
-        head[24..32].copy_from_slice(&self.segment.base.to_be_bytes());
-        head[32..40].copy_from_slice(&marks.compacted_end.to_be_bytes());
+        head[24..32].copy_from_slice(&self.segment.base.0.to_be_bytes());
+        head[32..40].copy_from_slice(&marks.compacted_end.0.to_be_bytes());
         if let Some((horizon_ms, offset)) = marks.tombstone {
             head[40..48].copy_from_slice(&horizon_ms.to_be_bytes());
-            head[48..56].copy_from_slice(&offset.to_be_bytes());
+            head[48..56].copy_from_slice(&offset.0.to_be_bytes());
             head[56] = 1;
         }
         let generation = self.segment.rewrite.map_or(0, |rewrite| rewrite.generation);
@@ -176,7 +176,7 @@ pub(super) struct IndexEntry {
 impl IndexEntry {
     pub fn encode(&self) -> [u8; ENTRY_LEN] {
         let mut bytes = [0; ENTRY_LEN];
-        bytes[..8].copy_from_slice(&self.offset.to_be_bytes());
+        bytes[..8].copy_from_slice(&self.offset.0.to_be_bytes());
         bytes[8..16].copy_from_slice(&self.position.to_be_bytes());
         bytes[16..24].copy_from_slice(&self.append_ms.to_be_bytes());
         bytes[24..32].copy_from_slice(&self.max_before.to_be_bytes());
@@ -193,7 +193,7 @@ impl IndexEntry {
         }
         let mut bytes = &bytes[..];
         Some(Self {
-            offset: bytes.get_i64(),
+            offset: Offset(bytes.get_i64()),
             position: bytes.get_u64(),
             append_ms: bytes.get_i64(),
             max_before: bytes.get_i64(),
@@ -212,7 +212,7 @@ mod tests {
                 topic: TopicId(7),
                 index: 3,
             },
-            segment: SegmentId::appended(42),
+            segment: SegmentId::appended(Offset(42)),
             kind: FileKind::Segment,
         };
         assert_eq!(id.name(), "7-3-00000000000000000042.log");
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_flipped_bit_is_noticed() {
         let entry = IndexEntry {
-            offset: 1,
+            offset: Offset(1),
             position: 2,
             append_ms: 3,
             max_before: -4,

@@ -45,6 +45,7 @@ pub use compaction::Compaction;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
 pub use piece::{DiskAccess, Piece, ReadLimit, Slice};
+pub use record::Offset;
 pub use repair::{Repair, RepairStart};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;
@@ -55,9 +56,6 @@ use record::{BatchHeader, HEADER_LEN, empty_batch};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// A Kafka offset: a record's number in its partition, from 0.
-pub type Offset = i64;
 
 /// Configuration of partition logs.
 #[derive(Clone, Debug)]
@@ -121,19 +119,22 @@ impl StampedBatch {
     /// Batches without records that stand for offsets that compaction has removed. With them, each stored batch begins
     /// where the previous one ends. That protects base offsets, which no checksum covers. Reads skip them.
     fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
-        gap.clone().step_by(i32::MAX as usize).map(move |base_offset| {
-            let last_offset = gap.end.min(base_offset + i64::from(i32::MAX)) - 1;
-            Self {
-                head: empty_batch(base_offset, (last_offset - base_offset) as i32),
-                rest: Bytes::new(),
-                base_offset,
-                last_offset,
-                leader_epoch: -1,
-                append_ms,
-                max_timestamp: i64::MIN,
-                extent: None,
-            }
-        })
+        (gap.start.0..gap.end.0)
+            .step_by(i32::MAX as usize)
+            .map(Offset)
+            .map(move |base_offset| {
+                let last_offset = gap.end.min(base_offset + i64::from(i32::MAX)) - 1;
+                Self {
+                    head: empty_batch(base_offset, (last_offset - base_offset) as i32),
+                    rest: Bytes::new(),
+                    base_offset,
+                    last_offset,
+                    leader_epoch: -1,
+                    append_ms,
+                    max_timestamp: i64::MIN,
+                    extent: None,
+                }
+            })
     }
 
     /// Bytes that readers get.

@@ -319,7 +319,7 @@ fn first_needed_extent(partitions: &Partitions, id: PartitionId) -> Offset {
 
 /// The sweeper thread.
 fn sweep_extents(shared: &LogContext, partitions: &Partitions) {
-    let first_needed = |id| first_needed_extent(partitions, id);
+    let first_needed = |id| first_needed_extent(partitions, id).0;
     if let Some(extents) = &shared.config.extents
         && let Err(error) = extents.run_sweeper(&first_needed)
     {

@@ -153,7 +153,7 @@ impl PartitionLog {
         );
         batch.extent = batch.extent.filter(|extent| {
             let extents = config.extents.as_ref().filter(|_| len > REFERENCE_LEN as u64);
-            extents.is_some_and(|extents| extents.claim(*extent, self.id, batch.last_offset))
+            extents.is_some_and(|extents| extents.claim(*extent, self.id, batch.last_offset.0))
         });
         state.epochs.note(batch.leader_epoch, batch.base_offset);
         let has_room = |s: &Segment| !s.closed && self.fits_into_segment(s.len + s.extent_bytes + len);
@@ -313,7 +313,7 @@ impl PartitionLog {
         match self.times(id) {
             Ok(times) => Some(times?.last_append_ms),
             Err(e) => {
-                tracing::warn!(partition = %self.id, segment = id.base, error = %e, "can't read a segment's append time: retention keeps the segment");
+                tracing::warn!(partition = %self.id, segment = %id.base, error = %e, "can't read a segment's append time: retention keeps the segment");
                 None
             }
         }

@@ -26,10 +26,10 @@ impl Logs {
         let Some(extents) = &self.shared.config.extents else {
             return Vec::new();
         };
-        let pinned = extents.pinned(&|id| self.first_needed_extent(id)).into_iter();
+        let pinned = extents.pinned(&|id| self.first_needed_extent(id).0).into_iter();
         let plan = pinned.filter_map(|(id, pinned)| {
             let log = self.get(id)?;
-            let offsets = log.plan_relocation(pinned.last_offset, pinned.bytes / GAIN)?;
+            let offsets = log.plan_relocation(Offset(pinned.last_offset), pinned.bytes / GAIN)?;
             Some((log, offsets))
         });
         plan.collect()
@@ -146,7 +146,7 @@ impl PartitionLog {
                     lists.entry(extent.segment).and_modify(|claims| {
                         claims.push(Claim {
                             partition: self.id,
-                            last_offset: batch.last,
+                            last_offset: batch.last.0,
                             position: extent.position,
                             len: extent.len,
                         })

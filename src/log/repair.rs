@@ -52,7 +52,7 @@ pub struct Repair {
 
 /// The name for missing first segments. Fillers stand for the offsets before the log start.
 fn missing() -> SegmentId {
-    SegmentId::appended(0)
+    SegmentId::appended(Offset(0))
 }
 
 impl PartitionLog {
@@ -192,7 +192,9 @@ impl Repair {
                 return Ok(skipped);
             }
             // Each offset is tried, so that no sound batch between damaged ones is lost.
-            let sound = lacking.clone().find(|offset| self.log.is_readable(*offset));
+            let sound = (lacking.start.0..lacking.end.0)
+                .map(Offset)
+                .find(|offset| self.log.is_readable(*offset));
             self.rest.start = sound.unwrap_or(lacking.end).max(lacking.start + 1);
             skipped.push(lacking.start..self.rest.start);
         }

@@ -57,7 +57,7 @@ impl PartitionLog {
         }
         let mut sound = end.min(damaged + step);
         while sound - damaged > 1 {
-            let middle = damaged.midpoint(sound);
+            let middle = damaged + (sound - damaged) / 2;
             *(if is_sound(middle) { &mut sound } else { &mut damaged }) = middle;
         }
         sound
@@ -82,10 +82,13 @@ impl PartitionLog {
 
     /// Remembers that `offset` can't be read. Logs the first damage of each segment.
     pub(super) fn note_damage(&self, offset: Offset, error: &ReadError) {
-        let base = self.segment_around(offset).0.map_or(-1, |segment| segment.base);
+        let base = self
+            .segment_around(offset)
+            .0
+            .map_or(Offset::MIN, |segment| segment.base);
         self.shared.damaged.lock().entry((self.id, base)).or_insert_with(|| {
             self.shared.damage_found.fetch_add(1, Ordering::Relaxed);
-            tracing::error!(partition = %self.id, offset, %error, "stored records can't be read");
+            tracing::error!(partition = %self.id, %offset, %error, "stored records can't be read");
             offset
         });
     }

@@ -39,7 +39,7 @@ fn open(fs: &Arc<dyn FileSystem>, config: &LogConfig, from: &[(PartitionId, LogC
 /// A batch of `count` records with `size` arbitrary bytes after the header.
 fn batch(base: Offset, count: i32, size: usize, epoch: i32, append_ms: i64, max_timestamp: i64) -> StampedBatch {
     let mut bytes = vec![0; HEADER_LEN + size];
-    bytes[..8].copy_from_slice(&base.to_be_bytes());
+    bytes[..8].copy_from_slice(&base.0.to_be_bytes());
     bytes[8..12].copy_from_slice(&((HEADER_LEN + size - 12) as i32).to_be_bytes());
     bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
     bytes[16] = 2;
@@ -47,7 +47,7 @@ fn batch(base: Offset, count: i32, size: usize, epoch: i32, append_ms: i64, max_
     bytes[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
     bytes[57..61].copy_from_slice(&count.to_be_bytes());
     for (n, byte) in bytes[HEADER_LEN..].iter_mut().enumerate() {
-        *byte = (n as i64 * 31 + base) as u8;
+        *byte = (n as i64 * 31 + base.0) as u8;
     }
     let crc = crc_fast::crc32_iscsi(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());

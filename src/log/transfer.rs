@@ -117,11 +117,16 @@ pub(super) fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<It
         check_crc(&batch).map_err(|why| malformed(format!("the batch at offset {base} has {why}")))?;
         Ok(StampedBatch::stored(&header, &batch, append_ms))
     });
-    Ok((log_start, batches))
+    Ok((Offset(log_start), batches))
 }
 
 fn encode(log_start: Offset, batches: Vec<StoredBatch>) -> Bytes {
-    Chunk { log_start, batches }.encode_to_vec().into()
+    Chunk {
+        log_start: log_start.0,
+        batches,
+    }
+    .encode_to_vec()
+    .into()
 }
 
 fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = StoredBatch> {

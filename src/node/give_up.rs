@@ -26,7 +26,8 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
         let view: Arc<dyn cluster::fs::FileSystem> = Arc::new(Overlay::new(folder.files.clone()));
         for files in [view, folder.files.clone()] {
             let storage = open_files(config, files, &folder.dir).await?;
-            let rewritten = partition(&storage, what).and_then(|log| rewrite(&log, what.from..what.to + 1));
+            let rewritten =
+                partition(&storage, what).and_then(|log| rewrite(&log, Offset(what.from)..Offset(what.to + 1)));
             storage.close().await;
             report = rewritten?;
             ensure!(!report.is_empty(), "nothing is damaged at these offsets");
@@ -56,7 +57,7 @@ fn rewrite(log: &Arc<PartitionLog>, named: Range<Offset>) -> anyhow::Result<Vec<
             };
             let gaps = repair.skip_damaged()?;
             for Range { start, end } in &gaps {
-                let (first, last) = (start, end - 1);
+                let (first, last) = (start, *end - 1);
                 ensure!(
                     named.start <= *start && *end <= named.end,
                     "offsets {first} to {last} are damaged, too, and in the same file: name them as well. Nothing was changed"

@@ -55,6 +55,7 @@ mod tests {
     use super::*;
     use broker::testing::store::{Store, batch_at, partitions, to};
     use cluster::catalog::{CatalogCommand, TopicSpec};
+    use partition_log::Offset;
     use uuid::Uuid;
 
     /// The lines of the metrics, without help texts, in order.
@@ -86,7 +87,7 @@ mod tests {
                 .iter()
                 .all(Result::is_ok)
         );
-        let (_, slice) = store.broker.local.read(&topic, 1, 0, 1 << 20).unwrap();
+        let (_, slice) = store.broker.local.read(&topic, 1, Offset(0), 1 << 20).unwrap();
         let size = |index| store.broker.local.marks(&topic, index).unwrap().size;
         let (sent, read) = (batch.len(), slice.bytes);
         assert_eq!(

@@ -2,6 +2,7 @@
 
 use super::error::Span;
 use super::value::{Object, Value};
+use crate::MessagePosition;
 use cluster::catalog::{
     Acknowledge, Privileges, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
@@ -115,9 +116,9 @@ pub struct Read {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadStart {
     /// `AFTER 3`: after this position of a single partition.
-    After(u64),
+    After(MessagePosition),
     /// `AFTER [3, 7]`: after a position in each partition. Missing ones are 0.
-    AfterEach(Vec<u64>),
+    AfterEach(Vec<MessagePosition>),
     /// `SINCE`: at the first message that was appended at this time or later.
     Since(PointInTime),
 }
@@ -165,7 +166,7 @@ pub enum ResetTarget {
     /// Before the first message that was appended at this time or later.
     Time(PointInTime),
     /// After this position of a single partition.
-    Position(u64),
+    Position(MessagePosition),
 }
 
 /// `INFO FOR`.

@@ -12,6 +12,7 @@ pub mod json;
 mod lexer;
 mod nearest;
 mod parser;
+mod position;
 mod print;
 mod print_statement;
 mod scan;
@@ -27,3 +28,5 @@ pub use value::{Object, Value};
 
 #[cfg(test)]
 mod tests;
+
+pub use position::MessagePosition;

@@ -5,6 +5,7 @@ use super::decompress::Decompressor;
 use super::fault::RecordFault;
 use super::header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType};
 use super::varint;
+use crate::Offset;
 
 /// Why a stored batch can't be read. Class `Fatal` if it was validated when produced: the bytes have changed since.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +17,7 @@ pub enum BatchDecodeError {
     #[error("record at offset {offset}: {fault}")]
     Record {
         /// The record's offset.
-        offset: i64,
+        offset: Offset,
         /// What is wrong.
         fault: RecordFault,
     },
@@ -26,7 +27,7 @@ pub enum BatchDecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
     /// The record's offset in its partition.
-    pub offset: i64,
+    pub offset: Offset,
     /// Milliseconds since the epoch. The batch's timestamp type says by whose clock.
     pub timestamp: i64,
     /// `None`: null.
@@ -145,10 +146,10 @@ impl<'a> RecordReader<'a> {
 /// See [`RecordReader::new`] and [`RecordReader::next`].
 pub fn find_by_timestamp(
     batch: &[u8],
-    from: i64,
+    from: Offset,
     timestamp: i64,
     max_decompressed: u64,
-) -> Result<Option<(i64, i64)>, BatchDecodeError> {
+) -> Result<Option<(Offset, i64)>, BatchDecodeError> {
     let header = BatchHeader::parse(batch)?;
     if header.max_timestamp < timestamp || header.base_offset.saturating_add(header.offset_count()) <= from {
         return Ok(None);

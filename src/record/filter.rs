@@ -6,6 +6,7 @@ use super::decode::{RecordReader, RecordView};
 use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::validate::{BatchLimits, batch_crc};
 use super::varint;
+use crate::Offset;
 use bytes::{BufMut, Bytes};
 use std::io;
 
@@ -25,7 +26,7 @@ impl BatchHeader {
     pub(super) fn seal(&self, batch: &mut [u8]) {
         let length = (batch.len() - 12) as i32;
         let mut out = &mut batch[..HEADER_LEN];
-        out.put_i64(self.base_offset);
+        out.put_i64(self.base_offset.0);
         out.put_i32(length);
         out.put_i32(self.leader_epoch);
         out.put_i8(self.magic);
@@ -44,7 +45,7 @@ impl BatchHeader {
 
     /// The header of a batch without records, producer and leader epoch.
     pub(super) const EMPTY: Self = Self {
-        base_offset: 0,
+        base_offset: Offset(0),
         length: 0,
         leader_epoch: -1,
         magic: 2,
@@ -61,7 +62,7 @@ impl BatchHeader {
 }
 
 /// A batch without records that uses `last_offset_delta + 1` offsets.
-pub fn empty_batch(base_offset: i64, last_offset_delta: i32) -> Bytes {
+pub fn empty_batch(base_offset: Offset, last_offset_delta: i32) -> Bytes {
     let header = BatchHeader {
         base_offset,
         last_offset_delta,

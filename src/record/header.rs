@@ -8,6 +8,7 @@
 //!
 //! `crc` is CRC-32C over 21..end, so base offset and leader epoch can be changed without a new CRC.
 
+use crate::Offset;
 use bytes::{Buf, Bytes};
 
 /// Size of the header; records follow.
@@ -37,7 +38,7 @@ pub enum TimestampType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct BatchHeader {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// Bytes after the length field; the batch is `length + 12` bytes long.
     pub length: i32,
     pub leader_epoch: i32,
@@ -83,7 +84,7 @@ impl BatchHeader {
         }
         let mut head = &head[..];
         Ok(Self {
-            base_offset: head.get_i64(),
+            base_offset: Offset(head.get_i64()),
             length: head.get_i32(),
             leader_epoch: head.get_i32(),
             magic: head.get_i8(),

@@ -16,6 +16,7 @@ mod fault;
 mod filter;
 mod header;
 mod lz4;
+mod offset;
 mod snappy;
 mod stamp;
 mod validate;
@@ -30,5 +31,6 @@ pub use decode::{BatchDecodeError, HeaderView, Headers, RecordReader, RecordView
 pub use fault::RecordFault;
 pub use filter::{empty_batch, filter_batch};
 pub use header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType, split_batches};
+pub use offset::Offset;
 pub use stamp::{Restamped, restamp_time};
 pub use validate::{BatchLimits, RecordBatchError, Validated, batch_crc, validate};

@@ -9,6 +9,7 @@
 use super::fault::RecordFault;
 use super::header::{BatchHeader, Compression, HeaderError};
 use super::walk::walk;
+use crate::Offset;
 
 /// End of the length field.
 const LENGTH_END: usize = 12;
@@ -165,8 +166,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         HeaderError::Short(len) => RecordBatchError::Length((len - LENGTH_END) as i32),
         HeaderError::Magic(magic) => RecordBatchError::Magic(magic),
     })?;
-    if header.base_offset != 0 {
-        return Err(RecordBatchError::BaseOffset(header.base_offset));
+    if header.base_offset != Offset(0) {
+        return Err(RecordBatchError::BaseOffset(header.base_offset.0));
     }
     if batch.len() > limits.max_batch_bytes {
         return Err(RecordBatchError::TooLarge {

@@ -10,6 +10,7 @@
 use super::errors::RespError;
 use cluster::catalog::Topic;
 use partition_log::Offset;
+use ql::MessagePosition;
 
 /// Ids reserved per topic. They fit an `i64`, which some clients use, for up to eight million topics.
 const PER_TOPIC: u64 = 1 << 40;
@@ -59,7 +60,7 @@ impl Ids {
 
     /// The id of the entry at this offset.
     pub(crate) fn of(self, offset: Offset) -> String {
-        let position = u64::try_from(offset.saturating_add(1)).unwrap_or(0);
+        let position = MessagePosition::of(offset).0;
         format!("{}-{}", self.base.saturating_add(position), self.partition)
     }
 
@@ -76,17 +77,13 @@ impl Ids {
     /// The offset of the entry with the same first number if `same`, otherwise the next one.
     fn offset(self, id: Id, same: bool) -> Offset {
         let position = id.first.saturating_sub(self.base);
-        offset(match same {
-            // Positions begin at 1.
-            true => position.max(1) - 1,
-            false => position,
-        })
+        MessagePosition(position.saturating_sub(same.into())).next_offset()
     }
 
     /// Converts the bounds of XRANGE to offsets. The end is exclusive.
     pub(crate) fn range(self, start: &[u8], end: &[u8]) -> Result<(Offset, Offset), RespError> {
         let from = match start {
-            b"-" => 0,
+            b"-" => Offset(0),
             b"+" => Offset::MAX,
             [b'(', rest @ ..] => self.after(Id::parse(rest, 0)?),
             whole => self.at_or_after(Id::parse(whole, 0)?),
@@ -94,16 +91,12 @@ impl Ids {
         // The end is the first offset beyond the bound.
         let to = match end {
             b"+" => Offset::MAX,
-            b"-" => 0,
+            b"-" => Offset(0),
             [b'(', rest @ ..] => self.at_or_after(Id::parse(rest, u64::MAX)?),
             whole => self.after(Id::parse(whole, u64::MAX)?),
         };
         Ok((from, to))
     }
-}
-
-fn offset(number: u64) -> Offset {
-    Offset::try_from(number).unwrap_or(Offset::MAX)
 }
 
 #[cfg(test)]
@@ -129,24 +122,24 @@ mod tests {
             },
         );
         let id = |text: String| Id::parse(text.as_bytes(), 0).unwrap();
-        assert!(id(ids.of(0)) > id(earlier.of(1 << 40)));
+        assert!(id(ids.of(Offset(0))) > id(earlier.of(Offset(1 << 40))));
         for offset in [0, 1, 1 << 35] {
-            assert_eq!(ids.at_or_after(id(ids.of(offset))), offset);
-            assert_eq!(ids.after(id(ids.of(offset))), offset + 1);
+            assert_eq!(ids.at_or_after(id(ids.of(Offset(offset)))), Offset(offset));
+            assert_eq!(ids.after(id(ids.of(Offset(offset)))), Offset(offset + 1));
             // For a reader of the earlier topic, all entries of this one are new.
-            assert_eq!(ids.after(id(earlier.of(offset))), 0);
-            assert_eq!(ids.at_or_after(id(earlier.of(offset))), 0);
+            assert_eq!(ids.after(id(earlier.of(Offset(offset)))), Offset(0));
+            assert_eq!(ids.at_or_after(id(earlier.of(Offset(offset)))), Offset(0));
         }
     }
 
     /// The offsets within a range in a partition of twenty entries, found by comparing ids.
     fn judged(start: (u64, u64, bool), end: (u64, u64, bool), partition: u32) -> Vec<Offset> {
         let within = |offset: &Offset| {
-            let id = (*offset as u64 + 1, u64::from(partition));
+            let id = (offset.0 as u64 + 1, u64::from(partition));
             let (low, high) = ((start.0, start.1), (end.0, end.1));
             (if start.2 { id > low } else { id >= low }) && (if end.2 { id < high } else { id <= high })
         };
-        (0..20).filter(within).collect()
+        (0..20).map(Offset).filter(within).collect()
     }
 
     #[test]
@@ -159,7 +152,7 @@ mod tests {
                             let mark = |open: bool| if open { "(" } else { "" };
                             let (start, end) = (format!("{}{a}-{b}", mark(open.0)), format!("{}{c}-{d}", mark(open.1)));
                             let (from, to) = bounds(&start, &end, partition);
-                            let found: Vec<Offset> = (from..to.min(20)).collect();
+                            let found: Vec<Offset> = (from.0..to.0.min(20)).map(Offset).collect();
                             let expected = judged((a, b, open.0), (c, d, open.1), partition);
                             assert_eq!(found, expected, "{start} {end} of {partition}");
                         }
@@ -171,9 +164,9 @@ mod tests {
 
     #[test]
     fn halves_of_ids_mean_what_they_mean_in_redis() {
-        assert_eq!(bounds("-", "+", 0), (0, Offset::MAX));
-        assert_eq!(bounds("5", "5", 0), (4, 5));
-        assert_eq!(bounds("5", "5", 7), (4, 5));
+        assert_eq!(bounds("-", "+", 0), (Offset(0), Offset::MAX));
+        assert_eq!(bounds("5", "5", 0), (Offset(4), Offset(5)));
+        assert_eq!(bounds("5", "5", 7), (Offset(4), Offset(5)));
         assert_eq!(
             bounds("18446744073709551615", "18446744073709551615-3", 0).0,
             Offset::MAX
@@ -193,7 +186,7 @@ mod tests {
             assert!(Id::parse(wrong.as_bytes(), 0).is_err(), "{wrong:?}");
         }
         assert!(Id::parse(b"\xff", 0).is_err());
-        assert_eq!(first_of_its_name(0).of(0), "1-0");
-        assert_eq!(first_of_its_name(2).of(41), "42-2");
+        assert_eq!(first_of_its_name(0).of(Offset(0)), "1-0");
+        assert_eq!(first_of_its_name(2).of(Offset(41)), "42-2");
     }
 }

@@ -21,7 +21,9 @@ impl StreamPartition {
         permit: &mut ResponsePermit,
     ) -> Result<EncodedEntries, RespError> {
         // Without gaps, the first read finds them all.
-        let mut from = span.from.max(span.to.saturating_sub_unsigned(span.count as u64));
+        let mut from = span
+            .from
+            .max(Offset(span.to.0.saturating_sub_unsigned(span.count as u64)));
         loop {
             let taken = self.read_entries(call, EntryRange { from, ..span }, 0, permit).await?;
             if taken.is_cut || taken.len() == span.count || from <= span.from {

@@ -155,7 +155,7 @@ async fn entry(
     permit: &mut ResponsePermit,
 ) -> Result<EncodedEntries, RespError> {
     let span = EntryRange {
-        from: from.max(0),
+        from: from.max(Offset(0)),
         to,
         count: 1,
         bytes: call.answer_bytes(),
@@ -195,12 +195,18 @@ pub(crate) async fn xinfo(
     let last = entry(call, &stream, (end - 1, end), first.size(), permit).await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
     let nothing = || "0-0".to_owned();
-    let of = |offset: Offset| if offset < 0 { nothing() } else { stream.ids().of(offset) };
+    let of = |offset: Offset| {
+        if offset < Offset(0) {
+            nothing()
+        } else {
+            stream.ids().of(offset)
+        }
+    };
     let facts = [
         ("length", Reply::Int(end - start)),
         ("last-generated-id", Reply::text(of(end - 1))),
         ("max-deleted-entry-id", Reply::text(of(start - 1))),
-        ("entries-added", Reply::Int(end)),
+        ("entries-added", Reply::Int(end.0)),
         (
             "recorded-first-entry-id",
             Reply::text(first.first_offset.map_or_else(nothing, of)),

@@ -151,7 +151,7 @@ impl StreamPartition {
                 tracing::error!(
                     topic = self.topic.full_name(),
                     partition = self.index,
-                    offset = begun,
+                    offset = %begun,
                     "nothing readable there"
                 );
                 return Err(RespError::invalid("the stored entries cannot be read"));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     const ALL: EntryRange = EntryRange {
-        from: 0,
+        from: Offset(0),
         to: Offset::MAX,
         count: usize::MAX,
         bytes: usize::MAX,
@@ -246,7 +246,7 @@ mod tests {
     fn a_span_is_respected_and_can_be_read_backwards() {
         let one = |position: u32| format!("*2\r\n$3\r\n{position}-0\r\n*0\r\n");
         let all = taken(ALL);
-        assert_eq!((all.len(), all.next, all.is_cut), (3, 3, false));
+        assert_eq!((all.len(), all.next, all.is_cut), (3, Offset(3), false));
         assert_eq!(
             text(|out| all.write(out)),
             format!("*3\r\n{}{}{}", one(1), one(2), one(3))
@@ -256,19 +256,26 @@ mod tests {
             format!("*3\r\n{}{}{}", one(3), one(2), one(1))
         );
         assert_eq!(all.first(), Some(one(1).as_bytes()));
-        let middle = taken(EntryRange { from: 1, to: 2, ..ALL });
+        let middle = taken(EntryRange {
+            from: Offset(1),
+            to: Offset(2),
+            ..ALL
+        });
         assert_eq!(text(|out| middle.write(out)), format!("*1\r\n{}", one(2)));
         let counted = taken(EntryRange { count: 2, ..ALL });
-        assert_eq!((counted.len(), counted.next), (2, 2));
+        assert_eq!((counted.len(), counted.next), (2, Offset(2)));
     }
 
     #[test]
     fn only_the_first_entry_may_exceed_the_limit() {
         let size = taken(ALL).first().unwrap().len();
         let two = taken(EntryRange { bytes: 2 * size, ..ALL });
-        assert_eq!((two.len(), two.next, two.is_cut), (2, 2, true));
+        assert_eq!((two.len(), two.next, two.is_cut), (2, Offset(2), true));
         let none = taken(EntryRange { bytes: 1, ..ALL });
-        assert_eq!((none.len(), none.next, none.is_cut, none.size()), (0, 0, true, 0));
+        assert_eq!(
+            (none.len(), none.next, none.is_cut, none.size()),
+            (0, Offset(0), true, 0)
+        );
         let first = taken(EntryRange {
             bytes: 1,
             first_whole: true,

@@ -12,7 +12,7 @@ use cluster::catalog::{CleanupPolicy, Topic};
 use partition_log::Offset;
 
 /// With `~`, XADD trims only when this many entries can go, because each trim is a replicated and synced command.
-const SLACK: Offset = 100;
+const SLACK: i64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trim {
@@ -20,13 +20,13 @@ pub(crate) struct Trim {
     /// `~`: more entries may stay.
     is_approximate: bool,
     /// Maximum number of entries to remove.
-    most: Option<Offset>,
+    most: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TrimThreshold {
     /// Keep this many of the newest entries.
-    Newest(Offset),
+    Newest(i64),
     /// Keep the entries from this id on.
     From(Id),
 }
@@ -81,10 +81,10 @@ impl Trim {
     /// The new start offset of a stream with these offsets; `None` if nothing is to be removed.
     pub(crate) fn start(&self, ids: Ids, (start, end): (Offset, Offset)) -> Option<Offset> {
         let to = match self.keep {
-            TrimThreshold::Newest(count) => end.saturating_sub(count),
+            TrimThreshold::Newest(count) => end - count,
             TrimThreshold::From(id) => ids.at_or_after(id),
         };
-        let most = self.most.unwrap_or(Offset::MAX);
+        let most = self.most.unwrap_or(i64::MAX);
         let to = to.min(end).min(start.saturating_add(most));
         (to > start).then_some(to)
     }
@@ -96,11 +96,11 @@ impl Trim {
             (true, None) => SLACK,
             (true, Some(most)) => SLACK.min(most),
         };
-        self.start(ids, (start, end)).filter(|to| to - start >= least)
+        self.start(ids, (start, end)).filter(|to| *to - start >= least)
     }
 }
 
-fn count(text: &[u8], negative: &str) -> Result<Offset, RespError> {
+fn count(text: &[u8], negative: &str) -> Result<i64, RespError> {
     let number = integer(text).ok_or_else(|| RespError::invalid("value is not an integer or out of range"))?;
     match number {
         0.. => Ok(number),
@@ -144,9 +144,13 @@ mod tests {
         ] {
             let (trim, behind) = parsed(line).unwrap();
             assert_eq!(behind, 2 + arguments, "{line}");
-            assert_eq!(trim.start(Ids::default(), (10, 500)), exactly, "{line}");
-            let started = trim.start_behind_append(Ids::default(), (10, 500));
-            assert_eq!(started, behind_append, "{line}");
+            assert_eq!(
+                trim.start(Ids::default(), (Offset(10), Offset(500))),
+                exactly.map(Offset),
+                "{line}"
+            );
+            let started = trim.start_behind_append(Ids::default(), (Offset(10), Offset(500)));
+            assert_eq!(started, behind_append.map(Offset), "{line}");
         }
     }
 

@@ -188,7 +188,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
         return Ok(Reply::Int(0));
     };
     let now = broker.deleter.delete_records(&stream.topic, index, Some(to)).await?;
-    Ok(Reply::Int(now.saturating_sub(marks.log_start).max(0)))
+    Ok(Reply::Int((now - marks.log_start).max(0)))
 }
 
 #[cfg(test)]

@@ -204,7 +204,7 @@ impl StreamCursor<'_> {
             (Some((_, next)), _) => *next,
             (None, Start::After(id)) => Ids::new(&topic, index).after(id),
             // The topic was declared after the command arrived, so all its entries are new.
-            (None, Start::New | Start::Last) if !first => 0,
+            (None, Start::New | Start::Last) if !first => Offset(0),
             (None, Start::New | Start::Last) => {
                 let stream = StreamPartition {
                     topic: topic.clone(),
@@ -221,7 +221,7 @@ impl StreamCursor<'_> {
                 if self.start == Start::New { end } else { end - 1 }
             }
         };
-        self.at = Some((StreamPartition { topic, index }, next.max(0)));
+        self.at = Some((StreamPartition { topic, index }, next.max(Offset(0))));
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use super::machine::{CatalogMachine, PublishedCatalog};
 use super::state::CatalogState;
 use crate::forward::{Forward, WeakForward};
 use crate::ids::SYSTEM_RANGE;
-use crate::machine::Payload;
+use crate::machine::{LogIndex, Payload};
 use crate::raft::{Applied, ProposeError, Range};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Catalog {
     }
 
     /// The same, and returns the command's index in the catalog's log.
-    pub async fn propose_at(&self, command: CatalogCommand) -> Result<(u64, CatalogReply), CatalogFailure> {
+    pub async fn propose_at(&self, command: CatalogCommand) -> Result<(LogIndex, CatalogReply), CatalogFailure> {
         let head = serde_json::to_vec(&command)
             .map_err(|e| super::error::CatalogError::InvalidValue(format!("cannot be encoded: {e}")))?;
         let Applied { index, answer } = match self.forward.load().upgrade() {
@@ -91,7 +91,7 @@ impl Catalog {
             None => self.range.submit(Payload::head(head)).await?.await?,
         };
         if timeout(LOCAL_APPLY_TIMEOUT, self.wait_applied(index)).await.is_err() {
-            tracing::warn!(index, "this node's catalog lags behind the leader's");
+            tracing::warn!(?index, "this node's catalog lags behind the leader's");
         }
         let outcome: CatalogResult = serde_json::from_slice(&answer)
             .map_err(|_| ProposeError::Unknown("the catalog's answer cannot be read"))?;
@@ -105,7 +105,7 @@ impl Catalog {
     /// The catalog has no leader, or this node does not catch up in time.
     pub async fn read_barrier(&self) -> Result<(), CatalogFailure> {
         let (index, _) = self.propose_at(CatalogCommand::ReadBarrier).await?;
-        if *self.shared.applied.borrow() < index {
+        if *self.shared.applied.borrow() < index.0 {
             return Err(ProposeError::Unknown("this node's catalog lags behind").into());
         }
         Ok(())
@@ -113,9 +113,9 @@ impl Catalog {
 
     /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log. Fails if the node stops
     /// first.
-    pub async fn wait_applied(&self, index: u64) -> Result<(), CatalogStopped> {
+    pub async fn wait_applied(&self, index: LogIndex) -> Result<(), CatalogStopped> {
         let mut applied = self.shared.applied.subscribe();
-        let has = applied.wait_for(|applied| *applied >= index).await;
+        let has = applied.wait_for(|applied| *applied >= index.0).await;
         has.map(drop).map_err(|_| CatalogStopped)
     }
 }

@@ -95,7 +95,7 @@ impl CatalogMachine {
 impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
-        self.last = at.index;
+        self.last = at.index.0;
         let outcome: CatalogResult = self.state.apply(command);
         if outcome.is_ok() {
             self.shared.view.store(Arc::new(self.state.clone()));
@@ -157,6 +157,7 @@ mod tests {
     use crate::catalog::MemberCommand;
     use crate::fs::MemoryFs;
     use crate::ids::NodeId;
+    use crate::machine::LogIndex;
     use crate::peer::SUPPORTED_STORE_VERSION;
     use std::path::Path;
 
@@ -168,7 +169,13 @@ mod tests {
             let members = Vec::new();
             let command = CatalogCommand::Member(MemberCommand::RaiseVersion { to, members });
             let payload = Payload::head(serde_json::to_vec(&command).unwrap());
-            machine.apply(EntryPosition { index: 1, term: 1 }, payload)
+            machine.apply(
+                EntryPosition {
+                    index: LogIndex(1),
+                    term: 1,
+                },
+                payload,
+            )
         };
         let newer = SUPPORTED_STORE_VERSION + 1;
         raise(SUPPORTED_STORE_VERSION).unwrap();
@@ -198,7 +205,13 @@ mod tests {
         let mut machine = CatalogMachine::open(meta.clone()).unwrap();
         let join = serde_json::to_vec(&CatalogCommand::JoinNode { node: NodeId(7) }).unwrap();
         machine
-            .apply(EntryPosition { index: 1, term: 1 }, Payload::head(join))
+            .apply(
+                EntryPosition {
+                    index: LogIndex(1),
+                    term: 1,
+                },
+                Payload::head(join),
+            )
             .unwrap();
         files.set_capacity(files.used());
         meta.write(vec![Change::put(TABLE, *b"filler", vec![0; 1 << 20])])

@@ -8,7 +8,7 @@
 
 use super::{MAX_MESSAGE, PendingOutcome, STREAM_BYTES};
 use crate::ids::{NodeId, RangeId};
-use crate::machine::Payload;
+use crate::machine::{LogIndex, Payload};
 use crate::peer::proto::forward_client::ForwardClient;
 use crate::peer::proto::propose_request::Message as Request;
 use crate::peer::proto::propose_response::Message as Response;
@@ -171,7 +171,7 @@ async fn drive(
             answer = answers.message() => {
                 let outcome = match answer?.ok_or_else(|| broken("the leader ended the stream"))?.message {
                     Some(Response::Closed(_)) => return Ok(()),
-                    Some(Response::Applied(proto::Applied { answer, index })) => Ok(Applied { index, answer }),
+                    Some(Response::Applied(proto::Applied { answer, index })) => Ok(Applied { index: LogIndex(index), answer }),
                     Some(Response::NotLeader(_)) => Err(ProposeError::NotLeader { range, leader: None }),
                     Some(Response::NoSpace(_)) => Err(ProposeError::NoSpace),
                     // `None`: an outcome that only newer members know.

@@ -172,7 +172,7 @@ fn outcomes(
 
 fn encode_outcome(outcome: Result<Applied, ProposeError>) -> ResponseMessage {
     match outcome {
-        Ok(Applied { index, answer }) => ResponseMessage::Applied(proto::Applied { answer, index }),
+        Ok(Applied { index, answer }) => ResponseMessage::Applied(proto::Applied { answer, index: index.0 }),
         Err(ProposeError::NoSpace) => ResponseMessage::NoSpace(proto::NoSpace {}),
         Err(ProposeError::Unknown(_)) => ResponseMessage::Unknown(proto::OutcomeUnknown {}),
         // The last two are returned before anything was proposed. This node can't write, but another may lead.

@@ -209,8 +209,8 @@ async fn a_silent_leader_is_sent_at_most_stream_bytes() {
     let mut last = 0;
     for answer in answers {
         let index = answer.await.unwrap().index;
-        assert!(index > last);
-        last = index;
+        assert!(index.0 > last);
+        last = index.0;
     }
     // A command larger than the stream's limit is sent alone.
     forward

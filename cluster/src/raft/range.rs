@@ -4,7 +4,7 @@ use super::checkpoint::ReplicaState;
 use super::state_machine::StateDigest;
 use super::{Raft, Types};
 use crate::ids::{NodeId, RangeId};
-use crate::machine::Payload;
+use crate::machine::{LogIndex, Payload};
 use crate::wal::{Space, Wal};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -68,7 +68,7 @@ pub struct Leadership {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// Its index in the range's log.
-    pub index: u64,
+    pub index: LogIndex,
     /// The state machine's answer.
     pub answer: Bytes,
 }
@@ -334,7 +334,7 @@ async fn wait(inner: Arc<Inner>, answer: oneshot::Receiver<ClientWriteResult<Typ
     };
     match answer {
         Ok(Ok(response)) => Ok(Applied {
-            index: response.log_id.index,
+            index: LogIndex(response.log_id.index),
             answer: response.data,
         }),
         // Refused before it was appended.

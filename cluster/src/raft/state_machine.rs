@@ -3,7 +3,7 @@
 use super::checkpoint::ReplicaState;
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
-use crate::machine::{CheckpointJob, EntryPosition, Machine, Payload};
+use crate::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
 use crate::planted;
 use crate::wal::GroupLog;
 use bytes::Bytes;
@@ -136,7 +136,7 @@ impl StateMachine {
     /// Applies an entry and returns the proposer's answer.
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Bytes> {
         let at = EntryPosition {
-            index: entry.log_id.index,
+            index: LogIndex(entry.log_id.index),
             term: entry.log_id.leader_id.term,
         };
         if let Some(last) = self.position.last_log_id {
@@ -157,7 +157,7 @@ impl StateMachine {
             }),
         }
         self.position.last_log_id = Some(entry.log_id);
-        if at.index.is_multiple_of(DIGEST_INTERVAL) {
+        if at.index.0.is_multiple_of(DIGEST_INTERVAL) {
             self.take_digest();
         }
         Ok(answer)
@@ -166,7 +166,7 @@ impl StateMachine {
     fn apply_command(&mut self, at: EntryPosition, command: Payload) -> io::Result<Bytes> {
         self.catch_panic(|machine| machine.apply(at, command))?
             .map_err(|newer| {
-                let why = format!("range {} at index {}: {newer}", self.group.id(), at.index);
+                let why = format!("range {} at index {}: {newer}", self.group.id(), at.index.0);
                 self.state.fail(&why);
                 io::Error::other(why)
             })

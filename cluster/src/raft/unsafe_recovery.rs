@@ -9,7 +9,7 @@ use super::state_machine::decode_marker;
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
 use crate::ids::{NodeId, RangeId};
-use crate::machine::{EntryPosition, Machine, Payload};
+use crate::machine::{EntryPosition, LogIndex, Machine, Payload};
 use crate::wal::{self, GroupLog};
 use openraft::{EntryPayload, Membership};
 use std::collections::BTreeSet;
@@ -89,7 +89,7 @@ impl RangeHost {
         each(&self.group(range), covered.map(from_raft), |entry| {
             let at = EntryPosition {
                 term: entry.id.term,
-                index: entry.id.index,
+                index: LogIndex(entry.id.index),
             };
             if let wal::Body::Normal(command) = entry.body {
                 visit(at, command)?;

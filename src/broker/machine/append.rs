@@ -62,7 +62,7 @@ impl PartitionMachine {
                     BatchVerdict::Stored {
                         base_offset,
                         append_ms,
-                        log_start: known.map_or(0, |partition| partition.log.log_start()),
+                        log_start: known.map_or(Offset(0), |partition| partition.log.log_start()),
                         repeat: true,
                     }
                 }
@@ -83,7 +83,7 @@ impl PartitionMachine {
         let (id, append_ms) = (batch.id, context.append.append_ms);
         let partition = self.partitions.entry(id).or_insert_with(|| {
             self.view.topics.lock().insert(id.topic);
-            Partition::new(self.parts.logs.partition(id), ProducerTable::default(), 0)
+            Partition::new(self.parts.logs.partition(id), ProducerTable::default(), Offset(0))
         });
         let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
         partition.end += batch.header.offset_count();
@@ -187,7 +187,7 @@ impl IncomingBatch {
 
     /// Fills in the fields of the header that the broker assigns. `heads` provides the memory.
     fn stamp(mut self, base_offset: Offset, leader_epoch: i32, append_ms: i64, heads: &mut BytesMut) -> StampedBatch {
-        self.head[..8].copy_from_slice(&base_offset.to_be_bytes());
+        self.head[..8].copy_from_slice(&base_offset.0.to_be_bytes());
         self.head[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
         heads.extend_from_slice(&self.head);
         StampedBatch {

@@ -9,6 +9,7 @@ use cluster::ids::PartitionId;
 use cluster::peer::proto::offset_query::Find;
 use cluster::peer::proto::read_failure::Reason;
 use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch, StoredBatch};
+use partition_log::Offset;
 use partition_log::{ReadError, Slice};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ impl From<RemoteFetchRequest> for RecordFetch {
         let from = |(partition, from): (PartitionId, FetchFrom)| proto::FetchFrom {
             topic: partition.topic.0,
             index: partition.index,
-            offset: from.offset,
+            offset: from.offset.0,
             max_bytes: from.max_bytes as u64,
             leader_epoch: from.leader_epoch,
             last_fetched_epoch: from.last_fetched_epoch,
@@ -40,7 +41,7 @@ impl From<RecordFetch> for RemoteFetchRequest {
     fn from(fetch: RecordFetch) -> Self {
         let part = |from: proto::FetchFrom| {
             let read = FetchFrom {
-                offset: from.offset,
+                offset: Offset(from.offset),
                 max_bytes: size(from.max_bytes),
                 leader_epoch: from.leader_epoch,
                 last_fetched_epoch: from.last_fetched_epoch,
@@ -65,7 +66,7 @@ impl From<OffsetQuery> for Find {
             OffsetQuery::ByTimestamp(timestamp) => Self::ByTimestamp(timestamp),
             OffsetQuery::MaxTimestamp => Self::MaxTimestamp(true),
             OffsetQuery::EpochEnd(epoch) => Self::EpochEnd(epoch),
-            OffsetQuery::AppendTime(offset) => Self::AppendTime(offset),
+            OffsetQuery::AppendTime(offset) => Self::AppendTime(offset.0),
             OffsetQuery::Since(append_ms) => Self::Since(append_ms),
         }
     }
@@ -79,7 +80,7 @@ impl From<Find> for OffsetQuery {
             Find::ByTimestamp(timestamp) => Self::ByTimestamp(timestamp),
             Find::MaxTimestamp(_) => Self::MaxTimestamp,
             Find::EpochEnd(epoch) => Self::EpochEnd(epoch),
-            Find::AppendTime(offset) => Self::AppendTime(offset),
+            Find::AppendTime(offset) => Self::AppendTime(Offset(offset)),
             Find::Since(append_ms) => Self::Since(append_ms),
         }
     }
@@ -100,7 +101,7 @@ impl From<&AccessError> for ReadFailure {
                 requested,
                 log_start,
                 log_end,
-            }) => (failure.requested, failure.log_start, failure.log_end) = (*requested, *log_start, *log_end),
+            }) => (failure.requested, failure.log_start, failure.log_end) = (requested.0, log_start.0, log_end.0),
             AccessError::Read(ReadError::Storage { file, position, why }) => {
                 (failure.file, failure.position, failure.why) = (file.clone(), *position, why.clone());
             }
@@ -117,9 +118,9 @@ impl From<ReadFailure> for AccessError {
             Reason::FencedEpoch => Self::FencedEpoch,
             Reason::UnknownEpoch => Self::UnknownEpoch,
             Reason::OutOfRange => Self::Read(ReadError::OutOfRange {
-                requested: failure.requested,
-                log_start: failure.log_start,
-                log_end: failure.log_end,
+                requested: Offset(failure.requested),
+                log_start: Offset(failure.log_start),
+                log_end: Offset(failure.log_end),
             }),
             Reason::Storage => Self::Read(ReadError::Storage {
                 file: failure.file,
@@ -141,13 +142,13 @@ pub(super) trait PartitionResult: Sized {
 impl PartitionResult for Fetched {
     fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
         let diverging = self.diverging.map(|(leader_epoch, offset)| FoundOffset {
-            offset,
+            offset: offset.0,
             timestamp: -1,
             leader_epoch,
         });
         let answer = PartitionAnswer {
             found: diverging,
-            offset: self.slice.next,
+            offset: self.slice.next.0,
             bytes: self.slice.bytes as u64,
             ..PartitionAnswer::default()
         };
@@ -157,11 +158,11 @@ impl PartitionResult for Fetched {
     fn decode(marks: PartitionOffsets, answer: PartitionAnswer) -> Self {
         Self {
             marks,
-            diverging: answer.found.map(|found| (found.leader_epoch, found.offset)),
+            diverging: answer.found.map(|found| (found.leader_epoch, Offset(found.offset))),
             slice: Slice {
                 pieces: Vec::new(),
                 bytes: size(answer.bytes),
-                next: answer.offset,
+                next: Offset(answer.offset),
             },
         }
     }
@@ -170,7 +171,7 @@ impl PartitionResult for Fetched {
 impl PartitionResult for OffsetQueryResult {
     fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
         let found = self.found.map(|(offset, timestamp, leader_epoch)| FoundOffset {
-            offset,
+            offset: offset.0,
             timestamp,
             leader_epoch,
         });
@@ -185,7 +186,7 @@ impl PartitionResult for OffsetQueryResult {
         let found = answer.found;
         Self {
             marks,
-            found: found.map(|found| (found.offset, found.timestamp, found.leader_epoch)),
+            found: found.map(|found| (Offset(found.offset), found.timestamp, found.leader_epoch)),
         }
     }
 }
@@ -197,7 +198,7 @@ impl PartitionResult for BatchRun {
             batch: batch.clone(),
         });
         let answer = PartitionAnswer {
-            offset: self.from,
+            offset: self.from.0,
             batches: batches.collect(),
             ..PartitionAnswer::default()
         };
@@ -208,7 +209,7 @@ impl PartitionResult for BatchRun {
         let batches = answer.batches.into_iter();
         Self {
             marks,
-            from: answer.offset,
+            from: Offset(answer.offset),
             batches: batches.map(|stored| (stored.append_ms, stored.batch)).collect(),
         }
     }
@@ -217,9 +218,9 @@ impl PartitionResult for BatchRun {
 pub(super) fn encode<T: PartitionResult>(result: &Result<T, AccessError>) -> PartitionAnswer {
     match result.as_ref().map(T::encode) {
         Ok((marks, answer)) => PartitionAnswer {
-            log_start: marks.log_start,
-            high_watermark: marks.high_watermark,
-            log_end: marks.log_end,
+            log_start: marks.log_start.0,
+            high_watermark: marks.high_watermark.0,
+            log_end: marks.log_end.0,
             leader_epoch: marks.leader_epoch,
             size: marks.size,
             ..answer
@@ -236,9 +237,9 @@ pub(super) fn decode<T: PartitionResult>(answer: PartitionAnswer) -> Result<T, A
         return Err(failure.into());
     }
     let marks = PartitionOffsets {
-        log_start: answer.log_start,
-        high_watermark: answer.high_watermark,
-        log_end: answer.log_end,
+        log_start: Offset(answer.log_start),
+        high_watermark: Offset(answer.high_watermark),
+        log_end: Offset(answer.log_end),
         leader_epoch: answer.leader_epoch,
         size: answer.size,
     };

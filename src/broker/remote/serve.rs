@@ -12,9 +12,11 @@ use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
 use cluster::ids::{PartitionId, TopicId};
+use cluster::machine::LogIndex;
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
+use partition_log::Offset;
 use partition_log::{Piece, ReadLimit};
 use std::io;
 use std::sync::Arc;
@@ -75,7 +77,7 @@ impl MemberServer {
                         Ok(BatchQuery {
                             topic: server.topic(id)?,
                             index: id.index,
-                            offset: read.offset,
+                            offset: Offset(read.offset),
                             max_bytes: messages::size(read.max_bytes),
                             backwards: read.backwards,
                         })
@@ -91,7 +93,7 @@ impl MemberServer {
             }
             Request::Declaration(declared) => {
                 let topics = declared.topics.into_iter().map(TopicId).collect();
-                let index = declared.index;
+                let index = LogIndex(declared.index);
                 Part::Known(
                     self.declarations
                         .wait_until_applied(DeclarationTarget { index, topics })
@@ -103,7 +105,7 @@ impl MemberServer {
                 let ends =
                     partitions.map(|(topic, index)| compacted_end(&self.local.logs, PartitionId::new(topic, index)));
                 Part::Compacted(CompactedEnds {
-                    offsets: ends.collect(),
+                    offsets: ends.map(|end| end.0).collect(),
                 })
             }
             Request::Chunk(query) => {
@@ -206,8 +208,8 @@ impl MemberServer {
                     pass.failed |= fetched.diverging.is_some();
                     bytes += fetched.slice.bytes;
                     pass.seen.available += fetched.available(from.max_bytes);
-                    pass.seen.marks.0 += i128::from(fetched.marks.high_watermark);
-                    pass.seen.marks.1 += i128::from(fetched.marks.log_start);
+                    pass.seen.marks.0 += i128::from(fetched.marks.high_watermark.0);
+                    pass.seen.marks.1 += i128::from(fetched.marks.log_start.0);
                     Ok(fetched)
                 }
                 Ok(None) => {

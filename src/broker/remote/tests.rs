@@ -63,10 +63,10 @@ async fn remote_reads_equal_local_reads() {
     assert_eq!(here.ranges.remote_leader(&topic, index), Some(NodeId(2)));
     assert!(matches!(here.local.marks(&topic, index), Err(AccessError::NotLeader)));
 
-    let (marks, slice) = there.local.read(&topic, index, 7, 1 << 20).unwrap();
+    let (marks, slice) = there.local.read(&topic, index, Offset(7), 1 << 20).unwrap();
     let files = |piece: &Piece| matches!(piece, Piece::File { .. });
     assert!(slice.bytes > 3000, "over several segments");
-    let fetched = first(&trio, 1, NodeId(2), requested(&topic, index, 7, 0, 1))
+    let fetched = first(&trio, 1, NodeId(2), requested(&topic, index, Offset(7), 0, 1))
         .await
         .unwrap();
     assert_eq!(fetched.marks, marks);
@@ -80,7 +80,7 @@ async fn remote_reads_equal_local_reads() {
         OffsetQuery::ByTimestamp(17),
         OffsetQuery::MaxTimestamp,
         OffsetQuery::EpochEnd(marks.leader_epoch),
-        OffsetQuery::AppendTime(17),
+        OffsetQuery::AppendTime(Offset(17)),
         OffsetQuery::Since(0),
     ] {
         let partition = PartitionQuery {
@@ -91,9 +91,13 @@ async fn remote_reads_equal_local_reads() {
         let result = here.queries.query_offset(&topic, index, query).await.unwrap();
         assert_eq!(result, there.local.query_offset(&partition).unwrap(), "{query:?}");
     }
-    let run = here.queries.read_batches(&topic, index, 12, 600).await.unwrap();
-    let same = there.queries.read_batches(&topic, index, 12, 600).await.unwrap();
-    assert_eq!((run.from, run.marks), (12, marks));
+    let run = here.queries.read_batches(&topic, index, Offset(12), 600).await.unwrap();
+    let same = there
+        .queries
+        .read_batches(&topic, index, Offset(12), 600)
+        .await
+        .unwrap();
+    assert_eq!((run.from, run.marks), (Offset(12), marks));
     assert_eq!(run.batches, same.batches);
     assert!(run.batches.len() > 1);
 }
@@ -124,14 +128,14 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
     };
     let broker = &trio.get(1).broker;
     let is_consecutive = |offsets: &[Offset]| offsets.windows(2).all(|pair| pair[1] == pair[0] + 5);
-    let runs = broker.queries.read_batch_runs(queries(12, false)).await;
+    let runs = broker.queries.read_batch_runs(queries(Offset(12), false)).await;
     assert_eq!(runs.len(), topic.partitions.len());
     for run in runs {
         let run = run.unwrap();
         let found = offsets(&run);
         // The sum of the sizes limits what each leader reads.
         assert!(
-            found.is_empty() || (run.from == 12 && found[0] == 10 && found.len() > 1),
+            found.is_empty() || (run.from == Offset(12) && found[0] == Offset(10) && found.len() > 1),
             "{found:?}"
         );
         assert!(is_consecutive(&found), "{found:?}");
@@ -139,7 +143,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
     // The whole partition, from its end to its start.
     let index = trio.partition_of(&topic, 2);
     let (mut end, mut seen) = (Offset::MAX, 0);
-    while end > 0 {
+    while end > Offset(0) {
         let query = BatchQuery {
             topic: topic.clone(),
             index,
@@ -151,7 +155,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
         let found = offsets(&run);
         assert!(is_consecutive(&found), "{found:?}");
         assert_eq!(found.first(), Some(&run.from));
-        assert_eq!(found.last(), Some(&(end.min(200) - 5)));
+        assert_eq!(found.last(), Some(&(end.min(Offset(200)) - 5)));
         (end, seen) = (run.from, seen + found.len());
     }
     assert_eq!(seen, 40);
@@ -169,19 +173,22 @@ async fn errors_of_the_remote_leader_are_returned_unchanged() {
         ask.parts[0].1.leader_epoch = leader_epoch;
         first(&trio, 1, NodeId(3), ask)
     };
-    let beyond = ask(9, -1).await.map(|_| ()).unwrap_err();
+    let beyond = ask(Offset(9), -1).await.map(|_| ()).unwrap_err();
     let range = matches!(
         beyond,
         AccessError::Read(ReadError::OutOfRange {
-            requested: 9,
-            log_start: 0,
-            log_end: 5
+            requested: Offset(9),
+            log_start: Offset(0),
+            log_end: Offset(5)
         })
     );
     assert!(range, "{beyond}");
-    assert!(matches!(ask(0, epoch - 1).await, Err(AccessError::FencedEpoch)));
-    assert!(matches!(ask(0, epoch + 1).await, Err(AccessError::UnknownEpoch)));
-    assert!(ask(0, epoch).await.is_ok());
+    assert!(matches!(ask(Offset(0), epoch - 1).await, Err(AccessError::FencedEpoch)));
+    assert!(matches!(
+        ask(Offset(0), epoch + 1).await,
+        Err(AccessError::UnknownEpoch)
+    ));
+    assert!(ask(Offset(0), epoch).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,7 +212,7 @@ async fn requests_are_not_forwarded_twice() {
             .unwrap()
             .marks
             .log_end,
-        1
+        Offset(1)
     );
 }
 
@@ -216,15 +223,15 @@ async fn a_waiting_remote_fetch_is_woken_by_appends() {
     let index = trio.partition_of(&topic, 2);
     let one = batch_at(&[5; 3]).len();
     let broker = &trio.get(1).broker;
-    let ask = requested(&topic, index, 0, 60_000, 2 * one);
+    let ask = requested(&topic, index, Offset(0), 60_000, 2 * one);
     let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     let empty = pass(&mut fetch).await.unwrap().unwrap();
-    assert_eq!((empty.slice.bytes, empty.marks.high_watermark), (0, 0));
+    assert_eq!((empty.slice.bytes, empty.marks.high_watermark), (0, Offset(0)));
     trio.append(&topic, index, &[5; 3]).await;
     assert!(matches!(fetch.next().await, Ok(Some(RemoteFetchPart::More(bytes))) if bytes == one));
     trio.append(&topic, index, &[5; 3]).await;
     let full = pass(&mut fetch).await.unwrap().unwrap();
-    assert_eq!((full.slice.bytes, full.marks.high_watermark), (2 * one, 6));
+    assert_eq!((full.slice.bytes, full.marks.high_watermark), (2 * one, Offset(6)));
     assert!(matches!(fetch.next().await, Ok(None)));
 }
 
@@ -234,7 +241,7 @@ async fn a_remote_fetch_without_new_data_ends_without_a_second_pass() {
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 2);
     let broker = &trio.get(1).broker;
-    let ask = requested(&topic, index, 0, 50, 1);
+    let ask = requested(&topic, index, Offset(0), 50, 1);
     let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());
     assert!(matches!(fetch.next().await, Ok(None)));
@@ -246,7 +253,7 @@ async fn dropping_a_remote_fetch_ends_its_wait_on_the_leader() {
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 2);
     let (there, here) = (trio.get(2).broker.clone(), &trio.get(1).broker);
-    let ask = requested(&topic, index, 0, 600_000, 1);
+    let ask = requested(&topic, index, Offset(0), 600_000, 1);
     let mut fetch = here.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());
     until("it waits", || there.local.waiting() == 1).await;
@@ -260,7 +267,7 @@ async fn a_remote_fetch_ends_when_the_leader_dies() {
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 2);
     let broker = trio.get(1).broker.clone();
-    let ask = requested(&topic, index, 0, 600_000, 1);
+    let ask = requested(&topic, index, Offset(0), 600_000, 1);
     let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     assert!(pass(&mut fetch).await.unwrap().is_ok());
     trio.kill(2).await;
@@ -329,17 +336,33 @@ async fn records_are_deleted_from_any_member() {
     let index = trio.partition_of(&topic, 2);
     trio.append(&topic, index, &[1; 9]).await;
     let broker = &trio.get(1).broker;
-    assert_eq!(broker.deleter.delete_records(&topic, index, Some(4)).await.unwrap(), 4);
-    assert!(broker.deleter.delete_records(&topic, index, Some(10)).await.is_err());
-    assert_eq!(broker.deleter.delete_records(&topic, index, None).await.unwrap(), 9);
+    assert_eq!(
+        broker
+            .deleter
+            .delete_records(&topic, index, Some(Offset(4)))
+            .await
+            .unwrap(),
+        Offset(4)
+    );
+    assert!(
+        broker
+            .deleter
+            .delete_records(&topic, index, Some(Offset(10)))
+            .await
+            .is_err()
+    );
+    assert_eq!(
+        broker.deleter.delete_records(&topic, index, None).await.unwrap(),
+        Offset(9)
+    );
 }
 
 fn marks() -> impl Strategy<Value = PartitionOffsets> {
     (0..50i64, 0..50i64, 0..50i64, any::<i32>(), any::<u64>()).prop_map(|(start, more, rest, leader_epoch, size)| {
         PartitionOffsets {
-            log_start: start,
-            high_watermark: start + more,
-            log_end: start + more + rest,
+            log_start: Offset(start),
+            high_watermark: Offset(start + more),
+            log_end: Offset(start + more + rest),
             leader_epoch,
             size,
         }
@@ -358,9 +381,9 @@ fn refused(kind: u8) -> AccessError {
         2 => AccessError::FencedEpoch,
         3 => AccessError::UnknownEpoch,
         4 => AccessError::Read(ReadError::OutOfRange {
-            requested: 1,
-            log_start: 2,
-            log_end: 3,
+            requested: Offset(1),
+            log_start: Offset(2),
+            log_end: Offset(3),
         }),
         _ => AccessError::Read(ReadError::Storage {
             file: "f".into(),
@@ -377,7 +400,7 @@ fn query() -> impl Strategy<Value = OffsetQuery> {
         any::<i64>().prop_map(OffsetQuery::ByTimestamp),
         Just(OffsetQuery::MaxTimestamp),
         any::<i32>().prop_map(OffsetQuery::EpochEnd),
-        any::<i64>().prop_map(OffsetQuery::AppendTime),
+        any::<i64>().prop_map(|at| OffsetQuery::AppendTime(Offset(at))),
         any::<i64>().prop_map(OffsetQuery::Since),
     ]
 }
@@ -387,7 +410,7 @@ fn fetch() -> impl Strategy<Value = RemoteFetchRequest> {
     let part = (id, any::<i64>(), any::<usize>(), any::<i32>(), any::<i32>()).prop_map(
         |(partition, offset, max_bytes, leader_epoch, last_fetched_epoch)| {
             let from = FetchFrom {
-                offset,
+                offset: Offset(offset),
                 max_bytes,
                 leader_epoch,
                 last_fetched_epoch,
@@ -432,7 +455,7 @@ proptest! {
     fn fetched_partitions_round_trip(answered in answered((marks(), any::<Option<(i32, i64)>>(), any::<u16>()))) {
         let fetched = answered.map(|(marks, diverging, bytes)| Fetched {
             marks,
-            diverging,
+            diverging: diverging.map(|(epoch, end)| (epoch, Offset(end))),
             slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: marks.log_end },
         });
         round_trip(fetched, |a, b| {
@@ -442,14 +465,14 @@ proptest! {
 
     #[test]
     fn offset_query_results_round_trip(answered in answered((marks(), any::<Option<(i64, i64, i32)>>()))) {
-        round_trip(answered.map(|(marks, found)| OffsetQueryResult { marks, found }), PartialEq::eq)?;
+        round_trip(answered.map(|(marks, found)| OffsetQueryResult { marks, found: found.map(|(at, time, epoch)| (Offset(at), time, epoch)) }), PartialEq::eq)?;
     }
 
     #[test]
     fn batch_runs_round_trip(answered in answered((marks(), any::<i64>(), any::<Vec<(i64, Vec<u8>)>>()))) {
         let run = answered.map(|(marks, from, batches)| BatchRun {
             marks,
-            from,
+            from: Offset(from),
             batches: batches.into_iter().map(|(append_ms, batch)| (append_ms, Bytes::from(batch))).collect(),
         });
         round_trip(run, |a, b| (a.marks, a.from, &a.batches) == (b.marks, b.from, &b.batches))?;

@@ -8,6 +8,7 @@ use cluster::fs::MemoryFs;
 use cluster::ids::{NamespaceId, PartitionId, UserId};
 use cluster::raft::ProposeError;
 use futures::FutureExt;
+use partition_log::Offset;
 use partition_log::ReadError;
 use record::{BatchBuilder, BatchHeader, TimestampType, batch_crc};
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,15 +23,21 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
     let batches = order.map(|index| to(&topic, index, batch_at(&[5; 2]))).to_vec();
     let answers = store.broker.appender.append(batches).await.await;
     let offsets: Vec<_> = answers.into_iter().map(|a| a.unwrap().base_offset).collect();
-    assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4]);
-    let (marks, slice) = store.broker.local.read(&topic, 3, 0, 1 << 20).unwrap();
-    assert_eq!((marks.log_start, marks.high_watermark, marks.log_end), (0, 6, 6));
-    assert_eq!((slice.next, slice.bytes as u64), (6, marks.size));
+    assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4].map(Offset));
+    let (marks, slice) = store.broker.local.read(&topic, 3, Offset(0), 1 << 20).unwrap();
+    assert_eq!(
+        (marks.log_start, marks.high_watermark, marks.log_end),
+        (Offset(0), Offset(6), Offset(6))
+    );
+    assert_eq!((slice.next, slice.bytes as u64), (Offset(6), marks.size));
     let header = BatchHeader::parse(&content(&slice)).unwrap();
     assert_eq!(header.leader_epoch, marks.leader_epoch);
     assert!(matches!(
-        store.broker.local.read(&topic, 3, 7, 1),
-        Err(AccessError::Read(ReadError::OutOfRange { requested: 7, .. }))
+        store.broker.local.read(&topic, 3, Offset(7), 1),
+        Err(AccessError::Read(ReadError::OutOfRange {
+            requested: Offset(7),
+            ..
+        }))
     ));
     assert!(store.broker.appender.append(Vec::new()).await.await.is_empty());
 }
@@ -39,9 +46,9 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
 async fn an_untouched_partition_reads_as_empty() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    let (marks, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20).unwrap();
-    assert_eq!((marks.log_end, slice.bytes), (0, 0));
-    assert!(store.broker.local.read(&topic, 0, 1, 1).is_err());
+    let (marks, slice) = store.broker.local.read(&topic, 0, Offset(0), 1 << 20).unwrap();
+    assert_eq!((marks.log_end, slice.bytes), (Offset(0), 0));
+    assert!(store.broker.local.read(&topic, 0, Offset(1), 1).is_err());
     assert!(matches!(
         store.broker.local.marks(&topic, 1),
         Err(AccessError::NotLeader)
@@ -69,7 +76,7 @@ async fn pipelined_appends_keep_their_order() {
         answers.push(store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await);
     }
     for (n, answer) in answers.into_iter().enumerate() {
-        assert_eq!(answer.await[0].as_ref().unwrap().base_offset, n as i64);
+        assert_eq!(answer.await[0].as_ref().unwrap().base_offset, Offset(n as i64));
     }
     assert_eq!(store.broker.metrics().appended_records.get(), 200);
     assert_eq!(store.broker.metrics().append_in_flight_bytes.get(), 0);
@@ -106,7 +113,7 @@ async fn appends_are_counted_once_also_after_a_restart() {
     assert_eq!(store.broker.routes().elections_won(), ranges + 1, "and the catalog's");
     // The write-ahead log is applied again.
     let store = store.crash().await;
-    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_end, 3);
+    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_end, Offset(3));
     assert_eq!(counted(&store), (0, 0));
 }
 
@@ -128,7 +135,7 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
         .await;
     let appended = answer[0].clone().unwrap();
     assert!((before..=own_ms()).contains(&appended.log_append_time));
-    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1).unwrap();
+    let (_, slice) = store.broker.local.read(&topic, 0, Offset(0), 1).unwrap();
     let stored = content(&slice);
     let header = BatchHeader::parse(&stored).unwrap();
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
@@ -138,7 +145,7 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
     let again = store.broker.appender.append(vec![to(&topic, 0, sent)]).await.await;
     assert_eq!(again[0], Ok(appended));
     let found = store.broker.local.offset_by_timestamp(&topic, 0, before).unwrap();
-    assert_eq!(found, Some((0, appended.log_append_time, header.leader_epoch)));
+    assert_eq!(found, Some((Offset(0), appended.log_append_time, header.leader_epoch)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,12 +156,12 @@ async fn acknowledged_batches_and_producers_survive_a_crash() {
     for sequence in 0..4 {
         let batches = (0..3).map(|index| to(&topic, index, sent(sequence))).collect();
         for answer in store.broker.appender.append(batches).await.await {
-            assert_eq!(answer.unwrap().base_offset, i64::from(sequence));
+            assert_eq!(answer.unwrap().base_offset, Offset(i64::from(sequence)));
         }
     }
     let store = store.crash().await;
     for index in 0..3 {
-        assert_eq!(store.broker.local.marks(&topic, index).unwrap().log_end, 4);
+        assert_eq!(store.broker.local.marks(&topic, index).unwrap().log_end, Offset(4));
         let answers = store
             .broker
             .appender
@@ -165,9 +172,9 @@ async fn acknowledged_batches_and_producers_survive_a_crash() {
             ])
             .await
             .await;
-        assert_eq!(answers[0].as_ref().unwrap().base_offset, 3);
+        assert_eq!(answers[0].as_ref().unwrap().base_offset, Offset(3));
         assert_eq!(answers[1], Err(AppendError::OutOfOrderSequence { expected: 4, got: 5 }));
-        assert_eq!(answers[2].as_ref().unwrap().base_offset, 4);
+        assert_eq!(answers[2].as_ref().unwrap().base_offset, Offset(4));
     }
 }
 
@@ -188,7 +195,7 @@ async fn an_append_waits_for_a_range_that_is_starting() {
         Err(AccessError::NotLeader)
     ));
     store.serve().await;
-    assert_eq!(append.await[0].as_ref().unwrap().base_offset, 0);
+    assert_eq!(append.await[0].as_ref().unwrap().base_offset, Offset(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,37 +254,52 @@ async fn records_are_found_by_time() {
         (8, (3, 8)),
     ];
     for (timestamp, record) in expected {
-        assert_eq!(found(timestamp), Some(record), "{timestamp}");
+        assert_eq!(found(timestamp), Some((Offset(record.0), record.1)), "{timestamp}");
     }
     assert_eq!(found(9), None);
     assert_eq!(
         store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(),
-        Some((3, 8, epoch))
+        Some((Offset(3), 8, epoch))
     );
-    let append_ms = store.broker.local.append_ms(&topic, 0, 3).unwrap();
+    let append_ms = store.broker.local.append_ms(&topic, 0, Offset(3)).unwrap();
     assert!(append_ms.unwrap() > 1_000_000_000_000);
     // Deleted records are not found, even if their batch is still stored.
     assert_eq!(
-        store.broker.deleter.delete_records(&topic, 0, Some(1)).await.unwrap(),
-        1
+        store
+            .broker
+            .deleter
+            .delete_records(&topic, 0, Some(Offset(1)))
+            .await
+            .unwrap(),
+        Offset(1)
     );
-    assert_eq!(found(1), Some((1, 4)));
+    assert_eq!(found(1), Some((Offset(1), 4)));
     assert_eq!(
-        store.broker.deleter.delete_records(&topic, 0, Some(4)).await.unwrap(),
-        4
+        store
+            .broker
+            .deleter
+            .delete_records(&topic, 0, Some(Offset(4)))
+            .await
+            .unwrap(),
+        Offset(4)
     );
-    assert_eq!(found(1), Some((4, 7)));
+    assert_eq!(found(1), Some((Offset(4), 7)));
     assert_eq!(found(8), None);
     assert_eq!(
         store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(),
-        Some((4, 7, epoch))
+        Some((Offset(4), 7, epoch))
     );
     assert_eq!(
-        store.broker.deleter.delete_records(&topic, 0, Some(5)).await.unwrap(),
-        5
+        store
+            .broker
+            .deleter
+            .delete_records(&topic, 0, Some(Offset(5)))
+            .await
+            .unwrap(),
+        Offset(5)
     );
     assert_eq!(found(4), None);
-    assert_eq!(found(3), Some((5, 3)));
+    assert_eq!(found(3), Some((Offset(5), 3)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -292,25 +314,38 @@ async fn records_are_deleted_up_to_the_high_watermark() {
         .await[0]
         .clone()
         .unwrap();
-    let beyond = store.broker.deleter.delete_records(&topic, 0, Some(5)).await;
+    let beyond = store.broker.deleter.delete_records(&topic, 0, Some(Offset(5))).await;
     assert!(matches!(
         beyond,
         Err(DeleteError::Access(AccessError::Read(ReadError::OutOfRange {
-            requested: 5,
+            requested: Offset(5),
             ..
         })))
     ));
     assert_eq!(
-        store.broker.deleter.delete_records(&topic, 0, Some(2)).await.unwrap(),
-        2
+        store
+            .broker
+            .deleter
+            .delete_records(&topic, 0, Some(Offset(2)))
+            .await
+            .unwrap(),
+        Offset(2)
     );
     assert_eq!(
-        store.broker.deleter.delete_records(&topic, 0, Some(1)).await.unwrap(),
-        2
+        store
+            .broker
+            .deleter
+            .delete_records(&topic, 0, Some(Offset(1)))
+            .await
+            .unwrap(),
+        Offset(2)
     );
-    assert_eq!(store.broker.deleter.delete_records(&topic, 0, None).await.unwrap(), 4);
+    assert_eq!(
+        store.broker.deleter.delete_records(&topic, 0, None).await.unwrap(),
+        Offset(4)
+    );
     let store = store.crash().await;
-    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_start, 4);
+    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_start, Offset(4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -322,34 +357,34 @@ async fn epochs_end_where_the_next_begins() {
     let first = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first).unwrap(),
-        Some((first, 3))
+        Some((first, Offset(3)))
     );
     let store = store.crash().await;
     let second = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
     assert!(second > first);
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first).unwrap(),
-        Some((first, 3))
+        Some((first, Offset(3)))
     );
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, second).unwrap(),
-        Some((second, 3)),
+        Some((second, Offset(3))),
         "led, nothing written yet"
     );
     store.broker.appender.append(batch()).await.await[0].clone().unwrap();
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first).unwrap(),
-        Some((first, 3))
+        Some((first, Offset(3)))
     );
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, second).unwrap(),
-        Some((second, 6))
+        Some((second, Offset(6)))
     );
     assert_eq!(store.broker.local.epoch_end(&topic, 0, second + 1).unwrap(), None);
     // As in Kafka, an epoch before the first one ends where the first begins.
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first - 1).unwrap(),
-        Some((first - 1, 0))
+        Some((first - 1, Offset(0)))
     );
 }
 
@@ -362,7 +397,7 @@ async fn a_subscription_wakes_after_an_append_and_finds_it() {
     let mut other = store.broker.local.subscribe(&[id(1)]);
     let append = store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await;
     waiting.changed().await;
-    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().high_watermark, 1);
+    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().high_watermark, Offset(1));
     append.await[0].clone().unwrap();
     assert!(other.changed().now_or_never().is_none());
 }
@@ -503,9 +538,9 @@ async fn retention_lets_old_records_go_and_nothing_else() {
     let now = own_ms();
     let start = |topic| store.broker.local.marks(topic, 0).unwrap().log_start;
     store.broker.retention().apply(now + hour_ms as i64 / 2).await;
-    assert_eq!((start(&short), start(&kept)), (0, 0));
+    assert_eq!((start(&short), start(&kept)), (Offset(0), Offset(0)));
     store.broker.retention().apply(now + 2 * hour_ms as i64).await;
-    assert_eq!((start(&short), start(&kept)), (3, 0));
+    assert_eq!((start(&short), start(&kept)), (Offset(3), Offset(0)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -564,5 +599,5 @@ async fn a_retry_is_recognised_while_clocks_disagree() {
         let month = 30 * 24 * 60 * 60 * 1000;
         store.broker.parts.clock.compare(&[own_ms() + month]);
     }
-    assert_eq!(offsets, [0, 0]);
+    assert_eq!(offsets, [Offset(0), Offset(0)]);
 }

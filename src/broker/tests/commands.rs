@@ -4,6 +4,7 @@ use crate::command::PositionVerdict::{Changed, Moved, NoRoom};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use crate::{GroupMetadata, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
+use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -37,8 +38,11 @@ fn group() -> impl Strategy<Value = GroupMetadata> {
 fn change() -> impl Strategy<Value = PositionChange> {
     prop_oneof![
         (partition(), position()).prop_map(|(id, p)| PositionChange::Set(id, p)),
-        (partition(), proptest::option::of(0..=i64::MAX), position())
-            .prop_map(|(id, seen, p)| PositionChange::SetIf(id, seen, p)),
+        (partition(), proptest::option::of(0..=i64::MAX), position()).prop_map(|(id, seen, p)| PositionChange::SetIf(
+            id,
+            seen.map(Offset),
+            p
+        )),
         partition().prop_map(PositionChange::Delete),
         group().prop_map(PositionChange::SetGroup),
         (0..=i32::MAX, group()).prop_map(|(seen, group)| PositionChange::SetGroupIf(seen, group)),
@@ -65,7 +69,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
                 })
             }
         ),
-        vec((partition(), any::<i64>()), 0..20).prop_map(RangeCommand::TrimLogStart),
+        vec((partition(), any::<i64>().prop_map(Offset)), 0..20).prop_map(RangeCommand::TrimLogStart),
         (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(namespace, reader, changes)| {
             RangeCommand::ChangePositions {
                 namespace: NamespaceId(namespace),
@@ -81,9 +85,9 @@ fn command() -> impl Strategy<Value = RangeCommand> {
 fn verdict() -> impl Strategy<Value = BatchVerdict> {
     prop_oneof![
         any::<(i64, i64, i64, bool)>().prop_map(|(base_offset, append_ms, log_start, repeat)| BatchVerdict::Stored {
-            base_offset,
+            base_offset: Offset(base_offset),
             append_ms,
-            log_start,
+            log_start: Offset(log_start),
             repeat,
         }),
         any::<(i32, i32)>().prop_map(|(expected, got)| BatchVerdict::OutOfOrder { expected, got }),
@@ -95,7 +99,7 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
 }
 
 fn answer() -> impl Strategy<Value = RangeAnswer> {
-    let log_starts = vec(proptest::option::of(0..=i64::MAX), 0..30);
+    let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
     let positions = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
     (vec(verdict(), 0..30), log_starts, positions).prop_map(|(verdicts, log_starts, positions)| RangeAnswer {
         verdicts,

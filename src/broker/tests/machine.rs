@@ -14,6 +14,7 @@ use crate::{Position, PositionChange, log_checkpoints};
 use bytes::Bytes;
 use cluster::fs::MemoryFs;
 use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
+use cluster::machine::LogIndex;
 use cluster::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
 use cluster::meta::MetaStore;
 use cluster::raft::Leadership;
@@ -157,7 +158,16 @@ impl Node {
             term,
             here: true,
         });
-        let answer = self.machine.apply(EntryPosition { index, term }, command).unwrap();
+        let answer = self
+            .machine
+            .apply(
+                EntryPosition {
+                    index: LogIndex(index),
+                    term,
+                },
+                command,
+            )
+            .unwrap();
         self.machine.applied();
         self.applied = index;
         answer
@@ -216,7 +226,7 @@ fn stored(verdict: BatchVerdict) -> (i64, bool) {
     match verdict {
         BatchVerdict::Stored {
             base_offset, repeat, ..
-        } => (base_offset, repeat),
+        } => (base_offset.0, repeat),
         other => panic!("not stored: {other:?}"),
     }
 }

@@ -10,6 +10,7 @@ use cluster::machine::Payload;
 use cluster::meta::MetaStore;
 use cluster::peer::{NodeStatus, PeerServer, Peers, Serving, Transport};
 use cluster::raft::{ChangeError, HostConfig, Range, RangeHost, Start};
+use partition_log::Offset;
 use partition_log::{LogConfig, Logs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -142,7 +143,7 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
     let (addresses, store) = (Addresses::default(), Uuid::new_v4());
     let one = member(1, MemoryFs::new(1), Start::Bootstrap, &addresses, store).await;
     write(&one.range, 30).await;
-    let trims = vec![(partition(1, 0), 5000), (partition(1, 1), 700)];
+    let trims = vec![(partition(1, 0), Offset(5000)), (partition(1, 1), Offset(700))];
     let trim = RangeCommand::TrimLogStart(trims).encode();
     one.range.propose(Payload::head(trim)).await.unwrap();
 
@@ -171,7 +172,7 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
     one.host.change_voters(RANGE, [NodeId(1)].into()).await.unwrap();
     let files = two.stop().await;
     write(&one.range, 30).await;
-    let drop = RangeCommand::TrimLogStart(vec![(partition(1, 2), 1000)]).encode();
+    let drop = RangeCommand::TrimLogStart(vec![(partition(1, 2), Offset(1000))]).encode();
     one.range.propose(Payload::head(drop)).await.unwrap();
     until("the log of meanwhile is gone", || purged(&one, 55)).await;
     let two = member(2, files, Start::Restart, &addresses, store).await;
@@ -193,7 +194,7 @@ async fn a_member_behind_the_purged_log_receives_a_snapshot_and_can_lead() {
     write(&two.range, 1).await;
     until("both hold the same", || same(&one, &two)).await;
     let ends: Vec<_> = partitions().map(|id| two.logs.partition(id).log_end()).collect();
-    assert_eq!(ends, [64 * 400; 4]);
+    assert_eq!(ends, [Offset(64 * 400); 4]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -214,10 +215,10 @@ async fn an_absent_member_does_not_block_the_snapshot_of_another() {
     let new = member(9, MemoryFs::new(9), Start::Join, &addresses, store).await;
     leader.host.add_learner(RANGE, NodeId(9)).await.unwrap();
     until("the new one holds the same", || {
-        partitions().all(|id| new.content(id) == leader.content(id) && new.logs.partition(id).log_end() > 0)
+        partitions().all(|id| new.content(id) == leader.content(id) && new.logs.partition(id).log_end() > Offset(0))
     })
     .await;
-    assert!(partitions().all(|id| empty.logs.partition(id).log_end() == 0));
+    assert!(partitions().all(|id| empty.logs.partition(id).log_end() == Offset(0)));
 }
 
 /// Regression: a new member requested data for ever from members that had given up the range since the snapshot.
@@ -233,8 +234,9 @@ async fn a_snapshot_is_completed_from_newer_replicas() {
     .await;
     let two = member(2, MemoryFs::new(2), Start::Join, &addresses, store).await;
     one.host.add_learner(RANGE, NodeId(2)).await.unwrap();
-    let level =
-        |a: &Member| partitions().all(|id| a.content(id) == one.content(id) && a.logs.partition(id).log_end() > 0);
+    let level = |a: &Member| {
+        partitions().all(|id| a.content(id) == one.content(id) && a.logs.partition(id).log_end() > Offset(0))
+    };
     until("the second holds the same", || level(&two)).await;
     one.host.remove_learner(RANGE, NodeId(2)).await.unwrap();
 

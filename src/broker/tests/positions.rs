@@ -4,6 +4,7 @@ use crate::command::PositionVerdict::Changed;
 use crate::positions::Positions;
 use crate::{GroupMetadata, Position, PositionChange, Reader};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
+use partition_log::Offset;
 
 const NAMESPACE: NamespaceId = NamespaceId(1);
 
@@ -29,7 +30,7 @@ fn set(topic: u64, index: u32, offset: i64) -> PositionChange {
 }
 
 fn set_if(topic: u64, index: u32, seen: Option<i64>, offset: i64) -> PositionChange {
-    PositionChange::SetIf(partition(topic, index), seen, position(offset))
+    PositionChange::SetIf(partition(topic, index), seen.map(Offset), position(offset))
 }
 
 fn group(generation: i32) -> GroupMetadata {

@@ -6,6 +6,7 @@ use crate::command::BatchVerdict;
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use cluster::ids::{PartitionId, RangeId};
 use cluster::machine::Machine;
+use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -73,7 +74,7 @@ fn an_append_costs_the_same_however_many_producers_expire() {
             resumes: false,
         };
         assert_eq!(table.judge(claim, now_ms, DAY_MS), SequenceVerdict::Accept);
-        table.record(claim, producer_id, now_ms, DAY_MS);
+        table.record(claim, Offset(producer_id), now_ms, DAY_MS);
         assert!(table.len() as i64 <= PRODUCERS + 1);
     }
 }
@@ -90,7 +91,7 @@ fn producers_are_removed_in_the_order_of_their_last_write() {
             delta: 0,
             resumes: false,
         };
-        table.record(claim, 0, now_ms, DAY_MS);
+        table.record(claim, Offset(0), now_ms, DAY_MS);
     };
     write(1, 0, 10);
     write(2, 0, 20);

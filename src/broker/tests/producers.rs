@@ -2,6 +2,7 @@
 
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict, WINDOW};
 use cluster::peer::proto::ProducerRow;
+use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
@@ -43,7 +44,7 @@ impl Partition {
     fn append_at(&mut self, claim: BatchSequence, now_ms: i64) -> SequenceVerdict {
         let judgement = self.table.judge(claim, now_ms, DAY_MS);
         if judgement == SequenceVerdict::Accept {
-            self.table.record(claim, self.log_end, now_ms, DAY_MS);
+            self.table.record(claim, Offset(self.log_end), now_ms, DAY_MS);
             self.stored.push((claim, self.log_end));
             self.log_end += i64::from(claim.delta) + 1;
         }
@@ -57,7 +58,7 @@ impl Partition {
 
 fn repeat(base_offset: i64) -> SequenceVerdict {
     SequenceVerdict::Repeat {
-        base_offset,
+        base_offset: Offset(base_offset),
         append_ms: 0,
     }
 }
@@ -201,8 +202,8 @@ fn sequences_wrap_to_zero() {
 fn a_gap_across_the_wrap_is_not_taken_for_old() {
     let mut table = ProducerTable::default();
     // All sequences but the last few, in one batch from 0.
-    table.record(claim(0, 0, i32::MAX - 100), 0, 0, DAY_MS);
-    table.record(claim(0, i32::MAX - 100, 101), 0, 0, DAY_MS);
+    table.record(claim(0, 0, i32::MAX - 100), Offset(0), 0, DAY_MS);
+    table.record(claim(0, i32::MAX - 100, 101), Offset(0), 0, DAY_MS);
     let judge = |first, count| table.judge(claim(0, first, count), 0, DAY_MS);
     assert_eq!(judge(0, 10), SequenceVerdict::Accept);
     assert_eq!(judge(10, 10), out_of_order(0));
@@ -222,7 +223,7 @@ fn a_producer_is_forgotten_by_time_alone() {
     assert_eq!(
         partition.append_at(claim(0, 90, 5), idle + 2),
         SequenceVerdict::Repeat {
-            base_offset: 5,
+            base_offset: Offset(5),
             append_ms: idle + 1
         }
     );
@@ -236,9 +237,9 @@ fn expired_producers_leave_the_table() {
         ..claim(0, 0, 1)
     };
     for id in 0..100 {
-        table.record(of(id), id, id, DAY_MS);
+        table.record(of(id), Offset(id), id, DAY_MS);
     }
-    table.record(of(500), 100, 60 + DAY_MS, DAY_MS);
+    table.record(of(500), Offset(100), 60 + DAY_MS, DAY_MS);
     assert_eq!(table.len(), 41, "60 to 99, and the new one");
 }
 
@@ -352,7 +353,7 @@ proptest! {
                 }
                 match judgement {
                     SequenceVerdict::Accept => acknowledged[at] = Some(partition.stored.last().unwrap().1),
-                    SequenceVerdict::Repeat { base_offset, .. } => acknowledged[at] = Some(base_offset),
+                    SequenceVerdict::Repeat { base_offset, .. } => acknowledged[at] = Some(base_offset.0),
                     SequenceVerdict::OutOfOrder { .. } => {} // sent again later
                     other => prop_assert!(false, "{:?}", other),
                 }

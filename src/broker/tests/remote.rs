@@ -8,6 +8,7 @@ use cluster::catalog::{CatalogCommand, CatalogReply, Topic};
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
 use futures::future::join_all;
+use partition_log::Offset;
 use record::{BatchBuilder, BatchHeader};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,7 +34,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
         };
         match answer.await.remove(0) {
             Ok(appended) => {
-                stored.insert(sequence, appended.base_offset);
+                stored.insert(sequence, appended.base_offset.0);
             }
             // An earlier batch was refused, and will be sent again first.
             Err(
@@ -59,7 +60,7 @@ async fn produce(broker: Arc<Broker>, topic: Arc<Topic>, producer: i64, stop: Ca
 fn stored(broker: &Broker, topic: &Topic) -> Vec<(i64, i32)> {
     let (mut all, mut at) = (Vec::new(), 0);
     loop {
-        let (_, slice) = broker.local.read(topic, 0, at, 1 << 20).unwrap();
+        let (_, slice) = broker.local.read(topic, 0, Offset(at), 1 << 20).unwrap();
         let bytes = content(&slice);
         if bytes.is_empty() {
             return all;
@@ -67,11 +68,11 @@ fn stored(broker: &Broker, topic: &Topic) -> Vec<(i64, i32)> {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             let header = BatchHeader::parse(rest).unwrap();
-            assert_eq!(header.base_offset, all.len() as i64);
+            assert_eq!(header.base_offset, Offset(all.len() as i64));
             all.push((header.producer_id, header.base_sequence));
             rest = &rest[header.batch_len() as usize..];
         }
-        at = slice.next;
+        at = slice.next.0;
     }
 }
 
@@ -99,7 +100,7 @@ async fn producers_on_any_member_lose_and_duplicate_nothing_during_leader_change
                 .broker
                 .local
                 .marks(&topic, 0)
-                .map_or(0, |m| m.high_watermark)
+                .map_or(0, |m| m.high_watermark.0)
         };
         let before = (1..=3).map(end).max().unwrap();
         until("more is stored", || (1..=3).map(end).any(|end| end > before + 60)).await;
@@ -219,7 +220,7 @@ async fn requests_move_to_the_next_leader_when_one_stops() {
             .as_ref()
             .unwrap()
             .base_offset,
-        0
+        Offset(0)
     );
     many.stop(2).await;
     let mut offset = None;
@@ -235,7 +236,7 @@ async fn requests_move_to_the_next_leader_when_one_stops() {
             Err(error) => panic!("{error}"),
         }
     }
-    assert_eq!(offset, Some(1));
+    assert_eq!(offset, Some(Offset(1)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

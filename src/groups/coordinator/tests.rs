@@ -9,6 +9,7 @@ use broker::testing::store::{NODE, Store, partitions};
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, Topic};
 use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};
+use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::future::Future;
 
@@ -65,7 +66,7 @@ fn claim(member: &str, generation: i32) -> MemberClaim {
 fn commit(topic: &Topic, index: u32, offset: i64) -> Vec<PartitionCommit> {
     vec![PartitionCommit {
         partition: PartitionId { topic: topic.id, index },
-        offset,
+        offset: Offset(offset),
         leader_epoch: 3,
         metadata: "where I was".into(),
         has_short_name: false,

@@ -26,6 +26,7 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use partition_log::Offset;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -391,8 +392,13 @@ async fn trim(
         0.. => Some(offset),
         _ => return Err(ResponseError::OffsetOutOfRange),
     };
-    let trimmed = call.shared.broker.deleter.delete_records(topic, index, to).await;
-    trimmed.map_err(|e| errors::delete(&e))
+    let trimmed = call
+        .shared
+        .broker
+        .deleter
+        .delete_records(topic, index, to.map(Offset))
+        .await;
+    trimmed.map(|log_start| log_start.0).map_err(|e| errors::delete(&e))
 }
 
 #[cfg(test)]

@@ -293,9 +293,9 @@ fn answer(wanted: &RequestedPartition, fetched: Fetched) -> PartitionAnswer {
     PartitionAnswer {
         topic: wanted.topic,
         partition: wanted.partition,
-        high_watermark: fetched.marks.high_watermark,
-        log_start: fetched.marks.log_start,
-        diverging: fetched.diverging,
+        high_watermark: fetched.marks.high_watermark.0,
+        log_start: fetched.marks.log_start.0,
+        diverging: fetched.diverging.map(|(epoch, end)| (epoch, end.0)),
         bytes: fetched.slice.bytes,
         pieces: fetched.slice.pieces,
         ..Default::default()

@@ -156,9 +156,11 @@ fn found(
         return Err(ResponseError::UnsupportedVersion);
     }
     match requested.timestamp {
-        LATEST => Ok((marks.high_watermark, -1, marks.leader_epoch)),
+        LATEST => Ok((marks.high_watermark.0, -1, marks.leader_epoch)),
         LATEST_TIERED => Ok(NOTHING),
-        _ => Ok(result.found.unwrap_or(NOTHING)),
+        _ => Ok(result
+            .found
+            .map_or(NOTHING, |(offset, time, epoch)| (offset.0, time, epoch))),
     }
 }
 
@@ -203,13 +205,14 @@ fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -
     let marks = &result.marks;
     let epoch = requested.leader_epoch;
     if epoch == marks.leader_epoch {
-        return Ok((epoch, marks.log_end));
+        return Ok((epoch, marks.log_end.0));
     }
     if epoch == NO_EPOCH || epoch > marks.leader_epoch {
         return Ok((NO_EPOCH, -1));
     }
     let end = result.found.map(|(end, _, epoch)| (epoch, end));
-    Ok(end.unwrap_or((epoch, marks.log_start)))
+    let (epoch, end) = end.unwrap_or((epoch, marks.log_start));
+    Ok((epoch, end.0))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use cluster::fs::{Disk, FileSystem};
 use cluster::ids::{PartitionId, TopicId};
+use partition_log::Offset;
 use partition_log::{LogCheckpoint, LogConfig, Logs, Piece, StampedBatch};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -176,7 +177,7 @@ fn logs(dir: &Path, total: usize, size: usize, partitions: usize) {
         checkpoints = checkpoint(&logs, &ids);
         for n in 0..MIB.max(partitions * size) / size {
             let p = n % partitions;
-            each[p].append(batch.stamped(each[p].log_end(), 0));
+            each[p].append(batch.stamped(each[p].log_end().0, 0));
         }
         logs.close();
     }
@@ -208,8 +209,8 @@ impl Batch {
         StampedBatch {
             head: Bytes::copy_from_slice(&head),
             rest: self.body.clone(),
-            base_offset: base,
-            last_offset: base,
+            base_offset: Offset(base),
+            last_offset: Offset(base),
             leader_epoch: 0,
             append_ms,
             max_timestamp: 0,

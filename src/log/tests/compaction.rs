@@ -30,22 +30,23 @@ pub(super) fn rules() -> Compaction {
 /// Appends one batch. A record's timestamp is its offset, and the append time is the base offset.
 fn append(store: &Store, records: &[(u8, Option<usize>)]) -> Vec<Row> {
     let (base, mut builder) = (store.log(0).log_end(), BatchBuilder::new());
-    let rows: Vec<Row> = (base..)
+    let rows: Vec<Row> = (base.0..)
+        .map(Offset)
         .zip(records)
         .map(|(offset, (key, size))| (offset, *key, *size))
         .collect();
     for (offset, key, size) in &rows {
         let value = size.map(|size| vec![*key; size]);
         let record = NewRecord {
-            timestamp: *offset,
+            timestamp: offset.0,
             key: Some(&[*key]),
             value: value.as_deref(),
             headers: &[("h", None)],
         };
         builder.push(record).unwrap();
     }
-    let batch = [&base.to_be_bytes(), &builder.build().unwrap()[8..]].concat();
-    store.append(0, &batch.into(), base);
+    let batch = [&base.0.to_be_bytes(), &builder.build().unwrap()[8..]].concat();
+    store.append(0, &batch.into(), base.0);
     rows
 }
 
@@ -84,10 +85,10 @@ fn rows(log: &PartitionLog) -> Vec<Row> {
         });
         for (header, batch, append_ms) in batches {
             assert!(header.record_count > 0 && header.crc == record::batch_crc(&batch));
-            assert_eq!(append_ms, Some(header.base_offset));
+            assert_eq!(append_ms, Some(header.base_offset.0));
             let mut reader = RecordReader::new(&batch, 1 << 20).unwrap();
             while let Some(record) = reader.next().unwrap() {
-                assert_eq!((record.timestamp, record.headers.len()), (record.offset, 1));
+                assert_eq!((record.timestamp, record.headers.len()), (record.offset.0, 1));
                 let row = (record.offset, record.key.unwrap()[0], record.value.map(<[u8]>::len));
                 rows.extend(Some(row).filter(|_| record.offset >= at));
             }
@@ -139,8 +140,8 @@ fn a_power_cut_at_any_sync_loses_nothing() {
         let (memory, mut store) = Store::in_memory(sync, 4096);
         for round in 0..3 {
             written.extend(append_random(&store, 25, &mut random));
-            store.log(0).trim(round * 9);
-            written.retain(|(offset, ..)| *offset >= round * 9);
+            store.log(0).trim(Offset(round * 9));
+            written.retain(|(offset, ..)| *offset >= Offset(round * 9));
             close(&mut store);
             memory.power_off_at_sync(sync);
             let _ = store.log(0).compact(&rules(), &|_| Ok(()));
@@ -166,7 +167,7 @@ fn only_closed_segments_that_a_checkpoint_covers_are_compacted() {
     store.checkpoint();
     append(&store, &[(1, Some(9)); 2]);
     assert!(compact(&store, &rules()) > 0);
-    assert_eq!(offsets(&store), [3, 4, 5]);
+    assert_eq!(offsets(&store), [3, 4, 5].map(Offset));
 }
 
 #[test]
@@ -212,12 +213,12 @@ fn a_tombstone_stays_until_its_horizon_and_until_every_copy_is_compacted() {
             &store,
             &Compaction {
                 now_ms,
-                compacted_everywhere,
+                compacted_everywhere: Offset(compacted_everywhere),
                 ..rules()
             },
         );
         store = store.crash(&memory);
-        assert_eq!(offsets(&store), left);
+        assert_eq!(offsets(&store), left.iter().map(|at| Offset(*at)).collect::<Vec<_>>());
     }
     assert!(!store.log(0).has_expired_tombstones(HORIZON));
 }
@@ -263,7 +264,7 @@ fn readers_are_not_disturbed_and_replaced_files_are_deleted() {
         });
         while !compacting.is_finished() {
             assert_eq!(newest(&rows(&log)), newest(&written));
-            assert!(log.batch_by_timestamp(log.log_end() - 1).unwrap().is_some());
+            assert!(log.batch_by_timestamp((log.log_end() - 1).0).unwrap().is_some());
         }
     });
     assert!(log.segments().len() < 6, "small segments are merged");
@@ -301,7 +302,7 @@ fn merges_do_not_keep_old_records_from_expiring() {
             },
         );
     }
-    assert_eq!(store.log(0).retention_point(30, Some(10), None), 20);
+    assert_eq!(store.log(0).retention_point(30, Some(10), None), Offset(20));
 }
 
 #[test]
@@ -323,15 +324,15 @@ fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_goo
         compacted.files("logs", ".log").len() == 2
     });
     memory.flip_bit(&compacted.files("logs", ".log")[0], 130 * 8).unwrap();
-    let RepairStart::Begun(mut repair) = compacted.log(0).begin_repair(0).unwrap() else {
+    let RepairStart::Begun(mut repair) = compacted.log(0).begin_repair(Offset(0)).unwrap() else {
         panic!("a checkpoint covers everything");
     };
-    assert_eq!(repair.copy_sound(&|_| Ok(())).unwrap(), 0..2);
+    assert_eq!(repair.copy_sound(&|_| Ok(())).unwrap(), Offset(0)..Offset(2));
     repair
-        .add_chunk(source.log(0).read_chunk(0, 2, 1 << 20).unwrap())
+        .add_chunk(source.log(0).read_chunk(Offset(0), Offset(2), 1 << 20).unwrap())
         .unwrap();
     repair.commit().unwrap();
-    assert_eq!(offsets(&compacted), [0, 1, 2, 3]);
+    assert_eq!(offsets(&compacted), [0, 1, 2, 3].map(Offset));
     let later = Compaction {
         now_ms: HORIZON,
         ..rules
@@ -340,11 +341,11 @@ fn a_repair_from_a_less_compacted_copy_does_not_bring_a_deleted_key_back_for_goo
     compact(
         &compacted,
         &Compaction {
-            up_to: 2,
+            up_to: Offset(2),
             ..later.clone()
         },
     );
-    assert!(compacted.log(0).compacted_end() < 2);
+    assert!(compacted.log(0).compacted_end() < Offset(2));
     compact(&compacted, &later);
-    assert_eq!(offsets(&compacted), [1, 3]);
+    assert_eq!(offsets(&compacted), [Offset(1), Offset(3)]);
 }

@@ -12,7 +12,9 @@ const DIR: &str = "/logs";
 fn stored(memory: &MemoryFs, batches: i64) -> (Vec<StampedBatch>, Vec<(PartitionId, LogCheckpoint)>) {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &[]);
-    let written: Vec<StampedBatch> = (0..batches).map(|n| batch(n * 2, 2, 239, 1, n / 3, n)).collect();
+    let written: Vec<StampedBatch> = (0..batches)
+        .map(|n| batch(Offset(n * 2), 2, 239, 1, n / 3, n))
+        .collect();
     let log = logs.partition(id(0));
     for batch in &written {
         log.append(batch.clone());
@@ -51,9 +53,13 @@ fn damaged_batches_are_reported_and_never_served() {
         let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
         let logs = open(&fs, &config(DIR), &at);
         let log = logs.partition(id(0));
-        let slice = log.read(0, 1 << 20).unwrap();
-        assert_eq!((slice.next, fetched(&slice)), (2, content(&written[0])), "byte {byte}");
-        let error = log.read(2, 1 << 20).err().unwrap();
+        let slice = log.read(Offset(0), 1 << 20).unwrap();
+        assert_eq!(
+            (slice.next, fetched(&slice)),
+            (Offset(2), content(&written[0])),
+            "byte {byte}"
+        );
+        let error = log.read(Offset(2), 1 << 20).err().unwrap();
         match error {
             ReadError::Storage { file, position, .. } => {
                 assert_eq!((file, position), (first.clone(), second_batch), "byte {byte}");
@@ -66,7 +72,7 @@ fn damaged_batches_are_reported_and_never_served() {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     for _ in 0..2 {
-        let all = fetched(&logs.partition(id(0)).read(0, 1 << 20).unwrap());
+        let all = fetched(&logs.partition(id(0)).read(Offset(0), 1 << 20).unwrap());
         assert!(all == written.iter().flat_map(content).collect::<Vec<u8>>());
     }
 }
@@ -79,23 +85,23 @@ fn batches_of_this_process_are_verified_when_read_back_from_the_disk() {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
-    log.append(batch(10, 2, 239, 1, 5, 5));
+    log.append(batch(Offset(10), 2, 239, 1, 5, 5));
     checkpoint(&logs, &[id(0)]).unwrap();
-    assert_eq!(log.read(0, 1 << 20).unwrap().next, 12);
+    assert_eq!(log.read(Offset(0), 1 << 20).unwrap().next, Offset(12));
     memory.forget_pages(Path::new(DIR));
     let last = path(&names(&memory, ".log")[0]);
     memory.flip_bit(&last, (FILE_HEADER + 6 * 300 - 1) * 8).unwrap();
     assert!(
-        log.read_within(10, ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid)
+        log.read_within(Offset(10), ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid)
             .unwrap()
             .is_none()
     );
-    log.warm(10, 1 << 20);
+    log.warm(Offset(10), 1 << 20);
     assert!(matches!(
-        log.read_within(10, ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
+        log.read_within(Offset(10), ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
         Err(ReadError::Storage { .. })
     ));
-    assert!(matches!(log.read(10, 1 << 20), Err(ReadError::Storage { .. })));
+    assert!(matches!(log.read(Offset(10), 1 << 20), Err(ReadError::Storage { .. })));
 }
 
 #[test]
@@ -116,12 +122,12 @@ fn a_damaged_index_costs_no_data() {
         let slice = log.read(batch.last_offset, 0).unwrap();
         assert!(fetched(&slice) == content(batch));
     }
-    assert_eq!(log.batch_by_timestamp(30).unwrap(), Some(60));
-    let next = batch(80, 1, 10, 1, 99, 99);
+    assert_eq!(log.batch_by_timestamp(30).unwrap(), Some(Offset(60)));
+    let next = batch(Offset(80), 1, 10, 1, 99, 99);
     log.append(next.clone());
-    assert_eq!(log.append_ms(80), Some(99));
+    assert_eq!(log.append_ms(Offset(80)), Some(99));
     checkpoint(&logs, &[id(0)]).unwrap();
-    assert!(fetched(&log.read(80, 0).unwrap()) == content(&next));
+    assert!(fetched(&log.read(Offset(80), 0).unwrap()) == content(&next));
 }
 
 #[test]
@@ -133,11 +139,11 @@ fn retention_by_time_works_with_a_damaged_index() {
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
     // The first segment has batches 0 to 12. The next segment's first batch was appended at 4 ms.
-    assert_eq!(log.retention_point(1_000, Some(996), None), 0);
+    assert_eq!(log.retention_point(1_000, Some(996), None), Offset(0));
     drop(logs);
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
-    assert_eq!(log.retention_point(1_000, Some(995), None), 26);
+    assert_eq!(log.retention_point(1_000, Some(995), None), Offset(26));
 }
 
 #[test]
@@ -201,20 +207,20 @@ fn records_of_missing_files_are_reported_until_their_deletion_is_replayed() {
         }
         let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
         let mut logs = open(&fs, &config(DIR), &at);
-        let next = batch(80, 1, 10, 1, 99, 99);
+        let next = batch(Offset(80), 1, 10, 1, 99, 99);
         logs.partition(id(0)).append(next.clone());
-        let rest = written.iter().filter(|batch| batch.base_offset >= first);
+        let rest = written.iter().filter(|batch| batch.base_offset >= Offset(first));
         let rest: Vec<u8> = rest.chain([&next]).flat_map(content).collect();
         // A second restart does not hide the loss.
         for _ in 0..2 {
             let log = logs.partition(id(0));
-            assert_eq!(log.bounds(), (0, 81));
+            assert_eq!(log.bounds(), (Offset(0), Offset(81)));
             for offset in [0, first - 1] {
-                let error = log.read(offset, 1 << 20).err();
+                let error = log.read(Offset(offset), 1 << 20).err();
                 assert!(matches!(error, Some(ReadError::Storage { .. })), "offset {offset}");
             }
-            assert!(fetched(&log.read(first, 1 << 20).unwrap()) == rest);
-            assert!(log.read_chunk(0, 80, 1000).is_err());
+            assert!(fetched(&log.read(Offset(first), 1 << 20).unwrap()) == rest);
+            assert!(log.read_chunk(Offset(0), Offset(80), 1000).is_err());
             for found in [log.batch_by_timestamp(0), log.batch_with_max_timestamp()] {
                 assert!(matches!(found, Err(ReadError::Storage { .. })));
             }
@@ -223,10 +229,10 @@ fn records_of_missing_files_are_reported_until_their_deletion_is_replayed() {
             logs = open(&fs, &config(DIR), &at);
         }
         let log = logs.partition(id(0));
-        log.trim(first);
-        assert!(matches!(log.read(0, 1), Err(ReadError::OutOfRange { .. })));
-        assert!(fetched(&log.read(first, 1 << 20).unwrap()) == rest);
-        assert_eq!(log.batch_by_timestamp(99).unwrap(), Some(80));
+        log.trim(Offset(first));
+        assert!(matches!(log.read(Offset(0), 1), Err(ReadError::OutOfRange { .. })));
+        assert!(fetched(&log.read(Offset(first), 1 << 20).unwrap()) == rest);
+        assert_eq!(log.batch_by_timestamp(99).unwrap(), Some(Offset(80)));
     }
 }
 
@@ -238,11 +244,11 @@ fn a_newest_segment_with_a_bad_header_is_not_served_and_appends_go_on() {
     memory.flip_bit(&path(&name), 8 * 11).unwrap();
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
-    let (log, next) = (logs.partition(id(0)), batch(10, 1, 10, 1, 99, 99));
-    assert!(matches!(log.read(0, 0), Err(ReadError::Storage { file, .. }) if file == name));
+    let (log, next) = (logs.partition(id(0)), batch(Offset(10), 1, 10, 1, 99, 99));
+    assert!(matches!(log.read(Offset(0), 0), Err(ReadError::Storage { file, .. }) if file == name));
     log.append(next.clone());
     checkpoint(&logs, &[id(0)]).unwrap();
-    assert!(fetched(&log.read(10, 0).unwrap()) == content(&next));
+    assert!(fetched(&log.read(Offset(10), 0).unwrap()) == content(&next));
 }
 
 #[test]
@@ -256,7 +262,7 @@ fn files_without_a_checkpoint_are_removed_and_unknown_files_ignored() {
     let before = names(&memory, "");
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
-    assert!(fetched(&logs.partition(id(0)).read(0, 1 << 20).unwrap()).len() == written.len() * 300);
+    assert!(fetched(&logs.partition(id(0)).read(Offset(0), 1 << 20).unwrap()).len() == written.len() * 300);
     let after = names(&memory, "");
     assert_eq!(after.len(), before.len() - 3);
     assert!(after.contains(&"README".to_owned()));
@@ -272,12 +278,12 @@ fn a_batch_that_was_read_before_is_verified_again() {
     let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
     let logs = open(&fs, &config(DIR), &at);
     let log = logs.partition(id(0));
-    assert_eq!(log.read(0, 1 << 20).unwrap().next, 10);
+    assert_eq!(log.read(Offset(0), 1 << 20).unwrap().next, Offset(10));
     memory
         .flip_bit(&path(&names(&memory, ".log")[0]), (FILE_HEADER + 299) * 8)
         .unwrap();
     assert!(matches!(
-        log.read_within(0, ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
+        log.read_within(Offset(0), ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
         Err(ReadError::Storage { .. })
     ));
 }

@@ -10,16 +10,16 @@ const SIZE: usize = 40_000;
 const EXTENTS: &str = "wal/extents";
 
 fn numbered(offset: Offset, size: usize) -> Bytes {
-    content(&batch(offset, 1, size, 1, offset, offset)).into()
+    content(&batch(offset, 1, size, 1, offset.0, offset.0)).into()
 }
 
 /// Appends 30 large batches to each of two partitions, in turn. Returns the bytes of one partition.
 fn fill(store: &mut Store) -> Vec<u8> {
     for offset in 0..30 {
-        (0..2).for_each(|partition| store.append(partition, &numbered(offset, SIZE), offset));
+        (0..2).for_each(|partition| store.append(partition, &numbered(Offset(offset), SIZE), offset));
     }
     store.checkpoint();
-    (0..30).flat_map(|offset| numbered(offset, SIZE)).collect()
+    (0..30).flat_map(|offset| numbered(Offset(offset), SIZE)).collect()
 }
 
 fn release(store: &Store) {
@@ -40,7 +40,7 @@ fn large_batches_are_not_copied_but_count_in_full() {
     let sizes = [SIZE, LARGE - 1, LARGE, 0, SIZE].into_iter().cycle();
     let batches: Vec<Bytes> = (0..50)
         .zip(sizes)
-        .map(|(offset, size)| numbered(offset, size))
+        .map(|(offset, size)| numbered(Offset(offset), size))
         .collect();
     batches.iter().for_each(|batch| store.append(0, batch, 1));
     store.checkpoint();
@@ -77,10 +77,10 @@ fn space_returns_although_another_partition_shares_the_files() {
     store.logs.drop_partition(id(0));
     eventually("a drop frees space", || fits(written.len()));
     assert!(all(&store, 1) == written);
-    store.log(1).trim(15);
+    store.log(1).trim(Offset(15));
     eventually("a trim frees space", || fits(written.len() / 2));
     assert!(all(&store, 1) == written[written.len() / 2..]);
-    store.log(1).trim(30);
+    store.log(1).trim(Offset(30));
     eventually("no file is left", || {
         [".data", ".list"]
             .iter()
@@ -94,7 +94,7 @@ fn a_start_frees_what_a_crash_left_even_on_a_full_disk() {
     let written = fill(&mut store);
     release(&store);
     store.wal.extents().stop_sweeper();
-    store.log(0).trim(30);
+    store.log(0).trim(Offset(30));
     store.checkpoint();
     let store = store.crash(&memory);
     memory.set_capacity(0);
@@ -109,12 +109,12 @@ fn extents_stay_readable_for_a_reader_that_holds_them() {
     let (_, mut store) = Store::in_memory(3, 16 << 20);
     let written = fill(&mut store);
     release(&store);
-    let held = store.log(0).read(0, 0).unwrap();
+    let held = store.log(0).read(Offset(0), 0).unwrap();
     store.logs.drop_partition(id(0));
     eventually("later files are swept", || {
         store.allocated(EXTENTS) <= written.len() as u64 * 3 / 2
     });
-    assert!(fetched(&held) == numbered(0, SIZE));
+    assert!(fetched(&held) == numbered(Offset(0), SIZE));
     drop(held);
     let first = store.fs.open(&store.files(EXTENTS, ".data")[0]).unwrap();
     eventually("the first file is swept", || {
@@ -146,10 +146,10 @@ fn a_damaged_or_missing_extent_is_reported_and_never_served() {
     memory.remove(files.last().unwrap()).unwrap();
     memory.forget_pages(Path::new("/wal/extents"));
     for offset in [0, 0, 29] {
-        let read = store.log(0).read(offset, 0);
+        let read = store.log(0).read(Offset(offset), 0);
         assert!(matches!(read, Err(ReadError::Storage { file, .. }) if file.ends_with(".data")));
     }
-    assert!(fetched(&store.log(0).read(1, 0).unwrap()) == numbered(1, SIZE));
+    assert!(fetched(&store.log(0).read(Offset(1), 0).unwrap()) == numbered(Offset(1), SIZE));
 }
 
 #[test]
@@ -164,16 +164,16 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
         memory.forget_pages(Path::new(also_cold));
         memory.forget_pages(Path::new("/wal/extents"));
         assert!(
-            log.read_within(from, ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
+            log.read_within(Offset(from), ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
                 .unwrap()
                 .is_none()
         );
         assert!(!memory.waited().contains(&std::thread::current().id()));
-        log.warm(from, 11 * SIZE);
+        log.warm(Offset(from), 11 * SIZE);
         let slice = log
-            .read_within(from, ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
+            .read_within(Offset(from), ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
             .unwrap();
-        assert_eq!(slice.map(|slice| slice.next), Some(from + 10));
+        assert_eq!(slice.map(|slice| slice.next), Some(Offset(from + 10)));
     }
 }
 
@@ -231,14 +231,14 @@ fn a_segment_whose_list_lost_rows_before_its_release_is_kept_whole() {
 fn a_quiet_partition_does_not_keep_the_files_of_a_busy_one() {
     let (memory, mut store) = Store::in_memory(1, 16 << 20);
     for offset in 0..60 {
-        store.append(0, &numbered(offset, SIZE), offset);
-        store.append(1, &numbered(offset, LARGE), offset);
+        store.append(0, &numbered(Offset(offset), SIZE), offset);
+        store.append(1, &numbered(Offset(offset), LARGE), offset);
     }
     store.checkpoint();
     release(&store);
     assert!(store.logs.plan_relocations().is_empty(), "the files are in good use");
     let quiet = all(&store, 1);
-    store.log(0).trim(60);
+    store.log(0).trim(Offset(60));
     store.checkpoint();
     eventually("the quiet partition has copied its batches", || {
         for (log, offsets) in store.logs.plan_relocations() {
@@ -268,7 +268,7 @@ fn damaged_lists_are_rebuilt_from_the_references() {
         let store = store.crash(&memory);
         release(&store);
         assert!(all(&store, 0) == written && all(&store, 1) == written);
-        (0..2).for_each(|partition| store.log(partition).trim(30));
+        (0..2).for_each(|partition| store.log(partition).trim(Offset(30)));
         eventually("the space returns", || store.files(EXTENTS, ".data").is_empty());
     }
 }

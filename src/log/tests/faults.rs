@@ -19,7 +19,7 @@ fn wait_for(logs: &Logs, wanted: impl FnMut(&LogHealth) -> bool) {
 }
 
 fn line(count: i64) -> Vec<StampedBatch> {
-    (0..count).map(|n| batch(n, 1, 439, 1, n, n)).collect()
+    (0..count).map(|n| batch(Offset(n), 1, 439, 1, n, n)).collect()
 }
 
 fn all(log: &PartitionLog) -> Vec<u8> {
@@ -74,7 +74,7 @@ fn appends_wait_for_room_and_go_on_when_space_returns() {
     });
     wait_for(&logs, |health| *health == LogHealth::Full);
     // 4,000 bytes, and the batch that exceeds the limit.
-    assert!(log.log_end() <= 8, "{} batches unwritten", log.log_end());
+    assert!(log.log_end() <= Offset(8), "{} batches unwritten", log.log_end());
     memory.set_capacity(u64::MAX);
     appender.join().unwrap();
     assert!(all(&log) == written.iter().flat_map(content).collect::<Vec<u8>>());
@@ -102,7 +102,7 @@ async fn a_waiting_append_leaves_the_worker_to_others() {
     });
     other.await.unwrap();
     appender.await.unwrap();
-    assert_eq!(log.log_end(), 200);
+    assert_eq!(log.log_end(), Offset(200));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn closing_with_a_full_disk_does_not_wait_for_space() {
     let (memory, fs) = memory(3);
     let logs = open(&fs, &config(DIR), &[]);
     memory.set_capacity(0);
-    logs.partition(id(0)).append(batch(0, 1, 100, 1, 1, 1));
+    logs.partition(id(0)).append(batch(Offset(0), 1, 100, 1, 1, 1));
     wait_for(&logs, |health| *health == LogHealth::Full);
     let job = logs.sync_job(vec![id(0)]);
     let job = thread::spawn(job);
@@ -152,7 +152,7 @@ fn a_failed_sync_is_never_tried_again() {
         let (memory, fs) = memory(5 + sync);
         let logs = open(&fs, &config(DIR), &[]);
         let log = logs.partition(id(0));
-        log.append(batch(0, 1, 100, 1, 1, 1));
+        log.append(batch(Offset(0), 1, 100, 1, 1, 1));
         memory.fail_sync(sync);
         assert!(checkpoint(&logs, &[id(0)]).is_err());
         assert!(matches!(&*logs.health().borrow(), LogHealth::Failed(_)));

@@ -16,7 +16,9 @@ struct Replica {
 }
 
 fn written() -> Vec<StampedBatch> {
-    (0..BATCHES).map(|n| batch(n * 2, 2, 239, 1, n / 3, n)).collect()
+    (0..BATCHES)
+        .map(|n| batch(Offset(n * 2), 2, 239, 1, n / 3, n))
+        .collect()
 }
 
 impl Replica {
@@ -82,7 +84,7 @@ impl Replica {
 
     #[track_caller]
     fn assert_whole(&self) {
-        assert_eq!(self.scrub(), [0i64; 0]);
+        assert_eq!(self.scrub(), [Offset(0); 0]);
         for batch in written() {
             assert!(fetched(&self.log().read(batch.base_offset, 0).unwrap()) == content(&batch));
             assert_eq!(self.log().append_ms(batch.base_offset), Some(batch.append_ms));
@@ -111,8 +113,8 @@ fn a_file_that_is_cut_while_it_is_open_is_damaged_from_the_cut_on() {
     let copy = Replica::new();
     let segment = copy.memory.open(&copy.files(".log")[0]).unwrap();
     segment.set_len(FILE_HEADER + 12 * 300 + 100).unwrap();
-    assert_eq!(copy.scrub(), [24]);
-    assert!(copy.log().is_still_damaged(24));
+    assert_eq!(copy.scrub(), [Offset(24)]);
+    assert!(copy.log().is_still_damaged(Offset(24)));
 }
 
 #[test]
@@ -122,10 +124,13 @@ fn giving_up_keeps_the_sound_batches_between_damaged_ones() {
         let byte = FILE_HEADER + batch * 300 + 200;
         copy.memory.flip_bit(&copy.files(".log")[0], byte * 8).unwrap();
     }
-    let RepairStart::Begun(mut repair) = copy.log().begin_repair(0).unwrap() else {
+    let RepairStart::Begun(mut repair) = copy.log().begin_repair(Offset(0)).unwrap() else {
         panic!("a checkpoint covers everything");
     };
-    assert_eq!(repair.skip_damaged().unwrap(), [0..4, 6..8, 14..16]);
+    assert_eq!(
+        repair.skip_damaged().unwrap(),
+        [Offset(0)..Offset(4), Offset(6)..Offset(8), Offset(14)..Offset(16)]
+    );
 }
 
 #[test]
@@ -175,7 +180,7 @@ fn a_repair_without_a_sound_copy_changes_nothing() {
     }
     let before = copies[0].files("");
     copies[0].repair_from(&copies[1]).unwrap_err();
-    assert_eq!((copies[0].files(""), copies[0].scrub()), (before, vec![2]));
+    assert_eq!((copies[0].files(""), copies[0].scrub()), (before, vec![Offset(2)]));
 }
 
 #[test]
@@ -242,7 +247,7 @@ fn files_that_were_missing_at_a_checkpoint_count_when_they_are_back() {
         .for_each(|dir| copy.memory.sync_dir(Path::new(dir)).unwrap());
     let copy = copy.restart();
     let all: Vec<u8> = written().iter().flat_map(content).collect();
-    assert!(fetched(&copy.log().read(0, 1 << 20).unwrap()) == all);
+    assert!(fetched(&copy.log().read(Offset(0), 1 << 20).unwrap()) == all);
 }
 
 #[test]
@@ -253,16 +258,19 @@ fn giving_up_removes_only_the_damaged_batches() {
             .flip_bit(&copy.files(".log")[0], (FILE_HEADER + batch * 300 + 200) * 8)
             .unwrap();
     }
-    let RepairStart::Begun(mut repair) = copy.log().begin_repair(2).unwrap() else {
+    let RepairStart::Begun(mut repair) = copy.log().begin_repair(Offset(2)).unwrap() else {
         panic!("a checkpoint covers everything");
     };
-    assert_eq!(repair.skip_damaged().unwrap(), [2..4, 14..16]);
+    assert_eq!(
+        repair.skip_damaged().unwrap(),
+        [Offset(2)..Offset(4), Offset(14)..Offset(16)]
+    );
     repair.commit().unwrap();
     let copy = copy.restart();
-    assert_eq!(copy.scrub(), [0i64; 0]);
+    assert_eq!(copy.scrub(), [Offset(0); 0]);
     let kept = written()
         .into_iter()
-        .filter(|batch| ![2, 14].contains(&batch.base_offset));
+        .filter(|batch| ![2, 14].contains(&batch.base_offset.0));
     let kept: Vec<u8> = kept.flat_map(|batch| content(&batch)).collect();
-    assert!(fetched(&copy.log().read(0, usize::MAX).unwrap()) == kept);
+    assert!(fetched(&copy.log().read(Offset(0), usize::MAX).unwrap()) == kept);
 }

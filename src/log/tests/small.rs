@@ -13,8 +13,8 @@ fn memory() -> Arc<dyn FileSystem> {
 
 fn fill(log: &Arc<PartitionLog>, count: i64, size: usize) {
     let end = log.log_end();
-    for n in end..end + count {
-        log.append(batch(n, 1, size, 1, n, n));
+    for n in end.0..end.0 + count {
+        log.append(batch(Offset(n), 1, size, 1, n, n));
     }
 }
 
@@ -30,7 +30,7 @@ fn one_file_is_returned_as_one_piece() {
     for _ in 0..3 {
         fill(&log, 20, 500);
         checkpoint(&logs, &[id(0)]).unwrap();
-        let slice = log.read(0, 1 << 20).unwrap();
+        let slice = log.read(Offset(0), 1 << 20).unwrap();
         assert!(
             matches!(&slice.pieces[..], [Piece::File { .. }]),
             "{} pieces",
@@ -48,10 +48,10 @@ fn pieces_stay_readable_when_their_segment_goes() {
     let log = logs.partition(id(0));
     fill(&log, 100, 500);
     checkpoint(&logs, &[id(0)]).unwrap();
-    let before = log.read(0, 1 << 20).unwrap();
+    let before = log.read(Offset(0), 1 << 20).unwrap();
     let bytes = fetched(&before);
-    assert_eq!(before.next, 100);
-    log.trim(60);
+    assert_eq!(before.next, Offset(100));
+    log.trim(Offset(60));
     logs.drop_partition(id(0));
     logs.close();
     assert!(fs.list(dir.path()).unwrap().is_empty());
@@ -71,7 +71,7 @@ fn a_partition_that_never_held_a_record_has_no_file_and_little_memory() {
     drop(logs);
     let logs = open(&fs, &config("/logs"), &at);
     assert!(logs.get(id(999)).is_some() && logs.get(id(1000)).is_none());
-    assert_eq!(logs.partition(id(5)).read(0, 1).unwrap().next, 0);
+    assert_eq!(logs.partition(id(5)).read(Offset(0), 1).unwrap().next, Offset(0));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn checkpoints_of_many_partitions_are_durable() {
         let logs = open(&fs, &config("/logs"), &at);
         for id in &ids {
             let log = logs.partition(*id);
-            assert_eq!(fetched(&log.read(0, 1 << 20).unwrap()).len(), 20 * 361);
+            assert_eq!(fetched(&log.read(Offset(0), 1 << 20).unwrap()).len(), 20 * 361);
         }
         memory.fail_sync(0);
         ids.iter().for_each(|id| fill(&logs.partition(*id), 1, 1));
@@ -108,25 +108,25 @@ fn a_clock_that_was_ahead_does_not_stop_retention() {
     // Seven batches fill a segment.
     for n in 0..42 {
         let append_ms = if (7..21).contains(&n) { AHEAD + n } else { n };
-        log.append(batch(n, 1, 500, 1, append_ms, 5));
+        log.append(batch(Offset(n), 1, 500, 1, append_ms, 5));
     }
     let by_time = |now, age| log.retention_point(now, Some(age), None);
-    assert_eq!(by_time(100, 95), 0);
+    assert_eq!(by_time(100, 95), Offset(0));
     assert_eq!(
         by_time(100, 90),
-        7,
+        Offset(7),
         "the next two are as old as the fourth, whose last came 73 ms ago"
     );
-    assert_eq!(by_time(100, 72), 28);
-    assert_eq!(by_time(100, 50), 42);
+    assert_eq!(by_time(100, 72), Offset(28));
+    assert_eq!(by_time(100, 50), Offset(42));
 
     // The active segment expires too.
     let ahead = logs.partition(id(1));
-    ahead.append(batch(0, 1, 500, 1, AHEAD, 5));
+    ahead.append(batch(Offset(0), 1, 500, 1, AHEAD, 5));
     ahead.roll_if(100, Some(50), None);
-    ahead.append(batch(1, 1, 500, 1, 101, 5));
-    assert_eq!(ahead.retention_point(200, Some(50), None), 2);
-    assert_eq!(ahead.retention_point(110, Some(50), None), 0);
+    ahead.append(batch(Offset(1), 1, 500, 1, 101, 5));
+    assert_eq!(ahead.retention_point(200, Some(50), None), Offset(2));
+    assert_eq!(ahead.retention_point(110, Some(50), None), Offset(0));
 }
 
 #[test]
@@ -142,29 +142,36 @@ fn retention_lets_whole_segments_go() {
     let log = logs.partition(id(0));
     assert_eq!(log.size(), 30 * 561);
     let by_time = |now, age| log.retention_point(now, Some(age), None);
-    assert_eq!(by_time(100, 100), 0);
-    assert_eq!(by_time(100, 94), 0, "the sixth came 94 ms ago, which is not more");
-    assert_eq!(by_time(101, 94), 7);
-    assert_eq!(by_time(100, 80), 14);
-    assert_eq!(by_time(100, 71), 28, "the newest came 71 ms ago");
-    assert_eq!(by_time(100, 70), 30, "all of it is too old");
-    assert_eq!(by_time(100, u64::MAX), 0);
+    assert_eq!(by_time(100, 100), Offset(0));
+    assert_eq!(
+        by_time(100, 94),
+        Offset(0),
+        "the sixth came 94 ms ago, which is not more"
+    );
+    assert_eq!(by_time(101, 94), Offset(7));
+    assert_eq!(by_time(100, 80), Offset(14));
+    assert_eq!(by_time(100, 71), Offset(28), "the newest came 71 ms ago");
+    assert_eq!(by_time(100, 70), Offset(30), "all of it is too old");
+    assert_eq!(by_time(100, u64::MAX), Offset(0));
     let by_bytes = |bytes| log.retention_point(100, None, Some(bytes));
-    assert_eq!(by_bytes(30 * 561), 0);
-    assert_eq!(by_bytes(23 * 561), 7);
-    assert_eq!(by_bytes(23 * 561 + 1), 0);
-    assert_eq!(by_bytes(0), 28, "the segment being written stays");
-    assert_eq!(log.retention_point(100, Some(80), Some(10 * 561)), 14);
-    assert_eq!(log.retention_point(100, None, None), 0);
+    assert_eq!(by_bytes(30 * 561), Offset(0));
+    assert_eq!(by_bytes(23 * 561), Offset(7));
+    assert_eq!(by_bytes(23 * 561 + 1), Offset(0));
+    assert_eq!(by_bytes(0), Offset(28), "the segment being written stays");
+    assert_eq!(log.retention_point(100, Some(80), Some(10 * 561)), Offset(14));
+    assert_eq!(log.retention_point(100, None, None), Offset(0));
 
-    log.trim(17);
-    assert_eq!((log.log_start(), log.size()), (17, 16 * 561));
-    log.trim(3);
-    assert_eq!(log.log_start(), 17);
-    log.trim(1000);
-    assert_eq!((log.log_start(), log.log_end(), log.size()), (30, 30, 0));
+    log.trim(Offset(17));
+    assert_eq!((log.log_start(), log.size()), (Offset(17), 16 * 561));
+    log.trim(Offset(3));
+    assert_eq!(log.log_start(), Offset(17));
+    log.trim(Offset(1000));
+    assert_eq!(
+        (log.log_start(), log.log_end(), log.size()),
+        (Offset(30), Offset(30), 0)
+    );
     fill(&log, 1, 10);
-    assert_eq!(log.read(30, 1000).unwrap().next, 31);
+    assert_eq!(log.read(Offset(30), 1000).unwrap().next, Offset(31));
     logs.close();
     assert!(
         fs.list(Path::new("/logs"))
@@ -209,7 +216,7 @@ fn a_large_index_is_searched() {
     let mut logs = open(&fs, &large, &[]);
     // Batches of different sizes with three records each. Timestamps come in pairs, some out of order.
     let made: Vec<StampedBatch> = (0..BATCHES)
-        .map(|n| batch(n * 3, 3, (n * 37 % 101) as usize, 1, n, n / 2 * 10 - n % 7))
+        .map(|n| batch(Offset(n * 3), 3, (n * 37 % 101) as usize, 1, n, n / 2 * 10 - n % 7))
         .collect();
     for batch in &made[..1_950] {
         logs.partition(id(0)).append(batch.clone());
@@ -271,11 +278,11 @@ fn a_batch_larger_than_a_segment_has_one_of_its_own() {
     }
     checkpoint(&logs, &[id(0)]).unwrap();
     assert_eq!(fs.list(Path::new("/logs")).unwrap().len(), 6);
-    let slice = log.read(1, 10).unwrap();
-    assert_eq!((slice.bytes, slice.next), (10_061, 2));
+    let slice = log.read(Offset(1), 10).unwrap();
+    assert_eq!((slice.bytes, slice.next), (10_061, Offset(2)));
     assert_eq!(
         log.read_within(
-            1,
+            Offset(1),
             ReadLimit {
                 max_bytes: 10,
                 first_whole: false
@@ -308,19 +315,19 @@ fn readers_follow_a_writer_while_old_segments_go() {
             scope.spawn(move || {
                 let mut at = 0;
                 while at < BATCHES {
-                    let slice = match log.read(at, max) {
+                    let slice = match log.read(Offset(at), max) {
                         Ok(slice) => slice,
                         Err(ReadError::OutOfRange { log_start, .. }) => {
-                            at = log_start;
+                            at = log_start.0;
                             continue;
                         }
                         Err(e) => panic!("{e}"),
                     };
-                    let wanted: Vec<u8> = (at..slice.next)
-                        .flat_map(|n| content(&batch(n, 1, (n * 7 % 900) as usize, 1, n, n)))
+                    let wanted: Vec<u8> = (at..slice.next.0)
+                        .flat_map(|n| content(&batch(Offset(n), 1, (n * 7 % 900) as usize, 1, n, n)))
                         .collect();
                     assert!(fetched(&slice) == wanted, "from {at}");
-                    at = slice.next;
+                    at = slice.next.0;
                 }
             });
         }
@@ -330,9 +337,9 @@ fn readers_follow_a_writer_while_old_segments_go() {
                 log.trim(log.log_end() - 1_000);
                 let (start, end) = log.bounds();
                 if start < end {
-                    assert_eq!(log.append_ms(end - 1), Some(end - 1));
+                    assert_eq!(log.append_ms(end - 1), Some((end - 1).0));
                     assert!(
-                        log.batch_by_timestamp(start)
+                        log.batch_by_timestamp(start.0)
                             .unwrap()
                             .is_some_and(|base_offset| base_offset >= start)
                     );
@@ -340,7 +347,7 @@ fn readers_follow_a_writer_while_old_segments_go() {
             }
         });
         for n in 0..BATCHES {
-            let batch = batch(n, 1, (n * 7 % 900) as usize, 1, n, n);
+            let batch = batch(Offset(n), 1, (n * 7 % 900) as usize, 1, n, n);
             log.append(batch);
         }
         done.store(true, Ordering::Release);

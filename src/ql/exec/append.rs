@@ -307,10 +307,10 @@ mod tests {
 
     fn stored() -> Result<Appended, AppendError> {
         Ok(Appended {
-            base_offset: 0,
+            base_offset: Offset(0),
             log_append_time: 0,
             append_ms: 0,
-            log_start: 0,
+            log_start: Offset(0),
         })
     }
 

@@ -119,7 +119,7 @@ pub(super) async fn check_stored_keys(
 async fn ends_have_keys(broker: &Broker, topic: &Arc<Topic>, index: u32) -> Result<bool, ErrorKind> {
     wait_for_leaders(broker, topic, index..index + 1).await?;
     let mut batches = Vec::new();
-    for (offset, backwards) in [(0, false), (Offset::MAX, true)] {
+    for (offset, backwards) in [(Offset(0), false), (Offset::MAX, true)] {
         let query = BatchQuery {
             topic: topic.clone(),
             index,

@@ -6,6 +6,7 @@ use super::super::value::Value;
 use super::ANSWER_BYTES;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
+use crate::MessagePosition;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
@@ -95,7 +96,7 @@ impl GroupDirectory {
                     ("behind_since", part.behind_since.map(Value::from_millis).into()),
                     ("lag", part.lag.into()),
                     ("partition", part.partition.into()),
-                    ("position", part.position.into()),
+                    ("position", part.position.map(MessagePosition::before).into()),
                 ])
             });
             Value::object([
@@ -251,7 +252,10 @@ impl GroupDirectory {
     /// see them: messages in partitions without a commit count as lag, too.
     fn backlogs<'s>(&self, group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
         let state = rights.state;
-        let positions = group.positions.iter().map(|at| ((at.topic, at.index), at.offset));
+        let positions = group
+            .positions
+            .iter()
+            .map(|at| ((at.topic, at.index), Offset(at.offset)));
         let positions: BTreeMap<(u64, u32), Offset> = positions.collect();
         let committed = positions
             .keys()
@@ -277,7 +281,7 @@ impl GroupDirectory {
         let query = |part: &&mut Backlog<'_>| PartitionQuery {
             topic: part.topic.clone(),
             index: part.partition,
-            query: OffsetQuery::AppendTime(part.position.unwrap_or(0)),
+            query: OffsetQuery::AppendTime(part.position.unwrap_or(Offset(0))),
         };
         let queries = backlogs.iter().map(query).collect();
         let results = self.broker.queries.query_offsets(queries).await;

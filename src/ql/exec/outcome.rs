@@ -2,6 +2,7 @@
 
 use super::super::print;
 use super::super::value::{Object, Value};
+use crate::MessagePosition;
 use cluster::catalog::Topic;
 use partition_log::Offset;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
@@ -19,7 +20,7 @@ pub enum Outcome {
         records: Vec<ResultRecord>,
         /// For a read: the position in each partition where the next one continues, as AFTER takes them.
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        next: Vec<Offset>,
+        next: Vec<MessagePosition>,
         /// Notes for the reader.
         #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "with_messages")]
         notes: Vec<Note>,
@@ -61,10 +62,10 @@ pub struct ResultRecord {
 impl ResultRecord {
     /// A message as returned to the client. `partition`: the one to name, if the topic has several.
     pub(super) fn message(topic: &Topic, partition: Option<u32>, at: Offset, appended_ms: i64, value: Value) -> Self {
-        let position = at + 1;
+        let position = MessagePosition::of(at);
         let mut fields = Object::from([
             ("appended".to_owned(), Value::from_millis(appended_ms)),
-            ("position".to_owned(), Value::Int(position)),
+            ("position".to_owned(), position.into()),
             ("value".to_owned(), value),
         ]);
         let mut key = position.to_string();
@@ -97,9 +98,9 @@ pub enum Note {
         /// The partition.
         partition: u32,
         /// The former position.
-        position: u64,
+        position: MessagePosition,
         /// The position of the last message.
-        last: u64,
+        last: MessagePosition,
     },
     /// The conditions of WHERE were not checked for all messages.
     Unfinished {
@@ -205,7 +206,7 @@ mod tests {
                 r#"{"kind":"records","records":[{"id":"t:0:1","value":{"value":null}}]}"#,
             ),
             (
-                records(vec![1, 0], vec![note]),
+                records(vec![MessagePosition(1), MessagePosition(0)], vec![note]),
                 r#"{"kind":"records","records":[{"id":"t:0:1","value":{"value":null}}],"next":[1,0],"notes":[{"kind":"lapsed","consumer":"c","partition":0,"passed_over":2,"message":"lapsed: retention removed 2 messages of partition 0 before c read them"}]}"#,
             ),
         ] {
@@ -217,7 +218,7 @@ mod tests {
     fn an_unfinished_search_says_where_it_continues() {
         let outcome = Outcome::Records {
             records: Vec::new(),
-            next: vec![7, 0],
+            next: vec![MessagePosition(7), MessagePosition(0)],
             notes: vec![Note::Unfinished { newest: false }],
         };
         assert!(outcome.to_string().ends_with("\n-- next: [7, 0]\n"), "{outcome}");

@@ -1,9 +1,5 @@
 //! READ FROM: reads messages in order and advances the positions of named readers.
 //!
-//! ```text
-//!   position = offset + 1          reader's position = messages read = next offset to read
-//! ```
-//!
 //! Several partitions are merged by the append time of their batches. Each keeps its own order.
 
 use super::super::ast::{Read, ReadStart};
@@ -16,8 +12,9 @@ use super::outcome::{Note, Outcome, ResultRecord};
 use super::readers::{position_namespace, visible_namespaces};
 use super::rights::Rights;
 use super::scan::{Scan, Scanner};
-use super::start::{offset, partitions, start_offsets};
+use super::start::{partitions, start_offsets};
 use super::{ResultBudget, now_ms};
+use crate::MessagePosition;
 use auth::{AccessTarget, Action};
 use broker::{Account, Broker, Position, PositionChange, PositionError};
 use cluster::catalog::Topic;
@@ -110,7 +107,7 @@ impl MessageReader {
             None => None,
         };
         let Some(consumer) = &work.read.consumer else {
-            let start = start.unwrap_or_else(|| vec![0; partitions.len()]);
+            let start = start.unwrap_or_else(|| vec![Offset(0); partitions.len()]);
             let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.answer(scan, Vec::new()));
         };
@@ -137,11 +134,13 @@ impl MessageReader {
     ) -> Result<Option<Answer>, ErrorKind> {
         let positions = self.broker.positions.of_reader(namespace, consumer).await?;
         let positions = positions.into_iter().filter(|(id, _)| id.topic == work.topic.id);
-        let seen: BTreeMap<u32, Offset> = positions.map(|(id, position)| (id.index, position.offset)).collect();
+        let seen: BTreeMap<u32, Offset> = positions
+            .map(|(id, position)| (id.index, Offset(position.offset)))
+            .collect();
         let stored = work
             .partitions
             .clone()
-            .map(|index| seen.get(&index).copied().unwrap_or(0));
+            .map(|index| seen.get(&index).copied().unwrap_or(Offset(0)));
         let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
         let scan = self.scanner.scan(work.scan(from)).await?;
 
@@ -163,8 +162,8 @@ impl MessageReader {
                     notes.push(Note::BeyondEnd {
                         consumer: consumer.to_owned(),
                         partition,
-                        position: part.start.unsigned_abs(),
-                        last: part.end.unsigned_abs(),
+                        position: MessagePosition::before(part.start),
+                        last: MessagePosition::before(part.end),
                     });
                 }
                 if part.removed > 0 {
@@ -180,7 +179,7 @@ impl MessageReader {
                 index: partition,
             };
             let position = Position {
-                offset: scan.next(part),
+                offset: scan.next(part).0,
                 leader_epoch: -1,
                 metadata: String::new(),
                 commit_ms,
@@ -188,7 +187,7 @@ impl MessageReader {
             };
             if start.is_some() {
                 changes.push(PositionChange::Set(id, position));
-            } else if position.offset != part.start {
+            } else if scan.next(part) != part.start {
                 changes.push(PositionChange::SetIf(id, was, position));
             }
         }
@@ -214,13 +213,13 @@ impl TopicRead<'_> {
     }
 
     fn answer(&self, scan: Scan, mut notes: Vec<Note>) -> Answer {
-        let mut next: Vec<Offset> = match &self.read.start {
-            Some(ReadStart::AfterEach(positions)) => positions.iter().map(|position| offset(*position)).collect(),
+        let mut next = match &self.read.start {
+            Some(ReadStart::AfterEach(positions)) => positions.clone(),
             _ => Vec::new(),
         };
-        next.resize(self.topic.partitions.len(), 0);
+        next.resize(self.topic.partitions.len(), MessagePosition(0));
         for part in &scan.partitions {
-            next[part.partition as usize] = scan.next(part);
+            next[part.partition as usize] = MessagePosition::before(scan.next(part));
         }
         if scan.is_unfinished {
             notes.push(Note::Unfinished { newest: scan.newest });

@@ -51,7 +51,10 @@ pub(super) async fn readers_of(
     let mut namespace_of = BTreeMap::new();
     for (namespace, reader, partition, position) in own.chain(in_others) {
         if *namespace_of.entry(reader.clone()).or_insert(namespace) == namespace {
-            readers.entry(reader).or_default().insert(partition, position.offset);
+            readers
+                .entry(reader)
+                .or_default()
+                .insert(partition, Offset(position.offset));
         }
     }
     Ok(Some(readers))

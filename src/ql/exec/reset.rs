@@ -8,7 +8,8 @@ use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::now_ms;
 use super::rights::Rights;
-use super::start::{offset, offsets_since, partitions};
+use super::start::{offsets_since, partitions};
+use crate::MessagePosition;
 use auth::{AccessTarget, Action};
 use broker::{Account, Broker, OffsetQuery, PartitionQuery, Position, PositionChange};
 use cluster::catalog::Topic;
@@ -49,10 +50,10 @@ async fn reset_once(
     let partitions = partitions(topic, reset.partition)?;
     wait_for_leaders(broker, topic, partitions.clone()).await?;
     let targets = match reset.to {
-        ResetTarget::Earliest => vec![0; partitions.len()],
+        ResetTarget::Earliest => vec![Offset(0); partitions.len()],
         ResetTarget::Latest => vec![Offset::MAX; partitions.len()],
         ResetTarget::Time(time) => offsets_since(broker, topic, partitions.clone(), time).await?,
-        ResetTarget::Position(position) if partitions.len() == 1 => vec![offset(position)],
+        ResetTarget::Position(position) if partitions.len() == 1 => vec![position.next_offset()],
         ResetTarget::Position(_) => {
             let (name, count) = (&topic.name, partitions.len());
             let message =
@@ -84,11 +85,11 @@ async fn reset_once(
             ("from", from.map(|at| at.offset).into()),
             ("lag", marks.unread(Some(to)).into()),
             ("partition", index.into()),
-            ("to", to.into()),
+            ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
         let position = Position {
-            offset: to,
+            offset: to.0,
             leader_epoch: -1,
             metadata: String::new(),
             commit_ms,

@@ -162,7 +162,7 @@ impl Scan {
             let (first, end) = (marks.log_start, marks.high_watermark);
             let edge = found.map_or(i64::MIN, |(_, append_ms, _)| self.ranked(append_ms));
             let part = &mut self.partitions[place];
-            part.removed = first.saturating_sub(part.start).max(0).unsigned_abs();
+            part.removed = (first - part.start).max(0).unsigned_abs();
             (part.end, part.edge) = (end, edge);
             let start = part.start.max(first).min(end);
             if newest {
@@ -178,7 +178,7 @@ impl Scan {
     /// Whether the partition's next message may belong to the answer.
     fn may_rank(&self, part: &PartitionScan) -> bool {
         let next = if self.newest { part.at - 1 } else { part.at };
-        let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next)];
+        let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next.0)];
         !part.is_done && self.admits(rank)
     }
 
@@ -198,7 +198,7 @@ impl Scan {
         let newest = self.newest;
         let part = &mut self.partitions[place];
         if !newest && run.from > part.at {
-            part.removed += run.from.abs_diff(part.at);
+            part.removed += (run.from - part.at).unsigned_abs();
             part.at = run.from;
         }
         let begun = part.at;
@@ -262,7 +262,7 @@ impl Scan {
             if !wanted.contains(&record.offset) {
                 continue;
             }
-            let rank = [edge, self.ranked(partition.into()), self.ranked(record.offset)];
+            let rank = [edge, self.ranked(partition.into()), self.ranked(record.offset.0)];
             if !self.admits(rank) {
                 if self.newest {
                     continue;

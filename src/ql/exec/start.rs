@@ -21,11 +21,6 @@ pub(super) fn partitions(topic: &Topic, partition: Option<u32>) -> Result<Range<
     }
 }
 
-/// The offset after a position.
-pub(super) fn offset(position: u64) -> Offset {
-    Offset::try_from(position).unwrap_or(Offset::MAX)
-}
-
 /// The first offset to read in each of these partitions. It may lie outside of what is stored.
 pub(super) async fn start_offsets(
     broker: &Broker,
@@ -35,7 +30,7 @@ pub(super) async fn start_offsets(
 ) -> Result<Vec<Offset>, ErrorKind> {
     let (name, count) = (&topic.name, topic.partitions.len());
     match start {
-        ReadStart::After(position) if partitions.len() == 1 => Ok(vec![offset(*position)]),
+        ReadStart::After(position) if partitions.len() == 1 => Ok(vec![position.next_offset()]),
         ReadStart::After(_) => Err(ErrorKind::InvalidPosition(format!(
             "{name} has {count} partitions, each with positions of its own; name one with PARTITION, or give a position \
                  for each: AFTER [..]"
@@ -45,8 +40,8 @@ pub(super) async fn start_offsets(
             positions.len()
         ))),
         ReadStart::AfterEach(positions) => {
-            let position = |index: u32| positions.get(index as usize).copied().unwrap_or(0);
-            Ok(partitions.map(|index| offset(position(index))).collect())
+            let position = |index: u32| positions.get(index as usize).copied().unwrap_or_default();
+            Ok(partitions.map(|index| position(index).next_offset()).collect())
         }
         ReadStart::Since(time) => offsets_since(broker, topic, partitions, *time).await,
     }

@@ -227,7 +227,10 @@ impl Store {
 /// The keys of the messages in the answer to a single READ, and the positions for the next one.
 fn keys(answer: Result<Vec<Outcome>, Error>) -> (Vec<String>, Vec<i64>) {
     match answer.unwrap().pop() {
-        Some(Outcome::Records { records, next, .. }) => (records.into_iter().map(|record| record.key).collect(), next),
+        Some(Outcome::Records { records, next, .. }) => (
+            records.into_iter().map(|record| record.key).collect(),
+            next.iter().map(|at| at.0 as i64).collect(),
+        ),
         other => panic!("{other:?}"),
     }
 }

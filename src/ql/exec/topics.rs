@@ -7,6 +7,7 @@ use super::leader_retry::wait_for_leaders;
 use super::members::member_name;
 use super::readers::{readers_of, visible_namespaces};
 use super::rights::Rights;
+use crate::MessagePosition;
 use auth::{AccessTarget, Action};
 use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Topic};
@@ -70,7 +71,7 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
             };
             messages += marks.high_watermark - marks.log_start;
             bytes += marks.size;
-            written = written.map(|written| written + marks.high_watermark);
+            written = written.map(|written| written + marks.high_watermark.0);
         }
         let copies = replicas.iter().map(|range| range.all.len() as u64).max();
         Value::object([
@@ -120,14 +121,20 @@ pub(super) async fn info_topic(
             Value::object(readers.iter().map(|(reader, positions)| {
                 let position = positions.get(&index).copied();
                 let lag = marks.unread(position).into();
-                (reader, Value::object([("lag", lag), ("position", position.into())]))
+                (
+                    reader,
+                    Value::object([("lag", lag), ("position", position.map(MessagePosition::before).into())]),
+                )
             }))
         });
         let mut fields: Vec<(&str, Value)> = vec![
             ("bytes", marks.map(|marks| marks.size).into()),
             ("consumers", consumers.into()),
-            ("first", marks.map(|marks| marks.log_start + 1).into()),
-            ("last", marks.map(|marks| marks.high_watermark).into()),
+            ("first", marks.map(|marks| MessagePosition::of(marks.log_start)).into()),
+            (
+                "last",
+                marks.map(|marks| MessagePosition::before(marks.high_watermark)).into(),
+            ),
             ("partition", index.into()),
         ];
         if cluster {

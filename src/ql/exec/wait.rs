@@ -60,7 +60,7 @@ impl ScriptRun<'_> {
             if left.is_zero() || read.most() == Some(0) || engine.stopping.is_cancelled() {
                 return Ok(outcome);
             }
-            let remote = indexes.map(|index| (topic.clone(), index, next[index as usize]));
+            let remote = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
             tokio::select! {
                 () = subscription.changed() => {}
                 () = broker.remote.wait_for_records(remote.collect(), left) => {}
@@ -77,8 +77,7 @@ impl ScriptRun<'_> {
             }
             (read.limit, read.last) = (read.most(), None);
             // A reader continues at its own position. AFTER has set that already.
-            let positions = next.iter().map(|offset| offset.unsigned_abs()).collect();
-            read.start = read.consumer.is_none().then_some(ReadStart::AfterEach(positions));
+            read.start = read.consumer.is_none().then_some(ReadStart::AfterEach(next));
         }
     }
 }

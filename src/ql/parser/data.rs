@@ -6,6 +6,7 @@ use super::super::value::{Object, Value};
 use super::budget::{OBJECT, ScriptSize};
 use super::literal::{ANY, whole_number, wrong};
 use super::{MAX_WAIT, Parser};
+use crate::MessagePosition;
 use std::time::Duration;
 
 impl Parser<'_> {
@@ -129,10 +130,12 @@ impl Parser<'_> {
     fn after(&mut self) -> Result<ReadStart, Error> {
         match self.spanned()? {
             (Value::Array(items), span) => {
-                let positions = items.into_iter().map(|item| whole_number(&(item, span), 0, ANY));
+                let positions = items
+                    .into_iter()
+                    .map(|item| whole_number(&(item, span), 0, ANY).map(MessagePosition));
                 positions.collect::<Result<_, _>>().map(ReadStart::AfterEach)
             }
-            found => whole_number(&found, 0, ANY).map(ReadStart::After),
+            found => whole_number(&found, 0, ANY).map(MessagePosition).map(ReadStart::After),
         }
     }
 
@@ -184,7 +187,7 @@ impl Parser<'_> {
             "EARLIEST" => ResetTarget::Earliest,
             "LATEST" => ResetTarget::Latest,
             "TIME" => ResetTarget::Time(self.point_in_time()?),
-            _ => ResetTarget::Position(self.count(0, ANY)?),
+            _ => ResetTarget::Position(MessagePosition(self.count(0, ANY)?)),
         };
         Ok(Statement::Reset(ResetGroup {
             group,

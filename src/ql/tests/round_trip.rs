@@ -4,6 +4,7 @@ use super::super::ast::*;
 use super::super::json::Document;
 use super::super::value::Object;
 use super::super::*;
+use crate::MessagePosition;
 use cluster::catalog::{
     Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, Privileges, ReplicaChange,
     ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
@@ -187,8 +188,8 @@ fn produce() -> impl Strategy<Value = Statement> {
 
 fn read() -> impl Strategy<Value = Statement> {
     let start = prop_oneof![
-        count().prop_map(ReadStart::After),
-        vec(count(), 0..4).prop_map(ReadStart::AfterEach),
+        count().prop_map(MessagePosition).prop_map(ReadStart::After),
+        vec(count().prop_map(MessagePosition), 0..4).prop_map(ReadStart::AfterEach),
         point_in_time().prop_map(ReadStart::Since),
     ];
     let filter =
@@ -217,7 +218,7 @@ fn reset() -> impl Strategy<Value = Statement> {
         Just(ResetTarget::Earliest),
         Just(ResetTarget::Latest),
         point_in_time().prop_map(ResetTarget::Time),
-        count().prop_map(ResetTarget::Position),
+        count().prop_map(MessagePosition).prop_map(ResetTarget::Position),
     ];
     (text(), topic(), partition(), to, any::<bool>()).prop_map(|(group, topic, partition, to, preview)| {
         Statement::Reset(ResetGroup {

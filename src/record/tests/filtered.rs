@@ -16,7 +16,7 @@ fn records_that_stay_are_unchanged_in_every_codec() {
         let batch = compressed(&three(BatchBuilder::new().producer(7, 1, 5)), codec, SnappyForm::Raw);
         assert_eq!(filter_batch(&batch, 99, |_| false).unwrap(), None);
         for offset in 0..3 {
-            let kept = filter_batch(&batch, 99, |record| record.offset == offset)
+            let kept = filter_batch(&batch, 99, |record| record.offset == Offset(offset))
                 .unwrap()
                 .unwrap();
             assert_eq!(records(&kept), [records(&batch).remove(offset as usize)]);
@@ -43,7 +43,9 @@ fn no_timestamp_keeps_a_record_from_being_removed() {
         };
         (0..2).for_each(|_| builder.push(tombstone).unwrap());
         let batch = builder.build().unwrap();
-        let kept = filter_batch(&batch, 99, |record| record.offset == 1).unwrap().unwrap();
+        let kept = filter_batch(&batch, 99, |record| record.offset == Offset(1))
+            .unwrap()
+            .unwrap();
         assert_eq!(records(&kept), records(&batch)[1..]);
     }
 }

@@ -271,7 +271,13 @@ fn an_offset_delta_beyond_the_batch_is_reported_with_the_expected_one() {
     assert_eq!(refused(&batch, INVALID), expected);
     let mut reader = RecordReader::new(&batch, 0).unwrap();
     assert!(reader.next().is_ok());
-    assert_eq!(reader.next(), Err(BatchDecodeError::Record { offset: 1, fault }));
+    assert_eq!(
+        reader.next(),
+        Err(BatchDecodeError::Record {
+            offset: Offset(1),
+            fault
+        })
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(super) fn read_all(batch: &[u8]) -> Vec<Owned> {
             .headers
             .map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)));
         out.push((
-            record.offset,
+            record.offset.0,
             record.timestamp,
             record.key.map(<[u8]>::to_vec),
             record.value.map(<[u8]>::to_vec),
@@ -44,7 +44,7 @@ fn a_new_offset_and_epoch_need_no_new_crc() {
     let header = BatchHeader::parse(&whole).unwrap();
     assert_eq!(
         (header.base_offset, header.leader_epoch, header.batch_len()),
-        (1 << 40, 9, batch.len() as i64)
+        (Offset(1 << 40), 9, batch.len() as i64)
     );
     assert_eq!(batch_crc(&whole), header.crc);
 }
@@ -123,18 +123,27 @@ fn first_record_at_or_after_a_time() {
     }
     let batch = stamped(&builder.build().unwrap(), 50);
     let found: Vec<_> = (1..=9)
-        .map(|time| find_by_timestamp(&batch, 0, time, 0).unwrap())
+        .map(|time| find_by_timestamp(&batch, Offset(0), time, 0).unwrap())
         .collect();
-    let (two, six, eight) = (Some((50, 2)), Some((51, 6)), Some((53, 8)));
+    let (two, six, eight) = (Some((Offset(50), 2)), Some((Offset(51), 6)), Some((Offset(53), 8)));
     assert_eq!(found, [two, two, six, six, six, six, eight, eight, None]);
-    assert_eq!(find_by_timestamp(&batch, 52, 2, 0).unwrap(), Some((52, 4)));
+    assert_eq!(
+        find_by_timestamp(&batch, Offset(52), 2, 0).unwrap(),
+        Some((Offset(52), 4))
+    );
     let appended = restamp_time(&batch.into(), TimestampType::LogAppendTime, 7)
         .unwrap()
         .to_bytes();
-    assert_eq!(find_by_timestamp(&appended, 0, 7, 0).unwrap(), Some((50, 7)));
-    assert_eq!(find_by_timestamp(&appended, 52, 7, 0).unwrap(), Some((52, 7)));
-    assert_eq!(find_by_timestamp(&appended, 55, 7, 0).unwrap(), None);
-    assert_eq!(find_by_timestamp(&appended, 0, 8, 0).unwrap(), None);
+    assert_eq!(
+        find_by_timestamp(&appended, Offset(0), 7, 0).unwrap(),
+        Some((Offset(50), 7))
+    );
+    assert_eq!(
+        find_by_timestamp(&appended, Offset(52), 7, 0).unwrap(),
+        Some((Offset(52), 7))
+    );
+    assert_eq!(find_by_timestamp(&appended, Offset(55), 7, 0).unwrap(), None);
+    assert_eq!(find_by_timestamp(&appended, Offset(0), 8, 0).unwrap(), None);
 }
 
 #[test]

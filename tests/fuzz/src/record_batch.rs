@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
+use record::Offset;
 use record::{
     BatchHeader, BatchLimits, Compression, HEADER_LEN, RecordBatchError, RecordReader, TimestampType, batch_crc,
     find_by_timestamp, restamp_time, validate,
@@ -46,7 +47,7 @@ fn judge(sent: &[u8]) -> Result<i64, RecordBatchError> {
     let batch = Bytes::copy_from_slice(&sent[..validated.len]);
     let header = validated.header;
     assert_eq!(read(&batch, CAP), Some(header.record_count));
-    let found = find_by_timestamp(&batch, 0, header.max_timestamp, CAP).expect("readable");
+    let found = find_by_timestamp(&batch, Offset(0), header.max_timestamp, CAP).expect("readable");
     if validated.max_timestamp == header.max_timestamp {
         assert!(found.is_some_and(|(_, timestamp)| timestamp == header.max_timestamp));
     }

@@ -13,7 +13,9 @@ pub fn batches(bootstrap: &str, topic: &str, partition: i32) -> Vec<BatchHeader>
     let mut stream = TcpStream::connect(bootstrap).expect("a connection");
     let mut headers: Vec<BatchHeader> = Vec::new();
     loop {
-        let next = headers.last().map_or(0, |last| last.base_offset + last.offset_count());
+        let next = headers
+            .last()
+            .map_or(0, |last| (last.base_offset + last.offset_count()).0);
         let (records, high_watermark) = fetch(&mut stream, topic, partition, next);
         let mut rest = &records[..];
         while let Ok(header) = BatchHeader::parse(rest) {
@@ -23,7 +25,9 @@ pub fn batches(bootstrap: &str, topic: &str, partition: i32) -> Vec<BatchHeader>
             headers.push(header);
             rest = after;
         }
-        let end = headers.last().map_or(0, |last| last.base_offset + last.offset_count());
+        let end = headers
+            .last()
+            .map_or(0, |last| (last.base_offset + last.offset_count()).0);
         if end >= high_watermark {
             return headers;
         }

@@ -237,7 +237,7 @@ fn batches_of(port: u16) -> String {
                 break;
             }
             while let Ok(header) = BatchHeader::parse(records) {
-                next = header.base_offset + i64::from(header.last_offset_delta) + 1;
+                next = (header.base_offset + i64::from(header.last_offset_delta) + 1).0;
                 let _ = writeln!(
                     out,
                     "{partition} {} +{} producer {} epoch {} sequence {}",

@@ -181,10 +181,8 @@ pub fn batches(mut records: &[u8]) -> Vec<(i64, i64)> {
         let header = record::BatchHeader::parse(records).expect("a whole header");
         let len = header.batch_len() as usize;
         assert_eq!(batch_crc(&records[..len]), header.crc);
-        out.push((
-            header.base_offset,
-            header.base_offset + i64::from(header.last_offset_delta),
-        ));
+        let base = header.base_offset.0;
+        out.push((base, base + i64::from(header.last_offset_delta)));
         records = &records[len..];
     }
     out

@@ -286,7 +286,10 @@ fn ends(world: &World, topic: &Topic, index: u32) -> BTreeMap<u128, (i64, i64)> 
     nodes
         .map(|node| {
             let log = node.logs.get(partition);
-            (node.id.0, log.map_or((0, 0), |log| (log.log_start(), log.log_end())))
+            (
+                node.id.0,
+                log.map_or((0, 0), |log| (log.log_start().0, log.log_end().0)),
+            )
         })
         .collect()
 }
@@ -349,7 +352,7 @@ fn compare(world: &World, topic: &Topic) {
                     break;
                 }
                 let base = slice.next;
-                world.history.report(|i| i.replicas.hold(index, base, sum, node.id.0));
+                world.history.report(|i| i.replicas.hold(index, base.0, sum, node.id.0));
                 offset = slice.next;
             }
         }

@@ -2,6 +2,7 @@
 
 use super::*;
 use futures::FutureExt;
+use partition_log::Offset;
 use record::{TimestampType, restamp_time};
 
 #[test]
@@ -20,7 +21,7 @@ fn only_offset_and_epoch_of_a_batch_are_changed() {
         .iter()
         .map(|h| (h.base_offset, h.leader_epoch))
         .collect();
-    assert_eq!(headers, [(0, 4), (3, 4), (4, 5)]);
+    assert_eq!(headers, [(Offset(0), 4), (Offset(3), 4), (Offset(4), 5)]);
     assert_eq!(node.content(a)[16..sent.len()], sent[16..]);
     assert_eq!(node.metrics.appended_records.get(), 7);
     assert_eq!(node.metrics.appended_batches.get(), 4);
@@ -31,7 +32,10 @@ fn only_the_leader_of_the_term_counts_an_append() {
     let mut node = node();
     let id = partition(1, 0);
     node.append(2, vec![(id, batch(None, 3))]);
-    let of_another = EntryPosition { index: 2, term: 3 };
+    let of_another = EntryPosition {
+        index: LogIndex(2),
+        term: 3,
+    };
     let command = append(5, vec![(id, batch(None, 1))]);
     node.machine.apply(of_another, command).unwrap();
     assert_eq!(node.metrics.appended_records.get(), 3);
@@ -82,7 +86,7 @@ fn a_repeat_is_answered_and_not_stored() {
     );
     let stale = node.append(1, vec![(id, batch(Some((9, 0, 4)), 1))])[0];
     assert_eq!(stale, BatchVerdict::Fenced { current: 1, got: 0 });
-    assert_eq!(node.logs.partition(id).log_end(), 5);
+    assert_eq!(node.logs.partition(id).log_end(), Offset(5));
     assert_eq!(node.metrics.duplicate_batches.get(), 2);
 }
 
@@ -111,7 +115,7 @@ fn invalid_batches_are_refused() {
     for head in [&b""[..], &[1], &[1, 1, 0, 0]] {
         assert_eq!(node.apply(1, 1, Payload::head(head)), RangeAnswer::default().encode());
     }
-    assert_eq!(node.logs.partition(id).log_end(), 3);
+    assert_eq!(node.logs.partition(id).log_end(), Offset(3));
 }
 
 #[test]
@@ -132,14 +136,20 @@ fn subscribers_are_woken_once_per_applied_run() {
     let mut idle = node.wakeups.subscribe(&[other]);
     node.machine
         .apply(
-            EntryPosition { index: 1, term: 1 },
+            EntryPosition {
+                index: LogIndex(1),
+                term: 1,
+            },
             append(5, vec![(id, batch(None, 1))]),
         )
         .unwrap();
     assert!(waiting.changed().now_or_never().is_none(), "not before the run ends");
     node.machine
         .apply(
-            EntryPosition { index: 2, term: 1 },
+            EntryPosition {
+                index: LogIndex(2),
+                term: 1,
+            },
             append(5, vec![(id, batch(None, 1))]),
         )
         .unwrap();

@@ -3,6 +3,7 @@
 use super::*;
 use crate::GroupMetadata;
 use cluster::meta::Change;
+use partition_log::Offset;
 
 #[test]
 fn a_checkpoint_waits_while_the_disk_is_full_unless_the_node_stops() {
@@ -103,7 +104,7 @@ fn a_checkpoint_writes_only_the_producer_tables_that_changed() {
         .write(vec![Change::delete("producers", written[0].0.clone())])
         .unwrap();
     node.append(1, vec![(id, batch(None, 1))]);
-    node.run(&RangeCommand::TrimLogStart(vec![(id, 1)]));
+    node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(1))]));
     node.checkpoint(b"2").unwrap();
     assert!(rows(&node).is_empty(), "not written again");
     node.append(1, vec![(id, batch(Some((9, 0, 3)), 1))]);
@@ -131,7 +132,7 @@ fn an_interrupted_transfer_goes_on_where_it_was() {
     let mut copy = copy.crash();
     assert_eq!(copy.machine.recovered().unwrap(), b"first");
     let fetched = copy.logs.partition(id).log_end();
-    assert!((2..100).contains(&fetched), "{fetched}");
+    assert!((2..100).contains(&fetched.0), "{fetched}");
 
     // Another leader sends the entries instead of a snapshot. What the log has already is not appended again.
     for (offset, batches) in (0..).zip(&appends).skip(1) {

@@ -1,9 +1,14 @@
 //! Deletion of records and topics.
 
 use super::*;
+use partition_log::Offset;
 
 fn trimmed(answer: &[u8]) -> Vec<Option<i64>> {
-    RangeAnswer::decode(answer).log_starts
+    RangeAnswer::decode(answer)
+        .log_starts
+        .into_iter()
+        .map(|start| start.map(|start| start.0))
+        .collect()
 }
 
 #[test]
@@ -11,7 +16,10 @@ fn a_producer_survives_the_deletion_of_its_records() {
     let mut node = node();
     let id = partition(1, 0);
     node.append(1, vec![(id, batch(Some((9, 0, 0)), 3))]);
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, 3), (partition(1, 5), 0)]));
+    let answer = node.run(&RangeCommand::TrimLogStart(vec![
+        (id, Offset(3)),
+        (partition(1, 5), Offset(0)),
+    ]));
     assert_eq!(trimmed(&answer), [Some(3), Some(0)]);
     let late = node.append(1, vec![(id, batch(Some((9, 0, 8)), 1))])[0];
     assert_eq!(late, BatchVerdict::OutOfOrder { expected: 3, got: 8 });
@@ -27,9 +35,9 @@ fn a_trim_goes_no_further_than_the_log_end() {
     let mut node = node();
     let id = partition(1, 0);
     node.append(1, vec![(id, batch(None, 3))]);
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, 100)]));
+    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(100))]));
     assert_eq!(trimmed(&answer), [Some(3)]);
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, 1)]));
+    let answer = node.run(&RangeCommand::TrimLogStart(vec![(id, Offset(1))]));
     assert_eq!(trimmed(&answer), [Some(3)], "never back");
 }
 
@@ -50,14 +58,14 @@ fn a_dropped_topic_refuses_appends_for_ever() {
     );
     assert_eq!(late[..2], [BatchVerdict::Gone, BatchVerdict::Gone]);
     assert_eq!(stored(late[2]), (3, false));
-    let answer = node.run(&RangeCommand::TrimLogStart(vec![(gone, 1)]));
+    let answer = node.run(&RangeCommand::TrimLogStart(vec![(gone, Offset(1))]));
     assert_eq!(trimmed(&answer), [None]);
     node.checkpoint(b"two").unwrap();
     assert!(node.logs.get(gone).is_none(), "its files are given up");
     let mut node = node.crash();
     assert!(node.logs.get(gone).is_none());
     assert_eq!(node.append(1, vec![(gone, batch(None, 1))]), [BatchVerdict::Gone]);
-    assert_eq!(node.logs.partition(kept).log_end(), 4);
+    assert_eq!(node.logs.partition(kept).log_end(), Offset(4));
     assert_eq!(
         node.machine.view().topics.lock().iter().copied().collect::<Vec<_>>(),
         [TopicId(2)]

@@ -1,6 +1,7 @@
 //! A restart from any checkpoint replays the same entries to the same state.
 
 use super::*;
+use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -64,7 +65,7 @@ fn comparable(answer: &[u8]) -> String {
     } = RangeAnswer::decode(answer);
     for verdict in &mut verdicts {
         if let BatchVerdict::Stored { log_start, .. } = verdict {
-            *log_start = 0;
+            *log_start = Offset(0);
         }
     }
     format!("{verdicts:?} {positions:?}")
@@ -128,7 +129,7 @@ impl Pair {
                 }
             }
             Step::Trim(topic, index, to) => {
-                let command = RangeCommand::TrimLogStart(vec![(partition(topic, index), to)]);
+                let command = RangeCommand::TrimLogStart(vec![(partition(topic, index), Offset(to))]);
                 self.apply(Payload::head(command.encode()));
             }
             Step::Set(topic, index, to) => {
@@ -208,8 +209,9 @@ impl Pair {
             let held = |n: &Node| n.machine.view().topics.lock().contains(&id.topic);
             assert_eq!(held(node), held(&self.steady));
             if held(node) {
-                let bounds =
-                    |log: &Option<Arc<partition_log::PartitionLog>>| log.as_ref().map_or((0, 0), |l| l.bounds());
+                let bounds = |log: &Option<Arc<partition_log::PartitionLog>>| {
+                    log.as_ref().map(|l| l.bounds()).unwrap_or_default()
+                };
                 assert_eq!(bounds(&ours), bounds(&theirs), "{id}");
                 assert_eq!(node.content(id), self.steady.content(id), "{id}");
             }

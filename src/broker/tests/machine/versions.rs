@@ -14,9 +14,13 @@ const NEW_KIND: &[u8] = &[8, 2, 122, 0];
 fn a_command_of_a_newer_version_is_an_error() {
     let mut node = node();
     for head in [&[8, 2, 18, 0][..], &[8, 2, 40, 1], NEW_KIND] {
-        let newer = node
-            .machine
-            .apply(EntryPosition { index: 1, term: 1 }, Payload::head(head));
+        let newer = node.machine.apply(
+            EntryPosition {
+                index: LogIndex(1),
+                term: 1,
+            },
+            Payload::head(head),
+        );
         assert!(newer.unwrap_err().to_string().contains("upgrade this node"));
     }
 }

@@ -366,6 +366,7 @@ mod tests {
     use super::*;
     use broker::PartitionOffsets;
     use cluster::ids::TopicId;
+    use partition_log::Offset;
     use partition_log::Slice;
 
     /// The leader of one partition, of which 1,000 bytes are requested.
@@ -375,7 +376,7 @@ mod tests {
             index: 0,
         };
         let from = FetchFrom {
-            offset: 0,
+            offset: Offset(0),
             max_bytes: 1000,
             leader_epoch: -1,
             last_fetched_epoch: -1,
@@ -390,9 +391,9 @@ mod tests {
     fn pass(bytes: usize) -> LeaderMessage {
         let fetched = Fetched {
             marks: PartitionOffsets {
-                log_start: 0,
-                high_watermark: 0,
-                log_end: 0,
+                log_start: Offset(0),
+                high_watermark: Offset(0),
+                log_end: Offset(0),
                 leader_epoch: 1,
                 size: 0,
             },

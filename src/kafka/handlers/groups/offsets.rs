@@ -16,6 +16,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
                 Ok(partition) => {
                     commits.push(PartitionCommit {
                         partition,
-                        offset: p.committed_offset,
+                        offset: Offset(p.committed_offset),
                         leader_epoch: p.committed_leader_epoch,
                         metadata: metadata.to_owned(),
                         has_short_name,

@@ -5,6 +5,7 @@ use broker::testing::store::{batch_at, to};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use partition_log::Offset;
 
 /// Requests the end of an epoch. `current` is the client's current epoch, -1 if it sends none.
 fn ask(topic: &str, epoch: i32, current: i32) -> OffsetForLeaderEpochRequest {
@@ -48,7 +49,7 @@ async fn every_member_reports_the_ends_of_earlier_epochs() {
         if records > 0 {
             let batch = to(topic, 0, batch_at(&vec![1; records]));
             let appended = broker.appender.append(vec![batch]).await.await.remove(0).unwrap();
-            assert_eq!(appended.base_offset, log_end);
+            assert_eq!(appended.base_offset, Offset(log_end));
             written.push((current, log_end));
             log_end += records as i64;
         }

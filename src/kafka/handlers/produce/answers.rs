@@ -73,7 +73,7 @@ pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &
     if error.is_of_partition()
         && let Ok(marks) = call.broker().local.marks(&target.topic, target.partition.index)
     {
-        answer.log_start_offset = marks.log_start;
+        answer.log_start_offset = marks.log_start.0;
     }
     answer.error_message = error.message.map(StrBytes::from_string);
     let indexes = match error.invalid {
@@ -104,9 +104,9 @@ pub(super) fn fill(
         match answers.next() {
             Some(Ok(appended)) => {
                 let answer = target.answer(response);
-                answer.base_offset = appended.base_offset;
+                answer.base_offset = appended.base_offset.0;
                 answer.log_append_time_ms = appended.log_append_time;
-                answer.log_start_offset = appended.log_start;
+                answer.log_start_offset = appended.log_start.0;
                 sequenced.into_iter().for_each(|batch| known.stored(batch));
             }
             Some(Err(error)) => {

@@ -3,6 +3,7 @@
 use super::Store;
 use crate::exec::leader_retry::wait_for_leaders;
 use cluster::catalog::{CatalogCommand, CleanupPolicy, TopicChange};
+use partition_log::Offset;
 use record::RecordReader;
 
 async fn assert_refused(store: &Store, script: &str, reason: &str) {
@@ -117,7 +118,7 @@ async fn a_tombstone_gets_the_key_and_the_partition_of_its_message() {
         let run = store
             .broker
             .queries
-            .read_batches(&store.topic("orders"), index, 0, 1 << 20)
+            .read_batches(&store.topic("orders"), index, Offset(0), 1 << 20)
             .await;
         for (_, batch) in run.unwrap().batches {
             let mut records = RecordReader::new(&batch, 1 << 20).unwrap();

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{ErrorKind, Value};
+use partition_log::Offset;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,7 +73,7 @@ async fn messages_whose_append_time_was_lost_show_their_own_time() {
     // From then on, the messages are not in the write-ahead log.
     let saved = |store: &Store| {
         let logs = log_checkpoints(&store.meta).unwrap();
-        logs.iter().filter(|(_, log)| log.log_end == 2).count()
+        logs.iter().filter(|(_, log)| log.log_end == Offset(2)).count()
     };
     while saved(&store) < 2 {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -98,7 +99,7 @@ async fn a_kafka_consumer_gets_plain_json_without_a_key() {
     let store = Store::with_topic().await;
     store.text("CREATE orders = { customer: 'c-42', total: 19.99 };").await;
     let topic = store.topic("orders");
-    let (_, slice) = store.broker.local.read(&topic, 0, 0, 1 << 20).unwrap();
+    let (_, slice) = store.broker.local.read(&topic, 0, Offset(0), 1 << 20).unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut reader = record::RecordReader::new(&stored, 1 << 20).unwrap();
     assert_eq!(reader.header().timestamp_type(), record::TimestampType::LogAppendTime);
@@ -306,7 +307,11 @@ async fn an_insert_is_split_into_batches_within_the_limit() {
         assert!(line.starts_with(&expected), "{}", &line[..100]);
     }
     assert_eq!(created.lines().count(), 10);
-    let (_, slice) = store.broker.local.read(&store.topic("plain"), 0, 0, 1 << 20).unwrap();
+    let (_, slice) = store
+        .broker
+        .local
+        .read(&store.topic("plain"), 0, Offset(0), 1 << 20)
+        .unwrap();
     let stored = broker::testing::store::content(&slice);
     let mut counts = Vec::new();
     let mut rest = &stored[..];
@@ -342,7 +347,7 @@ async fn an_insert_waits_for_a_partition_without_a_leader() {
     store.host.stop(stopped).await.unwrap();
     let held = |index: u32| {
         let marks = store.broker.local.marks(&topic, index);
-        marks.is_ok_and(|marks| marks.high_watermark > 0)
+        marks.is_ok_and(|marks| marks.high_watermark > Offset(0))
     };
     let rows: Vec<String> = (0..20).map(|n| format!("('c-{n}')")).collect();
     let insert = format!("INSERT INTO orders (customer) VALUES {}", rows.join(", "));

@@ -3,6 +3,7 @@
 use super::*;
 use crate::ErrorKind;
 use consumer_groups::{AssignmentProtocol, GroupAddress, JoinRequest, MemberClaim, PartitionCommit, SyncRequest};
+use partition_log::Offset;
 
 /// Partitions 0 and 2 of `shop.orders.orders`, as encoded by a consumer group's leader.
 const SHARE: &[u8] = b"\0\x01\0\0\0\x01\0\x12shop.orders.orders\0\0\0\x02\0\0\0\0\0\0\0\x02\xff\xff\xff\xff";
@@ -64,7 +65,7 @@ async fn info_shows_a_groups_members_and_positions() {
         metadata: String::new(),
         has_short_name: false,
     };
-    let commits = vec![commit(0, 0), commit(2, 1)];
+    let commits = vec![commit(0, Offset(0)), commit(2, Offset(1))];
     groups.commit(&address, &claim, commits).await.unwrap();
 
     let topics = "topics: [{ database: 'orders', each: [{ lag: 0, partition: 0, position: 0 }, { behind_since: T, lag: 1, partition: 1 }, { behind_since: T, lag: 2, partition: 2, position: 1 }], name: 'orders', namespace: 'shop' }]";
@@ -179,7 +180,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
             topic: topic.id,
             index: 2,
         },
-        offset: 1,
+        offset: Offset(1),
         leader_epoch: 1,
         metadata: String::new(),
         has_short_name: false,

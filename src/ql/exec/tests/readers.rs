@@ -3,6 +3,7 @@
 use super::*;
 use crate::exec::Note;
 use broker::{Position, PositionChange};
+use partition_log::Offset;
 use std::collections::BTreeSet;
 
 async fn info(store: &Store, topic: &str) -> String {
@@ -250,7 +251,12 @@ async fn removed_messages_are_reported_once() {
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4), (5)").await;
     store.text("READ FROM plain FOR CONSUMER 'c' LIMIT 1").await;
     let topic = store.topic("plain");
-    store.broker.deleter.delete_records(&topic, 0, Some(3)).await.unwrap();
+    store
+        .broker
+        .deleter
+        .delete_records(&topic, 0, Some(Offset(3)))
+        .await
+        .unwrap();
     let lapsed = Note::Lapsed {
         consumer: "c".to_owned(),
         partition: 0,
@@ -331,7 +337,12 @@ async fn lag_counts_what_can_still_be_read_in_every_partition() {
     store
         .text("READ FROM orders PARTITION 0 LIMIT 1 FOR CONSUMER 'c'")
         .await;
-    store.broker.deleter.delete_records(&topic, 0, Some(3)).await.unwrap();
+    store
+        .broker
+        .deleter
+        .delete_records(&topic, 0, Some(Offset(3)))
+        .await
+        .unwrap();
     let reported = info(&store, "orders").await;
     assert!(
         reported.contains("c: { lag: 2, position: 1 }"),

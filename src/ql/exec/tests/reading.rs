@@ -141,6 +141,7 @@ async fn an_unfinished_search_tells_where_to_continue() {
             break record.key.clone();
         }
         assert_eq!(notes, [Note::Unfinished { newest: false }]);
+        let then: Vec<u64> = then.iter().map(|position| position.0).collect();
         assert_ne!(then, next);
         next = then;
     };

@@ -5,6 +5,7 @@ use super::*;
 use crate::ErrorKind;
 use broker::{Position, PositionChange};
 use consumer_groups::GroupAddress;
+use partition_log::Offset;
 
 /// Sets the positions of the group `billing` in `orders`.
 async fn commit(store: &Store, positions: &[(u32, i64)]) {
@@ -68,7 +69,12 @@ async fn a_group_is_reset_to_each_kind_of_position() {
     }
     // Consumers can't begin with a message that is deleted.
     let topic = store.topic("orders");
-    store.broker.deleter.delete_records(&topic, 0, Some(3)).await.unwrap();
+    store
+        .broker
+        .deleter
+        .delete_records(&topic, 0, Some(Offset(3)))
+        .await
+        .unwrap();
     let kept = store
         .text("RESET GROUP 'billing' ON orders PARTITION 0 TO EARLIEST")
         .await;

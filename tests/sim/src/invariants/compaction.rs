@@ -2,6 +2,7 @@
 //! key is back. One producer writes the partition, so each record follows from its offset.
 
 use super::{Checked, check};
+use partition_log::Offset;
 use partition_log::PartitionLog;
 use record::{RecordReader, split_batches};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ pub fn record(offset: i64) -> (String, Option<String>) {
 /// Checks a copy that has all records so far. From `kept_from` on, they were written after compaction was switched off.
 pub fn copy(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
     if let (Some(from), Ok(offsets)) = (kept_from, offsets(log)) {
-        let missing = (from..log.log_end()).find(|offset| offsets.binary_search(offset).is_err());
+        let missing = (from..log.log_end().0).find(|offset| offsets.binary_search(offset).is_err());
         check(NAME, missing.is_none(), || {
             format!("node {node} has removed {missing:?}, but must keep all from {from} on")
         })?;
@@ -27,7 +28,7 @@ pub fn copy(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
         table.retain(|_, offset| record(*offset).1.is_some());
         table
     };
-    let expected = table(&mut (0..log.log_end()));
+    let expected = table(&mut (0..log.log_end().0));
     let found = offsets(log).map(|offsets| table(&mut offsets.into_iter()));
     check(NAME, found.as_ref().is_ok_and(|found| *found == expected), || {
         format!(
@@ -38,17 +39,17 @@ pub fn copy(log: &PartitionLog, kept_from: Option<i64>, node: u128) -> Checked {
 }
 
 fn offsets(log: &PartitionLog) -> anyhow::Result<Vec<i64>> {
-    let (mut offsets, mut at) = (Vec::new(), 0);
+    let (mut offsets, mut at) = (Vec::new(), Offset(0));
     while at < log.log_end() {
         let slice = log.read(at, 1 << 20)?;
         for batch in split_batches(slice.load()?) {
             let (_, batch) = batch?;
             let mut records = RecordReader::new(&batch, 1 << 20)?;
             while let Some(found) = records.next()? {
-                let (key, value) = record(found.offset);
+                let (key, value) = record(found.offset.0);
                 let is_right = (found.key, found.value) == (Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
                 anyhow::ensure!(is_right, "a wrong record at offset {}", found.offset);
-                offsets.push(found.offset);
+                offsets.push(found.offset.0);
             }
         }
         at = slice.next;

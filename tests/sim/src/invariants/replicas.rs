@@ -2,6 +2,7 @@
 
 use super::{Checked, check};
 use cluster::ids::{NodeId, RangeId};
+use partition_log::Offset;
 use partition_log::PartitionLog;
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,7 @@ impl Replicas {
             let batch = log.read(offset, 0)?.load()?;
             anyhow::Ok(BatchHeader::parse(&batch)?.base_offset)
         };
-        (log.log_start()..log.log_end()).try_for_each(|offset| {
+        (log.log_start().0..log.log_end().0).map(Offset).try_for_each(|offset| {
             let first = first_offset(offset);
             let has_it = first.as_ref().is_ok_and(|first| *first <= offset);
             check(NAME, has_it, || {

@@ -4,6 +4,7 @@
 use super::{Clients, is_retriable};
 use broker::{Position, PositionChange, PositionError};
 use cluster::ids::PartitionId;
+use partition_log::Offset;
 
 /// Commits until the faults are over.
 pub async fn run(clients: Clients, group: u32) {
@@ -31,7 +32,7 @@ pub async fn run(clients: Clients, group: u32) {
                 commit_ms: 0,
                 has_short_name: None,
             };
-            let change = PositionChange::SetIf(partition, seen, position);
+            let change = PositionChange::SetIf(partition, seen.map(Offset), position);
             let reader = name.clone();
             let committed = endpoints.ask(endpoints.some(), move |life| async move {
                 let broker = life.node().broker.clone();

@@ -184,11 +184,11 @@ impl Sends {
                 ));
                 for n in 0..batch.count {
                     let record = (self.partition, self.producer, batch.first + n);
-                    history.report(|i| i.acknowledged.acknowledge(record, base_offset + n as i64));
+                    history.report(|i| i.acknowledged.acknowledge(record, (base_offset + n as i64).0));
                 }
                 let end = base_offset + batch.count as i64;
                 history.report(|i| {
-                    i.watermarks.acknowledge(self.partition, end);
+                    i.watermarks.acknowledge(self.partition, end.0);
                     Ok(())
                 });
                 true

@@ -2,6 +2,7 @@
 
 use super::{Clients, Stage};
 use broker::{AccessError, BatchRun};
+use partition_log::Offset;
 use partition_log::ReadError;
 use record::{BatchHeader, RecordReader};
 use std::hash::{DefaultHasher, Hasher};
@@ -28,14 +29,18 @@ pub async fn run(clients: Clients, partition: u32) {
         };
         let run = endpoints.ask(node, move |life| async move {
             let broker = life.node().broker.clone();
-            broker.queries.read_batches(&topic, partition, from, BYTES).await
+            broker
+                .queries
+                .read_batches(&topic, partition, Offset(from), BYTES)
+                .await
         });
         match run.await {
             Ok(Ok(run)) => {
                 let marks = run.marks;
                 endpoints.history.report(|i| {
                     let (high, start) = (marks.high_watermark, marks.log_start);
-                    i.watermarks.show(partition, &before, marks.leader_epoch, high, start)
+                    i.watermarks
+                        .show(partition, &before, marks.leader_epoch, high.0, start.0)
                 });
                 let to = take(&clients, partition, node, &run, position);
                 if to > position {
@@ -45,7 +50,7 @@ pub async fn run(clients: Clients, partition: u32) {
                 }
                 position = to;
                 clients.shared.read.lock().insert(partition, position);
-                if last && position >= marks.high_watermark && ends(&clients, partition, position) {
+                if last && position >= marks.high_watermark.0 && ends(&clients, partition, position) {
                     return;
                 }
             }
@@ -87,7 +92,7 @@ fn take(clients: &Clients, partition: u32, node: usize, run: &BatchRun, mut posi
                 return position;
             }
         };
-        history.report(|i| i.offsets.read(partition, base, sum, node as u128 + 1));
+        history.report(|i| i.offsets.read(partition, base.0, sum, node as u128 + 1));
         let Ok(mut records) = RecordReader::new(batch, 1 << 20) else {
             clients.wrong(
                 "reader",
@@ -98,7 +103,7 @@ fn take(clients: &Clients, partition: u32, node: usize, run: &BatchRun, mut posi
         loop {
             match records.next() {
                 Ok(Some(record)) => {
-                    if record.offset < position {
+                    if record.offset < Offset(position) {
                         continue;
                     }
                     let text = String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned();
@@ -111,12 +116,12 @@ fn take(clients: &Clients, partition: u32, node: usize, run: &BatchRun, mut posi
                     };
                     let offset = record.offset;
                     if history
-                        .report(|i| i.acknowledged.read(partition, offset, producer, number))
+                        .report(|i| i.acknowledged.read(partition, offset.0, producer, number))
                         .is_none()
                     {
                         return position;
                     }
-                    position = offset + 1;
+                    position = (offset + 1).0;
                 }
                 Ok(None) => break,
                 Err(error) => {

@@ -7,6 +7,7 @@ use super::producer::{append_batch, producer_id};
 use crate::invariants::compaction::record;
 use broker::AppendError;
 use cluster::catalog::{CatalogCommand, CleanupChange, CleanupPolicy, TopicChange};
+use partition_log::Offset;
 use record::{BatchBuilder, NewRecord};
 
 /// Sends until the faults are over.
@@ -43,7 +44,7 @@ pub async fn run(clients: Clients) {
                 broker.appender.append(vec![batch]).await.await.remove(0)
             });
             match answer.await {
-                Ok(Ok(stored)) if stored.base_offset == next => next = end,
+                Ok(Ok(stored)) if stored.base_offset == Offset(next) => next = end,
                 Ok(Err(AppendError::Propose(_))) | Err(_) => {}
                 Ok(answer) => return clients.wrong("table", format!("the batch at {next}: {answer:?}")),
             }

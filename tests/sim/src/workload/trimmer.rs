@@ -1,6 +1,7 @@
 //! Deletes records that were read.
 
 use super::Clients;
+use partition_log::Offset;
 
 /// Now and then, until the faults are over.
 pub async fn run(clients: Clients) {
@@ -20,20 +21,20 @@ pub async fn run(clients: Clients) {
         let topic = clients.topic.clone();
         let deleted = endpoints.ask(endpoints.some(), move |life| async move {
             let broker = life.node().broker.clone();
-            broker.deleter.delete_records(&topic, partition, Some(to)).await
+            broker.deleter.delete_records(&topic, partition, Some(Offset(to))).await
         });
         if let Ok(Ok(start)) = deleted.await {
             endpoints
                 .history
                 .note(format_args!("partition {partition} begins at {start}"));
-            if start < to {
+            if start < Offset(to) {
                 clients.wrong(
                     "trimmer",
                     format!("partition {partition}: begins at {start} after a trim to {to}"),
                 );
             }
             endpoints.history.report(|i| {
-                i.watermarks.trim(partition, start);
+                i.watermarks.trim(partition, start.0);
                 Ok(())
             });
         }

@@ -1,0 +1,38 @@
+//! Positions: TessariQL numbers the messages of a partition from 1, while Kafka's offsets begin at 0.
+
+use crate::value::Value;
+use partition_log::Offset;
+use std::fmt;
+
+/// The number of a message in its partition. A reader's position is that of the last message it has read, or 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct MessagePosition(pub u64);
+
+impl MessagePosition {
+    /// The position of the message at `offset`.
+    pub fn of(offset: Offset) -> Self {
+        Self::before(offset + 1)
+    }
+
+    /// The position of a reader that reads `offset` next.
+    pub fn before(offset: Offset) -> Self {
+        Self(offset.0.unsigned_abs())
+    }
+
+    /// The offset of the message after this position.
+    pub fn next_offset(self) -> Offset {
+        self.0.try_into().map_or(Offset::MAX, Offset)
+    }
+}
+
+impl From<MessagePosition> for Value {
+    fn from(position: MessagePosition) -> Self {
+        position.0.into()
+    }
+}
+
+impl fmt::Display for MessagePosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
