@@ -26,7 +26,7 @@ fn main() -> ExitCode {
             let _ = e.print();
             return ExitCode::SUCCESS;
         }
-        Err(e) => return refuse(&sentence(&e)),
+        Err(e) => return refuse(&one_line(&e)),
     };
     match log_to_stderr(&config).and_then(|()| run(&config)) {
         Ok(status) => ExitCode::from(status),
@@ -101,7 +101,7 @@ fn refuse(why: &str) -> ExitCode {
 }
 
 /// Reduces a command-line error to one line, without usage. Its only tip is a similar flag or value.
-fn sentence(e: &clap::Error) -> String {
+fn one_line(e: &clap::Error) -> String {
     let text = e.to_string();
     let first: Vec<&str> = text
         .lines()
@@ -119,9 +119,10 @@ fn sentence(e: &clap::Error) -> String {
 
 fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     // A client's output belongs to the user, so log only warnings and errors.
-    let filter = match config.is_node() {
-        true => &config.log,
-        false => "warn,openraft=error",
+    let filter = if config.is_node() {
+        &config.log
+    } else {
+        "warn,openraft=error"
     };
     let filter = EnvFilter::try_new(filter).map_err(|e| anyhow!("--log {}: {e}", config.log))?;
     let builder = tracing_subscriber::fmt()

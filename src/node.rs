@@ -75,7 +75,7 @@ use uuid::Uuid;
 /// How long a node waits for the catalog before it reports a reason.
 const CATALOG_WAIT: Duration = Duration::from_secs(10);
 /// Interval between requests to the catalog's leader.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The reason that a node without a catalog reports after [`CATALOG_WAIT`].
 const NO_CATALOG: &str = "no catalog received yet. Its leader sends it, which needs a majority of the store's \
                           members. A node that was dropped from the store gets none: start it with an empty folder";
@@ -293,7 +293,7 @@ async fn catch_up(catalog: &Catalog, id: NodeId, reason: &http_api::NotReadyReas
                     wait = Instant::now() + CATALOG_WAIT;
                     reason.set(format!("{NO_CATALOG} ({error})"));
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }

@@ -100,9 +100,10 @@ impl Clock {
             return own;
         };
         let expected = time(compared.times).saturating_add(elapsed_ms(compared.at));
-        match own.abs_diff(expected) < FAR_MS.unsigned_abs() {
-            true => own,
-            false => expected,
+        if own.abs_diff(expected) < FAR_MS.unsigned_abs() {
+            own
+        } else {
+            expected
         }
     }
 
@@ -143,12 +144,13 @@ impl Clock {
         let is_wrong = times.now != own;
         if self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong {
             let off_seconds = (own - times.now) / 1000;
-            match is_wrong {
-                true => tracing::error!(
+            if is_wrong {
+                tracing::error!(
                     off_seconds,
                     "this node's clock differs from those of the other members, which are used instead; correct the wrong one"
-                ),
-                false => tracing::info!("this node's clock agrees with the other members again"),
+                )
+            } else {
+                tracing::info!("this node's clock agrees with the other members again")
             }
         }
     }

@@ -53,7 +53,7 @@ pub const STREAM_BYTES: usize = if cfg!(test) { 16 << 20 } else { 8 << 20 };
 /// The longest message: the longest command plus its envelope.
 const MAX_MESSAGE: usize = crate::raft::MAX_COMMAND + (2 << 20);
 /// Pause before a refused command is tried again, unless the leaders change earlier.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Refuses commands for a range that this node leads but can't write to now.
 pub type Admit = Arc<dyn Fn(RangeId, &Payload) -> Result<(), ProposeError> + Send + Sync>;
@@ -210,7 +210,7 @@ impl Forward {
             match outcome {
                 Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline => {
                     // The refusing member may be the first to know the new leader.
-                    let _ = timeout_at(deadline.min(Instant::now() + AGAIN), changed.changed()).await;
+                    let _ = timeout_at(deadline.min(Instant::now() + RETRY_DELAY), changed.changed()).await;
                 }
                 outcome => return outcome,
             }
@@ -226,9 +226,12 @@ impl Forward {
         let refused = ProposeError::NotLeader { range, leader: None };
         // Commands submitted while this node led may still be refused. No later command may overtake them.
         let is_local_idle = local.as_ref().is_none_or(|local| local.is_idle());
-        let forwarded = |stream: &Arc<ForwardStream>| match is_local_idle {
-            true => Ok(Some(CommandRoute::Remote(stream.clone()))),
-            false => Err(refused.clone()),
+        let forwarded = |stream: &Arc<ForwardStream>| {
+            if is_local_idle {
+                Ok(Some(CommandRoute::Remote(stream.clone())))
+            } else {
+                Err(refused.clone())
+            }
         };
         if let Some(stream) = stream.filter(|stream| stream.is_busy()) {
             return forwarded(stream);

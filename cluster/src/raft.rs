@@ -79,9 +79,10 @@ type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 
 fn vote(term: u64, node: NodeId, committed: bool) -> Vote {
-    match committed {
-        true => Vote::new_committed(term, node),
-        false => Vote::new(term, node),
+    if committed {
+        Vote::new_committed(term, node)
+    } else {
+        Vote::new(term, node)
     }
 }
 

@@ -71,10 +71,10 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
             salt.decode_b64(&mut bytes).is_ok_and(|salt| salt.len() >= 8)
         })
         && hash.hash.is_some_and(|output| (16..=64).contains(&output.len()));
-    match sound {
-        true => Ok((hash, params)),
-        false => Err(InvalidHash),
+    if !sound {
+        return Err(InvalidHash);
     }
+    Ok((hash, params))
 }
 
 pub(super) fn hash(password: &[u8]) -> Option<PasswordHash> {

@@ -114,9 +114,10 @@ impl<T> Queue<T> {
                 tickets.push(waiter.ticket);
             }
         }
-        let next = match tickets.len() > CROWDED_ADDRESS {
-            true => tickets.into_iter().max(),
-            false => tickets.into_iter().min(),
+        let next = if tickets.len() > CROWDED_ADDRESS {
+            tickets.into_iter().max()
+        } else {
+            tickets.into_iter().min()
         };
         self.remove(next?)
     }

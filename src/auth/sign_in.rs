@@ -205,9 +205,10 @@ impl Auth {
         again: bool,
     ) -> Result<Principal, SignInError> {
         self.attempts.admit(client)?;
-        let class = match again || self.attempts.is_known(client) {
-            true => ClientClass::Known,
-            false => ClientClass::Stranger,
+        let class = if again || self.attempts.is_known(client) {
+            ClientClass::Known
+        } else {
+            ClientClass::Stranger
         };
         // Waiting clients must not take more memory than their requests, so no more is copied than shows that a name or
         // a password is too long.

@@ -56,9 +56,10 @@ impl RangeAppend {
             index,
             log_append_time: batch.log_append_time,
         });
-        let restamped = match batch.log_append_time {
-            true => restamp_time(&batch.bytes, TimestampType::LogAppendTime, append_ms).ok(),
-            false => None,
+        let restamped = if batch.log_append_time {
+            restamp_time(&batch.bytes, TimestampType::LogAppendTime, append_ms).ok()
+        } else {
+            None
         };
         self.append.items.push(AppendItem {
             topic: batch.partition.topic.0,

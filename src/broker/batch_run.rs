@@ -70,9 +70,10 @@ impl LocalReader {
         let (topic, index) = (&query.topic, query.index);
         loop {
             let marks = self.marks(topic, index)?;
-            let (start, end) = match query.backwards {
-                false => (query.offset.max(marks.log_start), marks.high_watermark),
-                true => (marks.log_start, query.offset.min(marks.high_watermark)),
+            let (start, end) = if query.backwards {
+                (marks.log_start, query.offset.min(marks.high_watermark))
+            } else {
+                (query.offset.max(marks.log_start), marks.high_watermark)
             };
             if start >= end {
                 return Ok(BatchRun {
@@ -81,11 +82,11 @@ impl LocalReader {
                     batches: Vec::new(),
                 });
             }
-            let bytes = match query.backwards {
-                false => self
-                    .read(topic, index, start, query.max_bytes)
-                    .and_then(|(_, slice)| Ok(slice.load().map_err(|why| storage(start, why))?)),
-                true => self.read_up_to(query, start..end, &marks),
+            let bytes = if query.backwards {
+                self.read_up_to(query, start..end, &marks)
+            } else {
+                self.read(topic, index, start, query.max_bytes)
+                    .and_then(|(_, slice)| Ok(slice.load().map_err(|why| storage(start, why))?))
             };
             let bytes = match bytes {
                 // Retention moved the log start during the read. Try again from there.

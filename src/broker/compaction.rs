@@ -14,7 +14,7 @@ use super::RemoteReader;
 use super::pace::Pace;
 use super::ranges::{LocalRange, Ranges, partitions_of};
 use super::repair::Repairer;
-use super::retention::ROLLS;
+use super::retention::MIN_SEGMENTS;
 use cluster::catalog::{Catalog, Cleanup, MemberPhase, Topic};
 use cluster::clock::Clock;
 use cluster::ids::{NodeId, PartitionId, RangeId};
@@ -180,7 +180,11 @@ impl Compactor {
     fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {
         let cleanup = &topic.cleanup;
         // Retention deletes whole segments, so merging must not make them too large for it.
-        let share = |limit: Option<u64>| limit.filter(|_| cleanup.policy.deletes()).map(|limit| limit / ROLLS);
+        let share = |limit: Option<u64>| {
+            limit
+                .filter(|_| cleanup.policy.deletes())
+                .map(|limit| limit / MIN_SEGMENTS)
+        };
         let tombstone_ms = cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
         Compaction {
             now_ms: self.clock.surely_passed_ms(),

@@ -62,9 +62,10 @@ impl Fetched {
     /// read stopped before the high watermark, `max_bytes` count in full, as in Kafka: whole batches may fill them only
     /// in part.
     pub fn available(&self, max_bytes: usize) -> usize {
-        match self.slice.next < self.marks.high_watermark {
-            true => self.slice.bytes.max(max_bytes),
-            false => self.slice.bytes,
+        if self.slice.next < self.marks.high_watermark {
+            self.slice.bytes.max(max_bytes)
+        } else {
+            self.slice.bytes
         }
     }
 }

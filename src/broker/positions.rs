@@ -79,16 +79,16 @@ impl Reader {
 }
 
 /// Approximate memory of a position, a group's metadata or a reader, without its strings.
-const ENTRY: usize = 100;
+const ENTRY_BYTES: usize = 100;
 
 /// Memory charged for a reader without its positions.
 fn reader_bytes(name: &str) -> usize {
-    ENTRY + name.len()
+    ENTRY_BYTES + name.len()
 }
 
 /// Memory charged for a position.
 fn position_bytes(position: &Position) -> usize {
-    ENTRY + position.metadata.len()
+    ENTRY_BYTES + position.metadata.len()
 }
 
 /// The account of a reader, and the memory charged to it.
@@ -99,7 +99,7 @@ fn charge(name: &str, reader: &Reader) -> (Account, u64) {
     let group = reader
         .group
         .as_ref()
-        .map_or(0, |group| ENTRY + group.protocol_type.len());
+        .map_or(0, |group| ENTRY_BYTES + group.protocol_type.len());
     let positions: usize = reader.positions.values().map(position_bytes).sum();
     (reader.account, (reader_bytes(name) + group + positions) as u64)
 }
@@ -331,10 +331,10 @@ mod tests {
         let text = "longer than the first".len() + "x".len();
         assert_eq!(
             positions.charges.total() as usize,
-            reader_bytes("a") + reader_bytes("b") + 3 * ENTRY + text
+            reader_bytes("a") + reader_bytes("b") + 3 * ENTRY_BYTES + text
         );
         positions.drop_topic(TopicId(1));
-        assert_eq!(positions.charges.total() as usize, reader_bytes("a") + ENTRY + 1);
+        assert_eq!(positions.charges.total() as usize, reader_bytes("a") + ENTRY_BYTES + 1);
         let reader = positions.reader(NAMESPACE, "a").unwrap().clone();
         let mut restored = Positions::default();
         restored.restore(NAMESPACE, "a".into(), reader);
@@ -361,8 +361,8 @@ mod tests {
         assert!(!fit("a", &[set(1, 0, "abcd")], full));
         assert!(fit("a", &[set(1, 0, "ab"), set(1, 1, "c")], full));
         assert!(!fit("a", &[set(1, 2, "")], full));
-        assert!(fit("a", &[set(1, 2, "")], full + ENTRY));
-        let more = reader_bytes("b") + ENTRY;
+        assert!(fit("a", &[set(1, 2, "")], full + ENTRY_BYTES));
+        let more = reader_bytes("b") + ENTRY_BYTES;
         assert!(!fit("b", &[set(1, 0, "")], full + more - 1));
         assert!(fit("b", &[set(1, 0, "")], full + more));
         assert!(

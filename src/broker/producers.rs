@@ -111,9 +111,10 @@ impl ProducerTable {
         let held = self.producers.get(&claim.producer_id);
         let Some(producer) = held.filter(|p| !expired(p.last_ms, now_ms, expiry_ms)) else {
             let may_have_written = claim.resumes || held.is_some() || claim.producer_id < self.forgotten;
-            return match claim.first == 0 || claim.first > 0 && may_have_written {
-                true => SequenceVerdict::Accept,
-                false => SequenceVerdict::OutOfOrder { expected: 0 },
+            return if claim.first == 0 || claim.first > 0 && may_have_written {
+                SequenceVerdict::Accept
+            } else {
+                SequenceVerdict::OutOfOrder { expected: 0 }
             };
         };
         if claim.epoch < producer.epoch {

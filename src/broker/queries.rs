@@ -22,20 +22,19 @@ impl Queries {
         let slow = queries
             .iter()
             .any(|partition| partition.query.is_slow() && self.local.leads(&partition.topic, partition.index));
-        let answers = match slow {
-            false => queries
+        let answers = if slow {
+            let (local, all) = (self.local.clone(), queries.clone());
+            let read = move || all.iter().map(|partition| local.query_offset(partition)).collect();
+            match cluster::threads::blocking(read).await {
+                Ok(answers) => answers,
+                // The task panicked; the panic hook has logged it.
+                Err(_) => return queries.iter().map(|_| Err(AccessError::NotLeader)).collect(),
+            }
+        } else {
+            queries
                 .iter()
                 .map(|partition| self.local.query_offset(partition))
-                .collect(),
-            true => {
-                let (local, all) = (self.local.clone(), queries.clone());
-                let read = move || all.iter().map(|partition| local.query_offset(partition)).collect();
-                match cluster::threads::blocking(read).await {
-                    Ok(answers) => answers,
-                    // The task panicked; the panic hook has logged it.
-                    Err(_) => return queries.iter().map(|_| Err(AccessError::NotLeader)).collect(),
-                }
-            }
+                .collect()
         };
         self.remote.query_offsets(&queries, answers).await
     }

@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 /// Maximal number of partitions that one command trims.
-const TRIMS: usize = 1000;
+const MAX_TRIMS: usize = 1000;
 
 /// Minimal number of segments in a topic's retention time and bytes.
-pub(super) const ROLLS: u64 = 8;
+pub(super) const MIN_SEGMENTS: u64 = 8;
 
 /// Deletes the records that are too old or too many.
 pub(super) struct Retention {
@@ -41,8 +41,8 @@ impl Retention {
         for range in self.ranges.all().keys() {
             for (_, log, ms, bytes) in with_retention(&catalog, &self.logs, *range) {
                 // The time is 0 while it is unknown.
-                let age = ms.filter(|_| now_ms > 0).map(|ms| ms / ROLLS);
-                log.roll_if(now_ms, age, bytes.map(|bytes| bytes / ROLLS));
+                let age = ms.filter(|_| now_ms > 0).map(|ms| ms / MIN_SEGMENTS);
+                log.roll_if(now_ms, age, bytes.map(|bytes| bytes / MIN_SEGMENTS));
             }
         }
         for (range, held) in self.ranges.led_here() {
@@ -60,7 +60,7 @@ impl Retention {
                 tracing::info!(%range, %error, "retention waits for the catalog");
                 continue;
             }
-            for trims in self.expired(range, now_ms).await.chunks(TRIMS) {
+            for trims in self.expired(range, now_ms).await.chunks(MAX_TRIMS) {
                 if let Err(error) = self.ranges.trim(range, trims.to_vec()).await {
                     tracing::info!(%range, %error, "retention failed, will retry");
                     break;

@@ -14,7 +14,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Most partitions in one query.
-const QUERIES: usize = 1000;
+const MAX_QUERIES: usize = 1000;
 
 /// Watches the disk of this member.
 pub(super) struct SpaceWatch {
@@ -57,7 +57,7 @@ impl SpaceWatch {
                 None => {}
             }
         }
-        for partitions in followed.chunks(QUERIES) {
+        for partitions in followed.chunks(MAX_QUERIES) {
             let answers = self
                 .queries
                 .query_offsets(partitions.iter().map(|(_, query)| query.clone()).collect())

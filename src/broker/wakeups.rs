@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use tokio::sync::Notify;
 
 /// Subscriptions to more partitions than this are wide.
-const NARROW: usize = 16;
+const MAX_NARROW_PARTITIONS: usize = 16;
 
 /// The waiting subscriptions of a node.
 #[derive(Default)]
@@ -65,7 +65,7 @@ impl Wakeups {
 
     pub(super) fn subscribe(self: &Arc<Self>, partitions: &[PartitionId]) -> Subscription {
         let notify = Arc::new(Notify::new());
-        let is_wide = partitions.len() > NARROW;
+        let is_wide = partitions.len() > MAX_NARROW_PARTITIONS;
         // Outside of the lock, for which all appends wait: there may be thousands of partitions.
         let wanted: Option<BTreeSet<PartitionId>> = is_wide.then(|| partitions.iter().copied().collect());
         let narrow = (!is_wide).then(|| partitions.into());
@@ -185,10 +185,15 @@ mod tests {
     fn a_dropped_subscription_is_removed() {
         let wakeups = Arc::new(Wakeups::default());
         let all: Vec<_> = (0..1000).map(partition).collect();
-        let subscriptions: Vec<_> = [&all[..], &all[..1], &all[..NARROW], &[partition(1), partition(1)]]
-            .into_iter()
-            .map(|p| wakeups.subscribe(p))
-            .collect();
+        let subscriptions: Vec<_> = [
+            &all[..],
+            &all[..1],
+            &all[..MAX_NARROW_PARTITIONS],
+            &[partition(1), partition(1)],
+        ]
+        .into_iter()
+        .map(|p| wakeups.subscribe(p))
+        .collect();
         assert!(wakeups.waiting() > 0);
         drop(subscriptions);
         assert_eq!(wakeups.waiting(), 0);
@@ -202,7 +207,7 @@ mod tests {
     fn unsubscribing_takes_constant_time() {
         let wakeups = Arc::new(Wakeups::default());
         let many: Vec<_> = (0..1000).map(partition).collect();
-        for partitions in [&many[..1], &many[..NARROW + 1]] {
+        for partitions in [&many[..1], &many[..MAX_NARROW_PARTITIONS + 1]] {
             let subscriptions: Vec<_> = (0..300_000).map(|_| wakeups.subscribe(partitions)).collect();
             wakeups.wake(&[partition(0)]);
             let begun = Instant::now();

@@ -37,13 +37,13 @@ impl Config {
         let typed = |flag: &str| matches.value_source(flag) == Some(ValueSource::CommandLine);
         config
             .resolve_conflicts(typed)
-            .map_err(|(kind, sentence)| command.error(kind, sentence))
+            .map_err(|(kind, message)| command.error(kind, message))
     }
 
     /// Discards variables that conflict with `typed` flags.
     fn resolve_conflicts(mut self, typed: impl Fn(&str) -> bool) -> Result<Self, (ErrorKind, &'static str)> {
         let any = |flags: &[&str]| flags.iter().any(|flag| typed(flag));
-        let conflict = |sentence| Err((ErrorKind::ArgumentConflict, sentence));
+        let conflict = |message| Err((ErrorKind::ArgumentConflict, message));
         let (is_client, listens) = (typed("at"), any(&PORTS));
         if is_client && listens {
             return conflict(
@@ -59,8 +59,8 @@ impl Config {
             return conflict("PATH opens a local store and --at connects to a running node: give only one of them");
         }
         if self.path.is_none() && self.script.at.is_none() {
-            let sentence = "give PATH, the folder of a store, or --at, the address of a node";
-            return Err((ErrorKind::MissingRequiredArgument, sentence));
+            let message = "give PATH, the folder of a store, or --at, the address of a node";
+            return Err((ErrorKind::MissingRequiredArgument, message));
         }
         if self.script.at.is_none() && self.script.tls_authority.take().is_some() && typed("tls_authority") {
             return conflict("--tls-authority needs --at");

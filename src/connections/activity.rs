@@ -157,9 +157,10 @@ impl ConnectionActivity {
     /// The timeout that the connection has exceeded, if any.
     pub fn expired_timeout(&self, limits: &PortLimits, pressure: MemoryPressure) -> Option<CloseReason> {
         let is_idle = self.open() == 0;
-        let read_time = match pressure.responses && self.write_memory.load(Relaxed) > 0 {
-            true => READ_PERIOD.min(limits.stall),
-            false => limits.stall,
+        let read_time = if pressure.responses && self.write_memory.load(Relaxed) > 0 {
+            READ_PERIOD.min(limits.stall)
+        } else {
+            limits.stall
         };
         if is_idle && !self.is_admitted() && self.made.elapsed() > limits.sign_in {
             Some(CloseReason::SignInTime)

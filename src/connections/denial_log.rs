@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::collections::HashSet;
 
 /// Denials remembered per connection. Further ones are not logged.
-const MOST: usize = 256;
+const MAX_DENIALS: usize = 256;
 
 /// The denials logged for one connection.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ impl DenialLog {
     pub fn log_once(&self, request: i16, what: &str, log: impl FnOnce()) {
         {
             let mut known = self.logged.lock();
-            if known.len() >= MOST || !known.insert((request, what.to_owned())) {
+            if known.len() >= MAX_DENIALS || !known.insert((request, what.to_owned())) {
                 return;
             }
         }
@@ -39,9 +39,9 @@ mod tests {
         }
         assert_eq!(known, [(1, "a"), (0, "a"), (1, "b")]);
         let mut more = 0;
-        for n in 0..2 * MOST {
+        for n in 0..2 * MAX_DENIALS {
             refusals.log_once(3, &n.to_string(), || more += 1);
         }
-        assert_eq!(more, MOST - 3);
+        assert_eq!(more, MAX_DENIALS - 3);
     }
 }

@@ -99,9 +99,10 @@ pub(super) struct PendingMember {
 impl PendingMember {
     /// Its next deadline.
     fn next(&self, now: Millis) -> Millis {
-        match self.awaited > now {
-            true => self.awaited.min(self.deadline),
-            false => self.deadline,
+        if self.awaited > now {
+            self.awaited.min(self.deadline)
+        } else {
+            self.deadline
         }
     }
 }
@@ -277,19 +278,19 @@ impl Group {
                 Some(_) => {}
             }
         }
-        match self.members.contains_key(member_id) {
-            true => Ok(()),
-            false => Err(GroupError::UnknownMember),
+        if !self.members.contains_key(member_id) {
+            return Err(GroupError::UnknownMember);
         }
+        Ok(())
     }
 
     /// [`Self::check_member`], and that it knows the current generation.
     pub(super) fn check_claim(&self, claim: &MemberClaim) -> Result<(), GroupError> {
         self.check_member(&claim.member_id, claim.instance.as_deref())?;
-        match claim.generation == self.generation {
-            true => Ok(()),
-            false => Err(GroupError::IllegalGeneration),
+        if claim.generation != self.generation {
+            return Err(GroupError::IllegalGeneration);
         }
+        Ok(())
     }
 
     pub(super) fn is_leader(&self, member_id: &str) -> bool {

@@ -219,10 +219,10 @@ impl Coordinator {
             }
             self.forget_namespace(&address.group, namespace).await;
         }
-        match is_unknown {
-            true => Err(GroupError::UnknownGroup),
-            false => Ok(()),
+        if is_unknown {
+            return Err(GroupError::UnknownGroup);
         }
+        Ok(())
     }
 
     /// The topics that the members read. Their offsets can't be deleted.

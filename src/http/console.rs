@@ -66,11 +66,12 @@ pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
     let takes_gzip = has(&headers, header::ACCEPT_ENCODING, "gzip");
     let packed = PACKED.files[at].clone().filter(|_| takes_gzip);
     let is_packed = packed.is_some();
-    let mut response = match known {
-        true => StatusCode::NOT_MODIFIED.into_response(),
-        false => packed
+    let mut response = if known {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else {
+        packed
             .unwrap_or_else(|| Bytes::from_static(FILES[at].1))
-            .into_response(),
+            .into_response()
     };
     let all = response.headers_mut();
     if !known {

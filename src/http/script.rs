@@ -91,10 +91,10 @@ pub(super) async fn charge(client: &HttpClient, response: Response) -> Response 
 /// Reads the body. Takes memory for the bytes received, not for the length announced. The port closes the connection if
 /// the body stalls, and sooner if others wait for its memory.
 async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, BytePermit), Response> {
-    let refusal = |status, sentence: &str| response::failure(status, sentence, "invalid");
+    let refusal = |status, message: &str| response::failure(status, message, "invalid");
     let no_memory = |_| {
-        let sentence = "no memory for the script in time; try again later";
-        response::failure(StatusCode::SERVICE_UNAVAILABLE, sentence, "unavailable")
+        let message = "no memory for the script in time; try again later";
+        response::failure(StatusCode::SERVICE_UNAVAILABLE, message, "unavailable")
     };
     let deadline = time::Instant::now() + BODY_TIME;
     let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
@@ -115,8 +115,8 @@ async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, ByteP
         };
         let length = script.len() + data.len();
         if length > MAX_BODY {
-            let sentence = format!("a script may have {MAX_BODY} bytes at most");
-            return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, &sentence));
+            let message = format!("a script may have {MAX_BODY} bytes at most");
+            return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, &message));
         }
         if length > capacity {
             let more = length.max(capacity * 2).min(MAX_BODY);

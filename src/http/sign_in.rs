@@ -65,8 +65,8 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 /// needs none.
 pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::Parts) -> Result<Caller, Response> {
     if !request.method.is_safe() && is_cross_origin(&request.headers) {
-        let sentence = "pages of other sites may not run scripts; a proxy must pass the header Host on";
-        return Err(response::failure(StatusCode::FORBIDDEN, sentence, "forbidden"));
+        let message = "pages of other sites may not run scripts; a proxy must pass the header Host on";
+        return Err(response::failure(StatusCode::FORBIDDEN, message, "forbidden"));
     }
     if let Err(lags) = shared.auth.wait_for_rights().await {
         return Err(response::failure(
@@ -78,10 +78,10 @@ pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::
     let (origin, view) = (origin(request), shared.auth.view());
     if view.is_open() {
         if let Some(name) = rebinding::foreign_name(&request.headers, &shared.names, &view) {
-            let sentence = format!(
+            let message = format!(
                 "a store without users runs no scripts for pages of {name}; if that is a name of this node, add it to --serve-names"
             );
-            return Err(response::failure(StatusCode::FORBIDDEN, &sentence, "forbidden"));
+            return Err(response::failure(StatusCode::FORBIDDEN, &message, "forbidden"));
         }
         return Ok(Caller::new(Subject::Anonymous, origin));
     }
@@ -155,13 +155,13 @@ pub(super) async fn end(State(shared): State<Arc<HttpContext>>, headers: HeaderM
 }
 
 fn refusal(error: &SignInError) -> Response {
-    let sentence = error.to_string();
+    let message = error.to_string();
     let mut response = match error {
-        SignInError::Refused => return unauthenticated(&sentence),
+        SignInError::Refused => return unauthenticated(&message),
         SignInError::Throttled { .. } | SignInError::Crowded => {
-            response::failure(StatusCode::TOO_MANY_REQUESTS, &sentence, "throttled")
+            response::failure(StatusCode::TOO_MANY_REQUESTS, &message, "throttled")
         }
-        SignInError::Busy => response::failure(StatusCode::SERVICE_UNAVAILABLE, &sentence, "unavailable"),
+        SignInError::Busy => response::failure(StatusCode::SERVICE_UNAVAILABLE, &message, "unavailable"),
     };
     if let Some(seconds) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
@@ -169,6 +169,6 @@ fn refusal(error: &SignInError) -> Response {
     response
 }
 
-fn unauthenticated(sentence: &str) -> Response {
-    response::with_challenge(response::failure(StatusCode::UNAUTHORIZED, sentence, "unauthenticated"))
+fn unauthenticated(message: &str) -> Response {
+    response::with_challenge(response::failure(StatusCode::UNAUTHORIZED, message, "unauthenticated"))
 }

@@ -79,9 +79,12 @@ async fn start_within(budget: &MemoryBudget) -> Running {
     let (host, catalog) = (store.host, store.broker.catalog().clone());
     let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
     let (ready, watched) = watch::channel(true);
-    let is_ready: ReadinessCheck = Arc::new(move || match *watched.borrow() {
-        true => Ok(None),
-        false => Err("two of three are away".to_owned()),
+    let is_ready: ReadinessCheck = Arc::new(move || {
+        if *watched.borrow() {
+            Ok(None)
+        } else {
+            Err("two of three are away".to_owned())
+        }
     });
     let collector: Collector = Box::new(|to| to.register("more", "More", ConstGauge::new(1)));
     let named: Collector = Box::new(|to| to.register("named", "Named", ConstGauge::new(1)));

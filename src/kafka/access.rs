@@ -39,7 +39,7 @@ pub(super) mod operation {
     pub const DESCRIBE_CONFIGS: i8 = 10;
     pub const ALTER_CONFIGS: i8 = 11;
     pub const IDEMPOTENT_WRITE: i8 = 12;
-    pub const MOST: i8 = 14;
+    pub const HIGHEST: i8 = 14;
 }
 use operation::*;
 
@@ -154,10 +154,10 @@ impl<'s> Access<'s> {
         let topic = self.state.topic_by_uuid(id);
         let topic = topic.filter(|topic| self.call.shared.names.reaches(topic));
         let topic = topic.ok_or(ResponseError::UnknownTopicId)?;
-        match self.may(action, AccessTarget::Topic(topic)) {
-            true => Ok(topic),
-            false => Err(self.refused(action, &topic.full_name(), ResponseError::TopicAuthorizationFailed)),
+        if !self.may(action, AccessTarget::Topic(topic)) {
+            return Err(self.refused(action, &topic.full_name(), ResponseError::TopicAuthorizationFailed));
         }
+        Ok(topic)
     }
 
     /// The name of a topic that the request does not name; `None` if the topic is hidden on this port.
@@ -181,10 +181,10 @@ impl<'s> Access<'s> {
 
     /// Fails if the caller has no right to `action` on the whole store.
     pub(crate) fn cluster(&self, action: Action) -> Result<(), ResponseError> {
-        match self.may(action, AccessTarget::Store) {
-            true => Ok(()),
-            false => Err(self.refused(action, "the store", ResponseError::ClusterAuthorizationFailed)),
+        if !self.may(action, AccessTarget::Store) {
+            return Err(self.refused(action, "the store", ResponseError::ClusterAuthorizationFailed));
         }
+        Ok(())
     }
 
     /// Fails if the caller has no right to `action` on anything in the namespace that coordinates
@@ -195,10 +195,10 @@ impl<'s> Access<'s> {
         group: &str,
         namespace: Option<NamespaceId>,
     ) -> Result<(), ResponseError> {
-        match self.may_somewhere(action, namespace) {
-            true => Ok(()),
-            false => Err(self.refused(action, group, ResponseError::GroupAuthorizationFailed)),
+        if !self.may_somewhere(action, namespace) {
+            return Err(self.refused(action, group, ResponseError::GroupAuthorizationFailed));
         }
+        Ok(())
     }
 
     /// True if the caller has the right to `action` on anything in the namespace, or in the store.

@@ -357,9 +357,10 @@ async fn start(request: Box<Request>) -> Pending {
     if let Err(lags) = call.shared.auth.wait_for_rights().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }
-    let done = match bare_token {
-        true => dispatch::bare_token(call, body).await.map(RequestProgress::Answered),
-        false => dispatch::execute(call, body, &mut hold.held).await,
+    let done = if bare_token {
+        dispatch::bare_token(call, body).await.map(RequestProgress::Answered)
+    } else {
+        dispatch::execute(call, body, &mut hold.held).await
     };
     let slot = match done {
         Ok(RequestProgress::Answered(answer)) => Slot::Ready(Some(answer)),

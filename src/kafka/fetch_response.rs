@@ -163,16 +163,18 @@ impl Out {
 
     /// A length: 32 bits, or compact in flexible versions.
     fn array(&mut self, len: usize) {
-        match self.flexible {
-            true => self.varint(len + 1),
-            false => self.buffer.put_i32(len as i32),
+        if self.flexible {
+            self.varint(len + 1)
+        } else {
+            self.buffer.put_i32(len as i32)
         }
     }
 
     fn text(&mut self, text: &str) {
-        match self.flexible {
-            true => self.varint(text.len() + 1),
-            false => self.buffer.put_i16(text.len() as i16),
+        if self.flexible {
+            self.varint(text.len() + 1);
+        } else {
+            self.buffer.put_i16(text.len() as i16);
         }
         self.buffer.put_slice(text.as_bytes());
     }

@@ -317,23 +317,22 @@ async fn forward_part<Q: GroupRequest>(
 /// tool that asks every listed broker gets each group once.
 pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
     let request: ListGroupsRequest = dispatch::decode(call.version, body.clone())?;
-    let others = match call.is_forwarded || !call.broker().forward().reaches_others() {
-        true => Ok(Default::default()),
-        false => {
-            let state = call.view();
-            let scope = groups::scope(call, &Access::new(call, &state));
-            let brokers = call.brokers(&state);
-            let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
-            let here = broker_of(call.shared.node);
-            let alone = brokers.listed().len() == 1;
-            let others = call.shared.groups.other_coordinators(scope, alone);
-            others.map(|nodes| {
-                nodes
-                    .into_iter()
-                    .filter(|node| broker_of(*node) == here)
-                    .collect::<Vec<_>>()
-            })
-        }
+    let others = if call.is_forwarded || !call.broker().forward().reaches_others() {
+        Ok(Default::default())
+    } else {
+        let state = call.view();
+        let scope = groups::scope(call, &Access::new(call, &state));
+        let brokers = call.brokers(&state);
+        let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
+        let here = broker_of(call.shared.node);
+        let alone = brokers.listed().len() == 1;
+        let others = call.shared.groups.other_coordinators(scope, alone);
+        others.map(|nodes| {
+            nodes
+                .into_iter()
+                .filter(|node| broker_of(*node) == here)
+                .collect::<Vec<_>>()
+        })
     };
     let mut response = list_groups(call, request).await;
     match others {

@@ -168,9 +168,10 @@ impl FrameReader {
             let got = source.read_buf(&mut (&mut self.ahead).limit(space)).await?;
             activity.received(got);
             if got == 0 {
-                return Err(match self.ahead.is_empty() {
-                    true => FrameError::End,
-                    false => FrameError::Cut,
+                return Err(if self.ahead.is_empty() {
+                    FrameError::End
+                } else {
+                    FrameError::Cut
                 });
             }
         }

@@ -191,9 +191,10 @@ fn decide(
             _ => Err(RequestError::SignInRequired(key)),
         },
         Stage::In { began, .. } if key == ApiKey::SaslHandshake => {
-            match sessions_end && now.duration_since(*began) >= MIN_SIGN_IN_INTERVAL {
-                true => Ok(Admission::Handshake),
-                false => Ok(Admission::IllegalState),
+            if sessions_end && now.duration_since(*began) >= MIN_SIGN_IN_INTERVAL {
+                Ok(Admission::Handshake)
+            } else {
+                Ok(Admission::IllegalState)
             }
         }
         Stage::In { until: Some(until), .. } if now >= *until => Err(RequestError::SessionExpired),

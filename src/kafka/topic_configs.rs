@@ -158,9 +158,10 @@ pub(crate) fn node_value(config: &KafkaConfig, key: &ConfigKey) -> (String, Conf
 }
 
 fn with_source(key: &ConfigKey, value: String) -> (String, ConfigSource) {
-    let source = match value == key.default {
-        true => ConfigSource::Default,
-        false => ConfigSource::Node,
+    let source = if value == key.default {
+        ConfigSource::Default
+    } else {
+        ConfigSource::Node
     };
     (value, source)
 }

@@ -14,12 +14,12 @@ use tokio::net::{TcpStream, tcp};
 use tokio_rustls::server::TlsStream;
 
 /// Maximum number of slices per vectored write.
-const SLICES: usize = 64;
+const MAX_SLICES: usize = 64;
 /// Bytes per read if `sendfile` can't be used.
-const COPY: usize = 256 << 10;
+const COPY_BYTES: usize = 256 << 10;
 #[cfg(target_os = "linux")]
 /// Bytes per `sendfile` call, so that a connection does not occupy the thread for long.
-const SEND: usize = 1 << 20;
+const SENDFILE_BYTES: usize = 1 << 20;
 
 /// A socket, or what wraps one.
 pub(crate) trait ResponseSink: AsyncWrite + Unpin + Send {
@@ -41,7 +41,7 @@ impl ResponseSink for tcp::WriteHalf<'_> {
     #[cfg(target_os = "linux")]
     async fn send_file(&self, file: &Arc<dyn File>, position: u64, len: usize) -> io::Result<Option<usize>> {
         let Some(from) = file.descriptor() else { return Ok(None) };
-        let len = len.min(SEND);
+        let len = len.min(SENDFILE_BYTES);
         // `sendfile` would wait for the disk on this thread and delay all its connections.
         if !file.is_cached(position, len as u64) {
             let file = file.clone();
@@ -98,11 +98,11 @@ pub(crate) async fn pieces<S: ResponseSink>(
     while let Some(first) = rest.first() {
         match first {
             Piece::Memory(_) => {
-                let run = rest.iter().take(SLICES).map_while(|p| match p {
+                let run = rest.iter().take(MAX_SLICES).map_while(|p| match p {
                     Piece::Memory(bytes) => Some(IoSlice::new(bytes)),
                     Piece::File { .. } => None,
                 });
-                let mut slices: smallvec::SmallVec<[IoSlice<'_>; SLICES]> = run.collect();
+                let mut slices: smallvec::SmallVec<[IoSlice<'_>; MAX_SLICES]> = run.collect();
                 rest = &rest[slices.len()..];
                 vectored(sink, &mut slices, activity).await?;
             }
@@ -151,7 +151,7 @@ async fn send<S: ResponseSink>(
                 n
             }
             None => {
-                let (file, at, want) = (file.clone(), position, len.min(COPY));
+                let (file, at, want) = (file.clone(), position, len.min(COPY_BYTES));
                 let read = move || {
                     let mut buffer = vec![0; want];
                     file.read_exact_at(&mut buffer, at).map(|()| buffer)

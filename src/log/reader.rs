@@ -55,9 +55,10 @@ impl PartitionLogState {
         Some(SegmentView {
             at,
             id: segment.id(),
-            start: match at == segment.base {
-                true => Some(FILE_HEADER),
-                false => self.cursor(at, segment.id()),
+            start: if at == segment.base {
+                Some(FILE_HEADER)
+            } else {
+                self.cursor(at, segment.id())
             },
             end: (segment.written, end),
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
@@ -98,9 +99,10 @@ impl PartitionLog {
         let view = {
             let state = self.state.lock();
             let end = state.tail.first().unwrap_or(state.log_end);
-            match (state.log_start..end).contains(&from) {
-                true => state.view(from),
-                false => None,
+            if (state.log_start..end).contains(&from) {
+                state.view(from)
+            } else {
+                None
             }
         };
         let Some(view) = view else { return };
@@ -266,13 +268,14 @@ impl PartitionLog {
         }
         scanner.verify(batch).map_err(damaged)?;
         // Between fillers, each small batch would need a system call of its own.
-        slice.push(match view.id.rewrite.is_some() && batch.size < WINDOW {
-            true => Piece::Memory(scanner.load(batch).map_err(damaged)?),
-            false => Piece::File {
+        slice.push(if view.id.rewrite.is_some() && batch.size < WINDOW {
+            Piece::Memory(scanner.load(batch).map_err(damaged)?)
+        } else {
+            Piece::File {
                 file: file.clone(),
                 position: batch.position,
                 len: batch.size,
-            },
+            }
         });
         Ok(true)
     }

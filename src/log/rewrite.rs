@@ -64,9 +64,10 @@ impl SegmentDraft {
     pub fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
         self.fill(batch.base_offset, batch.append_ms);
         self.add(batch);
-        match self.buffer.len() >= BUFFER {
-            true => self.log.shared.clone().while_open(|| self.write()),
-            false => Ok(()),
+        if self.buffer.len() >= BUFFER {
+            self.log.shared.clone().while_open(|| self.write())
+        } else {
+            Ok(())
         }
     }
 

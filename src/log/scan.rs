@@ -94,9 +94,10 @@ impl<'a> BatchScanner<'a> {
         let ((position, expected), end) = (self.at, self.end);
         let damage = |why: String| Damage { position, why };
         if position >= end.0 {
-            return match expected == end.1 {
-                true => Ok(None),
-                false => Err(damage(format!("ends at offset {expected}, expected {}", end.1))),
+            return if expected == end.1 {
+                Ok(None)
+            } else {
+                Err(damage(format!("ends at offset {expected}, expected {}", end.1)))
             };
         }
         let left = end.0 - position;

@@ -234,9 +234,10 @@ impl LogContext {
             if matches!(health, LogHealth::Failed(_)) || *health == now {
                 return false;
             }
-            match full {
-                true => tracing::warn!("the disk is full: partition logs wait for free space"),
-                false => tracing::info!("the disk has space again: partition logs resume writing"),
+            if full {
+                tracing::warn!("the disk is full: partition logs wait for free space");
+            } else {
+                tracing::info!("the disk has space again: partition logs resume writing");
             }
             *health = now;
             true
@@ -262,10 +263,10 @@ impl LogContext {
     /// folder may have another owner by then.
     pub fn while_open<T>(&self, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let _open = self.compacting.read();
-        match self.closing.load(Ordering::Acquire) {
-            true => Err(io::ErrorKind::Interrupted.into()),
-            false => self.check().and_then(|()| step()),
+        if self.closing.load(Ordering::Acquire) {
+            return Err(io::ErrorKind::Interrupted.into());
         }
+        self.check().and_then(|()| step())
     }
 
     /// Queues files for deletion by the remover thread.

@@ -147,10 +147,10 @@ impl PartitionLog {
     /// Fails if the file with the first records is missing.
     fn check_start(&self) -> Result<(), ReadError> {
         let state = self.state.lock();
-        match state.log_start < state.log_end && state.segment_of(state.log_start).is_none() {
-            true => Err(self.missing(state.log_start)),
-            false => Ok(()),
+        if state.log_start < state.log_end && state.segment_of(state.log_start).is_none() {
+            return Err(self.missing(state.log_start));
         }
+        Ok(())
     }
 
     /// The first stored batch between two offsets for which `wanted` holds, given its largest timestamp.

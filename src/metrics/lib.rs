@@ -232,13 +232,13 @@ fn counters(label: &'static str, values: &[&'static str]) -> ByLabel<Counter> {
 
 /// Text as the value of a label. `prometheus_client` prints values as they are.
 pub fn escape(text: &str) -> Arc<str> {
-    match text.contains(['\\', '"', '\n']) {
-        true => text
-            .replace('\\', r"\\")
+    if text.contains(['\\', '"', '\n']) {
+        text.replace('\\', r"\\")
             .replace('"', "\\\"")
             .replace('\n', r"\n")
-            .into(),
-        false => text.into(),
+            .into()
+    } else {
+        text.into()
     }
 }
 

@@ -21,10 +21,10 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 /// Interval between rounds of requests to the other members.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node without `--cluster-members` waits for calls from members. They retry a broken connection within 300
 /// ms, and abandon an attempt after 2 s.
-pub(super) const LISTEN: Duration = Duration::from_millis(2500);
+pub(super) const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
 /// Returns once the node may open its folder: empty for a new store, or prepared for the store that adopts the node.
 /// `claimed`: a store whose members already called this node, while it had an empty store of its own.
@@ -49,7 +49,7 @@ pub(super) async fn settle(
     };
     let empty = async {
         match &config.cluster.cluster_members[..] {
-            [] => sleep(LISTEN).await,
+            [] => sleep(CLAIM_WAIT).await,
             members => contact(&waiting.peers, members, reason).await,
         }
     };
@@ -85,7 +85,7 @@ async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
             Some(why) => reason.set(why),
             None => return,
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 

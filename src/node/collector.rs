@@ -73,8 +73,5 @@ impl Node {
 
 /// Most series of one metric by topic or group. Each takes memory in Prometheus.
 pub(super) fn max_series(by_partition: bool) -> usize {
-    match by_partition {
-        true => 10_000,
-        false => 1_000,
-    }
+    if by_partition { 10_000 } else { 1_000 }
 }

@@ -22,10 +22,10 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 /// Grace period for a store's adoption request after its members' first calls.
-const CLAIM: Duration = Duration::from_secs(1);
+const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
 /// Time in which the other members learn that this node's folder is damaged, so that no two leave together.
-const ANNOUNCED: Duration = Duration::from_secs(2);
+const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 
 /// The port for other members, and the node's credentials.
 pub(super) struct PeerPort {
@@ -176,7 +176,7 @@ impl ClusterLinks {
     /// Resolves when the folder is damaged, and the other members can replace it.
     async fn must_rejoin(&self, mut damage: FolderDamage) {
         while damage.wait_for(Option::is_some).await.is_ok() {
-            tokio::time::sleep(ANNOUNCED).await;
+            tokio::time::sleep(ANNOUNCE_DELAY).await;
             if self.membership.may_rejoin(&self.store.catalog.view()) {
                 return;
             }
@@ -188,10 +188,11 @@ impl ClusterLinks {
     async fn claimed(&self) -> Uuid {
         let store = named(self.claimed.clone()).await;
         // A node that is declared there also gets such calls while its adoption request is under way.
-        tokio::time::sleep(CLAIM).await;
-        match has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
-            true => std::future::pending().await,
-            false => store,
+        tokio::time::sleep(ADOPTION_GRACE).await;
+        if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
+            std::future::pending().await
+        } else {
+            store
         }
     }
 

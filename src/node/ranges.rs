@@ -25,11 +25,13 @@ pub async fn start_all(
     let known: BTreeSet<_> = host.ranges_in_log().into_iter().collect();
     let stopped = |row: &RangeRow| host.range(row.id).is_none() && !leaving.contains(&row.id);
     for row in view.ranges().filter(|row| stopped(row)) {
-        let how = match known.contains(&row.id) {
+        let how = if known.contains(&row.id) {
             // The range may have moved away. Its leader will say so.
-            true => Start::Restart,
-            false if row.voters.contains(&node) => start_mode(row, node, broker.hosting.was_given_up(row.id)?),
-            false => continue,
+            Start::Restart
+        } else if row.voters.contains(&node) {
+            start_mode(row, node, broker.hosting.was_given_up(row.id)?)
+        } else {
+            continue;
         };
         start(host, broker, row, how)
             .await
@@ -42,9 +44,10 @@ pub async fn start_all(
 /// local catalog may be outdated: it may still list this node as a founder of a range that has moved. If the node
 /// founded the range again, there would be two, and members could follow the empty one.
 fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
-    match row.founders.contains(&node) && !left {
-        true => Start::CreateWith(row.founders.iter().copied().collect()),
-        false => Start::Join,
+    if row.founders.contains(&node) && !left {
+        Start::CreateWith(row.founders.iter().copied().collect())
+    } else {
+        Start::Join
     }
 }
 
@@ -56,7 +59,7 @@ async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) ->
 }
 
 /// Interval between checks for ranges that were moved away.
-const LOOK: Duration = Duration::from_secs(2);
+const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A moved range must have been stable without this node for this long before its local state is removed.
 const SETTLED: Duration = Duration::from_secs(10);
 
@@ -69,7 +72,7 @@ pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, 
             None if changed.changed().await.is_err() => return,
             None => {}
             Some(membership) => {
-                if let Ok(Err(_)) = timeout(LOOK, changed.changed()).await {
+                if let Ok(Err(_)) = timeout(REMOVAL_INTERVAL, changed.changed()).await {
                     return;
                 }
                 if let Err(e) = leaving.look(&host, &broker, membership).await {

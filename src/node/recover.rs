@@ -203,9 +203,10 @@ impl<'a> Recovery<'a> {
     fn name(&self, node: NodeId) -> String {
         let name = self.catalog.state().member(node).and_then(|member| member.name.clone());
         let name = name.unwrap_or_else(|| node.to_string());
-        match node == self.node {
-            true => format!("{name} (this node)"),
-            false => name,
+        if node == self.node {
+            format!("{name} (this node)")
+        } else {
+            name
         }
     }
 }
@@ -224,9 +225,10 @@ fn alone(
         .map(|range| {
             let mut others = range.survivors(lost);
             others.remove(&node);
-            match others.is_empty() {
-                true => Ok(range.range),
-                false => Err((range.range, others)),
+            if others.is_empty() {
+                Ok(range.range)
+            } else {
+                Err((range.range, others))
             }
         })
         .collect()

@@ -9,7 +9,7 @@
 //! copy of anything, the others do not adopt the node, and the folder stays as it is. Meanwhile they may read its
 //! sound batches to repair their own.
 
-use super::bootstrap::LISTEN;
+use super::bootstrap::CLAIM_WAIT;
 use super::folder::{Folder, replace_node_id};
 use super::peering::{PeerPort, Peering, named};
 use super::{adoption, settings};
@@ -45,7 +45,7 @@ pub(super) async fn rejoin(
     let store = match adoption::adopted(files, dir)? {
         Some(store) => store,
         // The file with the store's id may be damaged, too. Then the members that call this node know it.
-        None => match timeout(LISTEN, named(waiting.claimed.clone())).await {
+        None => match timeout(CLAIM_WAIT, named(waiting.claimed.clone())).await {
             Ok(store) => adoption::record(files, dir, store).map(|()| store)?,
             Err(_) => return Err(damage),
         },

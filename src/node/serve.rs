@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 /// File descriptors that a node needs besides its connections.
-const FILES: usize = 512;
+const OTHER_DESCRIPTORS: usize = 512;
 
 /// Why a running node ends.
 pub(super) enum StopReason {
@@ -370,7 +370,7 @@ fn make_room_for_connections(config: &Config) {
     let resp = config.listen.resp.as_ref().map_or(0, |_| limits.max_resp_connections);
     let wanted = limits.max_connections + limits.max_http_connections + resp;
     match descriptors::raise() {
-        Ok(most) if (most as usize) < wanted + FILES => tracing::warn!(
+        Ok(most) if (most as usize) < wanted + OTHER_DESCRIPTORS => tracing::warn!(
             most,
             wanted,
             "the limit on open files is too low for the configured number of connections: raise LimitNOFILE or ulimit -n"

@@ -83,9 +83,10 @@ pub fn groups(config: &Config) -> GroupConfig {
 /// The topic names of Kafka clients.
 pub fn names(config: &Config) -> TopicNames {
     let database = config.kafka.kafka_database.clone();
-    match config.kafka.kafka_plain_names {
-        true => TopicNames::plain(database),
-        false => TopicNames::new(database),
+    if config.kafka.kafka_plain_names {
+        TopicNames::plain(database)
+    } else {
+        TopicNames::new(database)
     }
 }
 

@@ -243,9 +243,10 @@ impl ScriptRun<'_> {
             }
             Statement::Info(info) => {
                 let value = info::info(engine, info, &rights).boxed().await?;
-                return match self.answer.take(value.to_string().len()) {
-                    true => Ok(Outcome::Value(value)),
-                    false => Err(ErrorKind::AnswerTooLarge(engine.answer_bytes)),
+                return if self.answer.take(value.to_string().len()) {
+                    Ok(Outcome::Value(value))
+                } else {
+                    Err(ErrorKind::AnswerTooLarge(engine.answer_bytes))
                 };
             }
             Statement::Declare(declaration) => {

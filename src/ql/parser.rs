@@ -147,9 +147,10 @@ pub fn parse_parameters(sources: impl IntoIterator<Item = (String, String)>) -> 
     let mut length = 0usize;
     for (name, source) in sources {
         length = length.saturating_add(source.len());
-        let value = match length > MAX_SCRIPT {
-            true => Err(Error::from(ErrorKind::ScriptTooLarge(MAX_SCRIPT))),
-            false => literal(&source, &mut held),
+        let value = if length > MAX_SCRIPT {
+            Err(Error::from(ErrorKind::ScriptTooLarge(MAX_SCRIPT)))
+        } else {
+            literal(&source, &mut held)
         };
         let value = value.map_err(|error| ErrorKind::InvalidValue(format!("the parameter ${name}: {error}")))?;
         parameters.insert(name, value);

@@ -55,10 +55,10 @@ fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result
     if found != expected {
         return Err(RecordFault::OffsetDelta { expected, found });
     }
-    match record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
-        true => Ok((record.timestamp, record.key.is_some())),
-        false => Err(RecordFault::HeaderKey),
+    if !record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
+        return Err(RecordFault::HeaderKey);
     }
+    Ok((record.timestamp, record.key.is_some()))
 }
 
 /// Validates the next record of a compressed batch, of which only a chunk is in memory.

@@ -59,9 +59,10 @@ impl RespContext {
 
     /// The command limits that apply to the connection now.
     pub fn limits(&self, peer: &RespPeer) -> CommandLimits {
-        match self.is_authenticated(peer) {
-            true => self.config.limits,
-            false => self.config.limits_before_sign_in,
+        if self.is_authenticated(peer) {
+            self.config.limits
+        } else {
+            self.config.limits_before_sign_in
         }
     }
 }

@@ -179,9 +179,10 @@ impl RespConnection<'_> {
         // A transaction that holds memory counts as an incomplete request, so the stall timeout applies.
         let is_half = self.session.transaction.as_ref().is_some_and(Transaction::holds_memory);
         if self.buffer.is_empty() {
-            match is_half {
-                true => self.activity.frame_progress(),
-                false => self.activity.frame_paused(),
+            if is_half {
+                self.activity.frame_progress();
+            } else {
+                self.activity.frame_paused();
             }
             // A silent connection has no buffer.
             if self.buffer.capacity() == 0 {

@@ -175,9 +175,10 @@ impl CommandDecoder {
                     let most = WORDS_LINE.min(limits.bytes);
                     let Some(end) = buffer[*seen..].iter().position(|byte| *byte == b'\n') else {
                         *seen = buffer.len();
-                        return match buffer.len() > most {
-                            true => Err(ProtocolError::Line),
-                            false => Ok(None),
+                        return if buffer.len() > most {
+                            Err(ProtocolError::Line)
+                        } else {
+                            Ok(None)
                         };
                     };
                     let end = *seen + end;

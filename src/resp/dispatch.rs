@@ -83,13 +83,13 @@ impl KnownCommand {
             let name = shown(command.name());
             return Err(RespError::invalid(format!("unknown command '{name}'")));
         };
-        match (row.least..=row.most).contains(&command.len()) {
-            true => Ok(row),
-            false => Err(RespError::invalid(format!(
+        if !(row.least..=row.most).contains(&command.len()) {
+            return Err(RespError::invalid(format!(
                 "wrong number of arguments for '{}' command",
                 row.name
-            ))),
+            )));
         }
+        Ok(row)
     }
 }
 
@@ -170,9 +170,10 @@ pub(crate) async fn execute_queued(
     before: usize,
 ) -> Reply {
     let most = shared.config.answer_bytes;
-    match before < most {
-        true => run(shared, peer, session, known, command, permit, Some(before)).await,
-        false => RespError::invalid(format!("not run: the replies of this transaction exceed {most} bytes")).into(),
+    if before < most {
+        run(shared, peer, session, known, command, permit, Some(before)).await
+    } else {
+        RespError::invalid(format!("not run: the replies of this transaction exceed {most} bytes")).into()
     }
 }
 

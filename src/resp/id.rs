@@ -27,9 +27,12 @@ impl Id {
     pub(crate) fn parse(text: &[u8], missing: u64) -> Result<Self, RespError> {
         let wrong = || RespError::invalid("Invalid stream ID specified as stream command argument");
         let text = std::str::from_utf8(text).map_err(|_| wrong())?;
-        let number = |text: &str| match text.bytes().all(|byte| byte.is_ascii_digit()) {
-            true => text.parse::<u64>().map_err(|_| wrong()),
-            false => Err(wrong()),
+        let number = |text: &str| {
+            if text.bytes().all(|byte| byte.is_ascii_digit()) {
+                text.parse::<u64>().map_err(|_| wrong())
+            } else {
+                Err(wrong())
+            }
         };
         Ok(match text.split_once('-') {
             Some((first, second)) => Self {

@@ -122,9 +122,10 @@ pub(crate) async fn xrange(
         bytes,
         first_whole: false,
     };
-    let taken = match backwards {
-        true => stream.read_last_entries(call, span, permit).await?,
-        false => stream.read_entries(call, span, 0, permit).await?,
+    let taken = if backwards {
+        stream.read_last_entries(call, span, permit).await?
+    } else {
+        stream.read_entries(call, span, 0, permit).await?
     };
     if taken.is_cut {
         // The client would take a partial range for the whole.
@@ -133,9 +134,10 @@ pub(crate) async fn xrange(
         )));
     }
     let mut out = Vec::with_capacity(taken.size() + 16);
-    match backwards {
-        true => taken.write_backwards(&mut out),
-        false => taken.write(&mut out),
+    if backwards {
+        taken.write_backwards(&mut out);
+    } else {
+        taken.write(&mut out);
     }
     Ok(Reply::Written(out))
 }

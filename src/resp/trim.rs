@@ -45,9 +45,10 @@ impl Trim {
             b"=" => (false, at + 2),
             _ => (false, at + 1),
         };
-        let keep = match by_id {
-            true => TrimThreshold::From(Id::parse(argument(at), 0)?),
-            false => TrimThreshold::Newest(count(argument(at), "The MAXLEN argument must be >= 0.")?),
+        let keep = if by_id {
+            TrimThreshold::From(Id::parse(argument(at), 0)?)
+        } else {
+            TrimThreshold::Newest(count(argument(at), "The MAXLEN argument must be >= 0.")?)
         };
         let mut trim = Self {
             keep,

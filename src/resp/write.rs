@@ -59,9 +59,10 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
         return Err(RespError::invalid("wrong number of arguments for 'xadd' command"));
     }
     let Some(topic) = call.topic(Action::Write, raw)? else {
-        return match declared_only {
-            true => Ok(None),
-            false => Err(auth::topic_names::NameError::Unknown.into()),
+        return if declared_only {
+            Ok(None)
+        } else {
+            Err(auth::topic_names::NameError::Unknown.into())
         };
     };
     let partition = match trim {

@@ -102,9 +102,10 @@ fn help(words: &str) -> String {
         return HELP.to_owned() + &commands.map(|(.., help)| format!("  {help}\n")).collect::<String>();
     }
     let forms: String = grammar::forms(words).map(|form| format!("  {form}\n")).collect();
-    match forms.is_empty() {
-        true => format!("no statement has the words {words}; \\h lists all commands\n"),
-        false => forms,
+    if forms.is_empty() {
+        format!("no statement has the words {words}; \\h lists all commands\n")
+    } else {
+        forms
     }
 }
 

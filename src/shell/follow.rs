@@ -60,17 +60,18 @@ impl Follow {
         let has = |keywords: &[&str]| clauses.iter().any(|clause| is(clause, keywords));
         let follow = clauses.iter().find(|clause| is(clause, &["FOLLOW"]))?[0].span;
         if has(&["LIMIT", "WAIT"]) {
-            let sentence = format!(
+            let message = format!(
                 "FOLLOW ends with Ctrl-C and waits by itself: leave out LIMIT and WAIT (at {}..{})",
                 follow.start, follow.end
             );
-            return Some(Err(StoreError::Failed(sentence)));
+            return Some(Err(StoreError::Failed(message)));
         }
         let end = statement.last()?.span.end;
         let has_reader = has(&["FOR"]);
-        let begin = match has_reader || has(&["AFTER", "SINCE", "LAST"]) {
-            true => String::new(),
-            false => format!(" {FIRST}"),
+        let begin = if has_reader || has(&["AFTER", "SINCE", "LAST"]) {
+            String::new()
+        } else {
+            format!(" {FIRST}")
         };
         let blanks = " ".repeat(follow.end - follow.start);
         let first = format!(
@@ -166,9 +167,9 @@ impl Shell {
             let error = match self.execute_with(ScriptTarget::execute_json, script) {
                 Err(error @ (StoreError::Temporary(_) | StoreError::Unusable(_))) => error,
                 // Its place would be one in `script`, which the user does not know.
-                Err(StoreError::Failed(sentence)) => {
-                    let what = split_span(&sentence).map(|(what, _)| what.to_owned());
-                    return Err(StoreError::Failed(what.unwrap_or(sentence)));
+                Err(StoreError::Failed(message)) => {
+                    let what = split_span(&message).map(|(what, _)| what.to_owned());
+                    return Err(StoreError::Failed(what.unwrap_or(message)));
                 }
                 answer => return answer,
             };

@@ -113,9 +113,10 @@ impl Shell {
         let version = store.and_then(|store| field(store, "version"));
         let version = version.map_or_else(String::new, |version| format!(", version {}", shown(&version)));
         // Not for a user who may not know: the audit log records refusals.
-        let node = match self.is_limited() {
-            true => None,
-            false => self.ask("INFO FOR NODE").ok().and_then(|node| answer::value(&node)),
+        let node = if self.is_limited() {
+            None
+        } else {
+            self.ask("INFO FOR NODE").ok().and_then(|node| answer::value(&node))
         };
         let members = match node.and_then(|node| field(node, "members")) {
             Some(Value::Array(members)) if members.len() > 1 => format!(", one of {} members", members.len()),

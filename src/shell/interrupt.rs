@@ -33,9 +33,10 @@ impl Interrupts {
     /// Runs `work`, unless Ctrl-C was or is pressed. Then this returns `None`, and nobody waits for `work` any more.
     pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let interrupted = || FLAGS.0.load(Ordering::Relaxed);
-        let result = match interrupted() {
-            true => None,
-            false => run_unless(interrupted, work),
+        let result = if interrupted() {
+            None
+        } else {
+            run_unless(interrupted, work)
         };
         if result.is_none() {
             // Below the `^C` that the terminal shows.

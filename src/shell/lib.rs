@@ -109,8 +109,8 @@ impl Shell {
                 self.close();
                 outcome
             }
-            Err(sentence) => {
-                eprintln!("{sentence}");
+            Err(message) => {
+                eprintln!("{message}");
                 ShellOutcome::Unusable
             }
         }
@@ -149,8 +149,8 @@ impl Shell {
             self.selected.follow(script, &self.parameters);
         }
         answer.map_err(|error| match error {
-            StoreError::Failed(sentence) => StoreError::Failed(self.selected.explain(sentence, prefix.len())),
-            StoreError::Temporary(sentence) => StoreError::Temporary(self.selected.explain(sentence, prefix.len())),
+            StoreError::Failed(message) => StoreError::Failed(self.selected.explain(message, prefix.len())),
+            StoreError::Temporary(message) => StoreError::Temporary(self.selected.explain(message, prefix.len())),
             error => error,
         })
     }
@@ -161,8 +161,8 @@ impl Shell {
         let request = move || store.execute("", &ParameterSources::new());
         match run_unless(move || Instant::now() > end, request) {
             None => {
-                let sentence = format!("{}: no answer in {} seconds", self.store.name(), CONTACT_TIME.as_secs());
-                Err(StoreError::Unusable(sentence))
+                let message = format!("{}: no answer in {} seconds", self.store.name(), CONTACT_TIME.as_secs());
+                Err(StoreError::Unusable(message))
             }
             Some(answer) => self.signed_in(answer, ScriptTarget::execute, "").map(drop),
         }

@@ -9,16 +9,16 @@ use std::ops::Range;
 const CONTEXT: usize = 40;
 
 /// Splits an error into its text and its bytes in the script, if it names them.
-pub(super) fn split_span(sentence: &str) -> Option<(&str, Range<usize>)> {
-    let (what, span) = sentence.strip_suffix(')')?.rsplit_once(" (at ")?;
+pub(super) fn split_span(message: &str) -> Option<(&str, Range<usize>)> {
+    let (what, span) = message.strip_suffix(')')?.rsplit_once(" (at ")?;
     let (from, to) = span.split_once("..")?;
     Some((what, from.parse().ok()?..to.parse().ok()?))
 }
 
 /// The error, and below it the line of the script with the place underlined.
-pub(super) fn underlined(script: &str, sentence: &str) -> String {
-    let Some((what, span)) = split_span(sentence) else {
-        return harmless(sentence).into_owned();
+pub(super) fn underlined(script: &str, message: &str) -> String {
+    let Some((what, span)) = split_span(message) else {
+        return harmless(message).into_owned();
     };
     match lines(script, what, span) {
         Some(lines) => format!("{}\n{lines}", harmless(what)),
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn the_place_of_an_error_is_underlined() {
-        for (script, sentence, shown) in [
+        for (script, message, shown) in [
             (
                 "READ FORM t;",
                 "expected FROM, found `FORM` (at 5..9)",
@@ -104,7 +104,7 @@ mod tests {
             ("READ FROM t;", "sign in first", "sign in first"),
             ("x", "another script (at 7..9)", "another script\n  x\n   ^"),
         ] {
-            assert_eq!(underlined(script, sentence), shown);
+            assert_eq!(underlined(script, message), shown);
         }
     }
 

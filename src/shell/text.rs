@@ -14,9 +14,10 @@ pub(super) fn harmless(text: &str) -> Cow<'_, str> {
     }
     let mut out = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        match is_harmful(c) {
-            true => out.extend(c.escape_default()),
-            false => out.push(c),
+        if is_harmful(c) {
+            out.extend(c.escape_default())
+        } else {
+            out.push(c)
         }
     }
     Cow::Owned(out)

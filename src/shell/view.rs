@@ -56,9 +56,10 @@ impl View {
 
     /// An error of this script.
     pub(super) fn error(self, script: &str, error: &StoreError) -> String {
-        match self.places {
-            true => underlined(script, &error.to_string()),
-            false => error.to_string(),
+        if self.places {
+            underlined(script, &error.to_string())
+        } else {
+            error.to_string()
         }
     }
 }

@@ -189,10 +189,10 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(failed)?;
     file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(failed)?;
-    match bytes.len() as u64 > MAX_FILE {
-        true => Err(CertificateError::TooLarge(path.to_owned())),
-        false => Ok(bytes),
+    if bytes.len() as u64 > MAX_FILE {
+        return Err(CertificateError::TooLarge(path.to_owned()));
     }
+    Ok(bytes)
 }
 
 /// Parses the certificates in `pem`, at least one.

@@ -116,9 +116,10 @@ impl Authority {
                 (new.der().clone(), pair)
             }
             (has_certificate, _) => {
-                let (existing, missing) = match has_certificate {
-                    true => (certificate, key),
-                    false => (key, certificate),
+                let (existing, missing) = if has_certificate {
+                    (certificate, key)
+                } else {
+                    (key, certificate)
                 };
                 return Err(IssueError::IncompleteAuthority(existing.clone(), missing.clone()));
             }
@@ -154,10 +155,10 @@ fn check_name(name: &str) -> Result<(), IssueError> {
         return Err(IssueError::Reserved);
     }
     ServerName::try_from(name).map_err(|_| wrong())?;
-    match name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.:_".contains(&b)) {
-        true => Ok(()),
-        false => Err(wrong()),
+    if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.:_".contains(&b)) {
+        return Err(wrong());
     }
+    Ok(())
 }
 
 fn authority_params() -> CertificateParams {

@@ -28,9 +28,10 @@ pub struct Identifier<'a>(pub &'a str);
 
 impl Display for Identifier<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match is_word(self.0) && !is_reserved(self.0) {
-            true => f.write_str(self.0),
-            false => write!(f, "`{}`", self.0),
+        if is_word(self.0) && !is_reserved(self.0) {
+            f.write_str(self.0)
+        } else {
+            write!(f, "`{}`", self.0)
         }
     }
 }

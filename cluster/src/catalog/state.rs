@@ -386,10 +386,13 @@ impl CatalogState {
                     self.groups.remove(&group);
                 }
             }
-            CatalogCommand::OnBehalfOf { by, command } => match self.has_same_rights(by) {
-                true => return self.apply_command(*command),
-                false => return Err(CatalogError::RequesterChanged),
-            },
+            CatalogCommand::OnBehalfOf { by, command } => {
+                if self.has_same_rights(by) {
+                    return self.apply_command(*command);
+                } else {
+                    return Err(CatalogError::RequesterChanged);
+                }
+            }
             CatalogCommand::Avoiding { members, command } => {
                 self.avoided = members;
                 let reply = self.apply_command(*command);
@@ -399,9 +402,10 @@ impl CatalogState {
             CatalogCommand::WithTopicLimit { max, command } => {
                 let allowed = self.topic_count().max(max as usize);
                 let reply = self.apply_command(*command)?;
-                return match self.topic_count() <= allowed {
-                    true => Ok(reply),
-                    false => Err(CatalogError::TooManyTopics { max }),
+                return if self.topic_count() <= allowed {
+                    Ok(reply)
+                } else {
+                    Err(CatalogError::TooManyTopics { max })
                 };
             }
             CatalogCommand::AllocateProducerIds { count } => {
@@ -493,10 +497,10 @@ pub(super) fn unknown(kind: ObjectKind, name: impl ToString) -> CatalogError {
 }
 
 pub(super) fn name_taken(kind: ObjectKind, name: String, if_not_exists: bool) -> Result<CatalogReply, CatalogError> {
-    match if_not_exists {
-        true => Ok(CatalogReply::Done),
-        false => Err(CatalogError::NameTaken { kind, name }),
+    if !if_not_exists {
+        return Err(CatalogError::NameTaken { kind, name });
     }
+    Ok(CatalogReply::Done)
 }
 
 fn check_replication(replication: Option<u8>) -> Result<(), CatalogError> {

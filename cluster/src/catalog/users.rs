@@ -125,12 +125,12 @@ impl CatalogState {
         if held.is_empty() {
             user.grants.remove(&topic);
         }
-        match user.grants.is_empty() {
-            true => Err(CatalogError::LastGrant {
+        if user.grants.is_empty() {
+            return Err(CatalogError::LastGrant {
                 name: user.name.clone(),
-            }),
-            false => Ok(()),
+            });
         }
+        Ok(())
     }
 
     fn change_user(&mut self, user: &UserRef) -> Result<&mut User, CatalogError> {

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Most unanswered commands of one forwarding stream. The range limits their bytes.
-const PROPOSED: usize = 8 << 10;
+const MAX_UNANSWERED: usize = 8 << 10;
 
 /// The service that receives forwarded commands and requests.
 pub(super) fn server(forward: Forward) -> ForwardServer<impl ForwardRpc> {
@@ -54,7 +54,7 @@ impl ForwardRpc for Service {
         };
         let session = self.0.accept(from, &open);
         let session = session.ok_or_else(|| Status::aborted("a later forwarding stream was opened"))?;
-        let (answers, proposed) = mpsc::channel(PROPOSED);
+        let (answers, proposed) = mpsc::channel(MAX_UNANSWERED);
         let stop = session.stop.clone();
         tokio::spawn(propose(self.0.clone(), RangeId(open.range), session, commands, answers));
         Ok(Response::new(outcomes(proposed, stop)))

@@ -23,7 +23,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// Pause before a node is contacted again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Nodes that were contacted, and the problems with others. Cheap to clone; all clones share their state.
 #[derive(Clone, Default)]
@@ -152,7 +152,7 @@ impl Adoptions {
             tokio::spawn(async move {
                 let join_error = this.meet(&member, former, &at, id, &store).await.err();
                 this.note(member.broker, &at, join_error);
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 this.known.lock().busy.remove(&member.broker);
             });
         }

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 /// A change that takes longer is reconsidered. Raft may still complete it.
-pub(super) const CHANGE: Duration = Duration::from_secs(10);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause of a range after a refused change.
 const REST: Duration = Duration::from_secs(2);
 
@@ -99,7 +99,7 @@ async fn take(host: RangeHost, range: RangeId, step: Step) -> bool {
             Step::Transfer(to) => host.transfer_leader(range, to).await,
         }
     };
-    match timeout(CHANGE, change).await {
+    match timeout(CHANGE_TIMEOUT, change).await {
         Ok(Ok(())) => tracing::info!(%range, ?step, "changed the members of a range"),
         // The new leader continues, or this one does once it can.
         Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}

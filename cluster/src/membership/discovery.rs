@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 /// Interval between searches for silent members.
-const AGAIN: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Looks for silent members at the seeds and at their declared addresses, for ever.
 pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
@@ -16,7 +16,7 @@ pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
         return std::future::pending().await;
     }
     loop {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(SEARCH_INTERVAL).await;
         search(identity, peers).await;
     }
 }

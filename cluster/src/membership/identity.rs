@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 /// Interval between searches for members whose address may differ from the catalog.
-const AGAIN: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Addresses of nodes, `host:port`.
 pub type Addresses = Arc<BTreeMap<NodeId, String>>;
@@ -103,7 +103,7 @@ impl Identity {
             tokio::select! {
                 changed = changed.changed() => if changed.is_err() { return },
                 _ = moved.changed() => {}
-                seen = look, if !sought.is_empty() => (found, pause) = (seen, AGAIN),
+                seen = look, if !sought.is_empty() => (found, pause) = (seen, SEARCH_INTERVAL),
             }
         }
     }
@@ -157,11 +157,11 @@ fn set<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
 
 /// The members that answer at the address where they are sought.
 async fn look(peers: &Peers, sought: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
-    let requested = sought.iter().map(|(node, at)| async move {
+    let greetings = sought.iter().map(|(node, at)| async move {
         let greeting = peers.hello(at, Some(*node)).await;
         greeting.is_ok().then(|| (*node, at.clone()))
     });
-    join_all(requested).await.into_iter().flatten().collect()
+    join_all(greetings).await.into_iter().flatten().collect()
 }
 
 fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// Pause before reconnecting to a member.
-const AGAIN: Duration = Duration::from_millis(300);
+const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 
 /// Subscribes to every member in `addresses`. `dropped` is set once another member reports that this node was dropped
 /// from the store.
@@ -81,7 +81,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
             routes.member_ended(node);
             host.member_ended(node).await;
         }
-        sleep(AGAIN).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -106,6 +106,6 @@ async fn follow_status(store: StoreHandles, gossip: Gossip, dropped: watch::Send
         if let Err(PeerError::Dropped(_)) = ended {
             dropped.send_replace(true);
         }
-        sleep(AGAIN).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }

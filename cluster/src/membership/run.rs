@@ -1,7 +1,7 @@
 //! The control loop of membership on this node.
 
 use super::adoption::{Adoptions, is_replaceable};
-use super::changes::{CHANGE, Changes};
+use super::changes::{CHANGE_TIMEOUT, Changes};
 use super::controller::{commands, range_goal, system_goal};
 use super::disks;
 use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, ReplicaReport, StatusReport};
@@ -196,7 +196,7 @@ impl Membership {
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
             // The one that leads the fewest ranges.
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(|node| seen.led(*node)) {
-                match timeout(CHANGE, store.host.transfer_leader(range, to)).await {
+                match timeout(CHANGE_TIMEOUT, store.host.transfer_leader(range, to)).await {
                     Ok(Ok(())) => tracing::info!(%range, %to, "leadership transferred"),
                     Ok(Err(error)) => tracing::warn!(%range, %to, %error, "leadership not transferred"),
                     Err(_) => tracing::warn!(%range, %to, "leadership not transferred in time"),
@@ -219,9 +219,10 @@ impl Membership {
             stopping: inner.stopping.load(Ordering::Relaxed),
             supported_store_version: SUPPORTED_STORE_VERSION,
             clock_ms: clock::own_ms(),
-            join_errors: match of_store.led.contains_key(&SYSTEM_RANGE) {
-                true => inner.adoptions.join_errors(),
-                false => BTreeMap::new(),
+            join_errors: if of_store.led.contains_key(&SYSTEM_RANGE) {
+                inner.adoptions.join_errors()
+            } else {
+                BTreeMap::new()
             },
             load: inner.load.get().map(|load| load()),
             ..of_store
@@ -234,14 +235,13 @@ impl Membership {
     /// Updates the status of the members in the routing table.
     fn report_members(&self, store: &StoreHandles, started: Instant) {
         let state = store.catalog.view();
-        store.routes.set_members(match self.is_alone(&state) {
-            true => MemberStatus::default(),
-            false => {
-                let seen = self.inner.gossip.seen_within(HIDDEN_AFTER);
-                MemberStatus {
-                    moved: self.inner.identity.moved.borrow().clone(),
-                    ..status(&state, self.me(), &seen, started.elapsed() < HIDDEN_AFTER)
-                }
+        store.routes.set_members(if self.is_alone(&state) {
+            MemberStatus::default()
+        } else {
+            let seen = self.inner.gossip.seen_within(HIDDEN_AFTER);
+            MemberStatus {
+                moved: self.inner.identity.moved.borrow().clone(),
+                ..status(&state, self.me(), &seen, started.elapsed() < HIDDEN_AFTER)
             }
         });
     }
@@ -343,7 +343,7 @@ impl Membership {
 async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
     for command in commands {
         tracing::info!(?command, "changing the members");
-        let why = match timeout(CHANGE, catalog.propose(CatalogCommand::Member(command))).await {
+        let why = match timeout(CHANGE_TIMEOUT, catalog.propose(CatalogCommand::Member(command))).await {
             Ok(Ok(_)) => continue,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer in time".to_owned(),

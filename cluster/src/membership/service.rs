@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 /// Time limit for an answer to an adoption.
-const ADOPT: Duration = Duration::from_secs(3);
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most ranges in one status report; far more than a store has.
 const MAX_RANGES: usize = 4096;
 
@@ -75,12 +75,12 @@ impl Adoption for Membership {
         // The first store to ask adopts the node.
         let wanted = &self.inner.wanted;
         wanted.send_if_modified(|wanted| wanted.is_none() && wanted.replace(store).is_none());
-        match *wanted.borrow() == Some(store) {
-            true => Ok(Response::new(AdoptReply {})),
-            false => Err(Status::failed_precondition(
+        if *wanted.borrow() != Some(store) {
+            return Err(Status::failed_precondition(
                 "another store has already adopted the node",
-            )),
+            ));
         }
+        Ok(Response::new(AdoptReply {}))
     }
 }
 
@@ -91,8 +91,8 @@ impl Peers {
         let call = client.adopt(AdoptRequest {
             store: Bytes::copy_from_slice(store.as_bytes()),
         });
-        let answer = tokio::time::timeout(ADOPT, call).await;
-        answer.map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {ADOPT:?}")))??;
+        let answer = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
+        answer.map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {ADOPT_TIMEOUT:?}")))??;
         Ok(())
     }
 

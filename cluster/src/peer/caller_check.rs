@@ -34,10 +34,10 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// Refuses nodes that were dropped from the store.
     pub(crate) fn admits(&self, caller: NodeId) -> Result<(), Status> {
-        match self.banned.contains(&caller) {
-            true => Err(Status::permission_denied(format!("node {caller} was dropped"))),
-            false => Ok(()),
+        if self.banned.contains(&caller) {
+            return Err(Status::permission_denied(format!("node {caller} was dropped")));
         }
+        Ok(())
     }
 }
 
@@ -108,12 +108,12 @@ impl Interceptor for CallerCheck {
 /// The newest version of the peer protocol that both sides support. The peer supports `oldest` to `newest`.
 pub(super) fn common_version(oldest: u32, newest: u32) -> Result<u32, Status> {
     let version = newest.min(PROTOCOL_NEWEST);
-    match version >= oldest.max(PROTOCOL_OLDEST) {
-        true => Ok(version),
-        false => Err(Status::failed_precondition(format!(
+    if version < oldest.max(PROTOCOL_OLDEST) {
+        return Err(Status::failed_precondition(format!(
             "versions {oldest} to {newest} of the peer protocol are not supported; this node supports {PROTOCOL_OLDEST} to {PROTOCOL_NEWEST}"
-        ))),
+        )));
     }
+    Ok(version)
 }
 
 fn field<T: std::str::FromStr>(metadata: &MetadataMap, key: &'static str) -> Result<Option<T>, Status> {

@@ -16,11 +16,11 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 /// Time limit for a TCP connection and for a TLS handshake.
-pub(super) const CONNECT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of keep-alive pings, and the time after which an unanswered one closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
 /// Pauses between checks whether a process has ended.
-const ENDING: [Duration; 4] = [
+const END_CHECK_DELAYS: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),
     Duration::from_millis(30),
@@ -239,11 +239,11 @@ impl Peers {
             .strip_prefix('[')
             .map_or(host, |h| h.strip_suffix(']').unwrap_or(h));
         let credentials = self.inner.transport.credentials();
-        let tls = credentials.map(|credentials| credentials.client.clone().domain_name(host).timeout(CONNECT));
+        let tls = credentials.map(|credentials| credentials.client.clone().domain_name(host).timeout(CONNECT_TIMEOUT));
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| bad(error.to_string()))?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE.0)
             .keep_alive_timeout(KEEP_ALIVE.1)
@@ -266,7 +266,7 @@ impl Peers {
         let Ok(address) = self.address(node) else {
             return false;
         };
-        for pause in ENDING {
+        for pause in END_CHECK_DELAYS {
             tokio::time::sleep(pause).await;
             match self.listens(&address).await {
                 Some(false) => return true,
@@ -283,7 +283,10 @@ impl Peers {
         if let Transport::Simulated(carrier) = &self.inner.transport {
             return carrier.listens(self.inner.node, address);
         }
-        match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await.ok()? {
+        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+            .await
+            .ok()?
+        {
             Ok(_) => Some(true),
             Err(error) => (error.kind() == ErrorKind::ConnectionRefused).then_some(false),
         }

@@ -85,9 +85,10 @@ impl Peers {
         let news = client.watch_leadership(WatchLeadershipRequest {}).await?.into_inner();
         Ok(news.map(|news| {
             let decode = |range: RangeLeader| {
-                let leader = match range.leader.is_empty() {
-                    true => None,
-                    false => Some(node_id(&range.leader)?),
+                let leader = if range.leader.is_empty() {
+                    None
+                } else {
+                    Some(node_id(&range.leader)?)
                 };
                 Ok(LeaderReport {
                     range: RangeId(range.range),

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 /// Time limit for an answer to Hello.
-const HELLO: Duration = Duration::from_secs(3);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The answer to Hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,9 +43,9 @@ impl Peers {
             newest: PROTOCOL_NEWEST,
             build: env!("CARGO_PKG_VERSION").into(),
         });
-        let reply = tokio::time::timeout(HELLO, call)
+        let reply = tokio::time::timeout(HELLO_TIMEOUT, call)
             .await
-            .map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {HELLO:?}")))??
+            .map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {HELLO_TIMEOUT:?}")))??
             .into_inner();
         let store = match &reply.store[..] {
             [] => None,

@@ -2,7 +2,7 @@
 
 use super::caller_check::{CallerCheck, NodeStatus};
 use super::credentials::PeerCredentials;
-use super::dial::{CONNECT, FRAME, Transport, WINDOWS};
+use super::dial::{CONNECT_TIMEOUT, FRAME, Transport, WINDOWS};
 use super::leadership::LeadershipFeed;
 use super::membership;
 use super::proto::membership_server::MembershipServer;
@@ -29,18 +29,18 @@ use tonic::transport::server::TcpIncoming;
 use uuid::Uuid;
 
 /// How long running calls may take to end after the server stops.
-const GRACE: Duration = Duration::from_millis(500);
+const STOP_GRACE: Duration = Duration::from_millis(500);
 /// Most concurrent calls of one peer. Each waiting client request that is forwarded is one; the client ports limit
 /// them.
-const CALLS: u32 = 1 << 20;
+const MAX_CALLS: u32 = 1 << 20;
 /// Most cancelled calls of a peer that were not handled yet. Overloaded members cancel many calls. The default limit,
 /// which protects against strangers, would close the connection and with it all other calls.
-const GIVEN_UP: usize = 10_000;
+const MAX_CANCELLED_CALLS: usize = 10_000;
 /// Interval of keep-alive pings, and the time after which an unanswered one closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
 
 /// Most TLS handshakes in progress. Further connections wait.
-const HANDSHAKES: usize = 1024;
+const MAX_HANDSHAKES: usize = 1024;
 /// Pause after an error of the listener, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -111,8 +111,8 @@ impl PeerServer {
             .initial_stream_window_size(WINDOWS.0)
             .initial_connection_window_size(WINDOWS.1)
             .max_frame_size(FRAME)
-            .max_concurrent_streams(CALLS)
-            .http2_max_pending_accept_reset_streams(Some(GIVEN_UP))
+            .max_concurrent_streams(MAX_CALLS)
+            .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_CALLS))
             .http2_keepalive_interval(Some(KEEP_ALIVE.0))
             .http2_keepalive_timeout(Some(KEEP_ALIVE.1));
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
@@ -134,7 +134,7 @@ impl PeerServer {
                 },
                 () = async {
                     stopped.cancelled().await;
-                    tokio::time::sleep(GRACE).await;
+                    tokio::time::sleep(STOP_GRACE).await;
                 } => {}
             }
         });
@@ -154,14 +154,18 @@ fn encrypted(
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 return None;
             };
-            let opened = tokio::time::timeout(CONNECT, acceptor.accept(stream)).await.ok()?;
+            let opened = tokio::time::timeout(CONNECT_TIMEOUT, acceptor.accept(stream))
+                .await
+                .ok()?;
             opened
                 .inspect_err(|error| tracing::debug!(%error, "no TLS handshake with a peer"))
                 .ok()
                 .map(Ok)
         }
     });
-    handshakes.buffer_unordered(HANDSHAKES).filter_map(std::future::ready)
+    handshakes
+        .buffer_unordered(MAX_HANDSHAKES)
+        .filter_map(std::future::ready)
 }
 
 impl Serving {

@@ -176,12 +176,13 @@ impl RangeHost {
         let heard = metrics.heartbeat.unwrap_or_default();
         let (voters, joint) = voters(metrics.membership_config.get_joint_config());
         let members = metrics.membership_config.nodes().map(|(node, _)| {
-            let (matched, silent_for) = match *node == self.inner.node {
-                true => (metrics.last_log_index, Some(Duration::ZERO)),
-                false => (
+            let (matched, silent_for) = if *node == self.inner.node {
+                (metrics.last_log_index, Some(Duration::ZERO))
+            } else {
+                (
                     replication.get(node).copied().flatten().map(|last| last.index),
                     heard.get(node).copied().flatten().map(|at| at.into_inner().elapsed()),
-                ),
+                )
             };
             let progress = MemberProgress {
                 voter: voters.contains(node),

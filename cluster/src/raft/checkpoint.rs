@@ -113,9 +113,10 @@ impl NodeLog {
     /// nothing while the disk is full.
     fn first_kept(&self, group: &GroupLog) -> u64 {
         let keep = self.config.keep_bytes;
-        let share = match self.wal.admits_records() {
-            true => keep / self.wal.groups().len().max(1) as u64,
-            false => 0,
+        let share = if self.wal.admits_records() {
+            keep / self.wal.groups().len().max(1) as u64
+        } else {
+            0
         };
         // The share of a range with few writes may be old, and the log can't release any entry after the oldest one.
         group.first_of_last(share, keep)

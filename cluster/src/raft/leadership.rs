@@ -51,11 +51,12 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
 /// written, the two are of different terms. A leader therefore leads in the vote's term only if the vote names it.
 fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
     let vote = &metrics.vote;
-    let leader = match planted::has(Bug::LeadsUnelected) {
-        true => Some(vote.leader_id.voted_for),
-        false => metrics
+    let leader = if planted::has(Bug::LeadsUnelected) {
+        Some(vote.leader_id.voted_for)
+    } else {
+        metrics
             .current_leader
-            .filter(|leader| vote.committed && vote.leader_id.voted_for == *leader),
+            .filter(|leader| vote.committed && vote.leader_id.voted_for == *leader)
     };
     (leader, vote.leader_id.term)
 }

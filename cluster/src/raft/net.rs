@@ -172,10 +172,10 @@ impl RaftNetworkV2<Types> for RangeClient {
             last: convert::log_id_to(req.last_log_id().copied()),
         };
         let answer = within(option, client.transfer_leader(request)).await?;
-        match answer.refused.is_empty() {
-            true => Ok(Ok(())),
-            false => Err(unreachable(PeerError::Refused(answer.refused))),
+        if !answer.refused.is_empty() {
+            return Err(unreachable(PeerError::Refused(answer.refused)));
         }
+        Ok(Ok(()))
     }
 }
 

@@ -284,10 +284,10 @@ impl Inner {
             return Err(ProposeError::Fatal(why.to_string()));
         }
         let now = *self.leadership.borrow();
-        match now.leader == Some(*self.raft.node_id()) {
-            true => Ok(now),
-            false => Err(self.not_leader(now.leader)),
+        if now.leader != Some(*self.raft.node_id()) {
+            return Err(self.not_leader(now.leader));
         }
+        Ok(now)
     }
 
     fn is_sole_voter(&self) -> bool {

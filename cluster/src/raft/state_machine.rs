@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// `Machine::applied` is called at least once per this many entries.
-const RUN: usize = 1024;
+const MAX_RUN_ENTRIES: usize = 1024;
 
 /// How long a run of entries waits for this node's disk, if other members have committed them first. After that, the
 /// machine gets them without their location, and copies them.
@@ -233,7 +233,7 @@ impl RaftStateMachine<Types> for StateMachine {
             let answer = self.apply_entry(entry)?;
             answers.extend(responder.map(|responder| (responder, answer)));
             run += 1;
-            if run >= RUN {
+            if run >= MAX_RUN_ENTRIES {
                 self.finish(bytes, &mut answers)?;
                 (run, bytes) = (0, 0);
             }

@@ -178,9 +178,10 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let entries = entries.into_iter().map(encode).collect::<io::Result<Vec<_>>>()?;
         let done = Box::new(move |result: Result<(), WalError>| callback.io_completed(result.map_err(Into::into)));
-        match self.sole_voter.load(Ordering::Relaxed) {
-            true => Ok(self.group.append_inline(entries, done)?),
-            false => Ok(self.group.append(entries, done)?),
+        if self.sole_voter.load(Ordering::Relaxed) {
+            Ok(self.group.append_inline(entries, done)?)
+        } else {
+            Ok(self.group.append(entries, done)?)
         }
     }
 

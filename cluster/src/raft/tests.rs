@@ -83,9 +83,10 @@ impl MachineHistory {
 impl BulkSource for MachineHistory {
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
         let applied = self.seen.lock().len();
-        match self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
-            true => Ok(Bytes::new()),
-            false => Err(io::ErrorKind::NotFound.into()),
+        if self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
+            Ok(Bytes::new())
+        } else {
+            Err(io::ErrorKind::NotFound.into())
         }
     }
 }

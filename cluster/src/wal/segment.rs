@@ -172,10 +172,11 @@ impl Segments {
     pub fn release_before(&self, seq: u64) {
         let (mut released, limit) = {
             let mut live = self.live.write();
-            let limit = match self.full.load(Ordering::Acquire) {
-                true => SPARES_OF_A_FULL_DISK,
+            let limit = if self.full.load(Ordering::Acquire) {
+                SPARES_OF_A_FULL_DISK
+            } else {
                 // The log will soon need as many again, and a new file costs more than a kept one.
-                false => self.config.spare_segments.max(live.len()),
+                self.config.spare_segments.max(live.len())
             };
             let kept = live.split_off(&seq);
             (std::mem::replace(&mut *live, kept), limit)

@@ -63,9 +63,10 @@ fn vote(term: u64) -> Vote {
 fn append(group: &GroupLog, entries: Vec<Entry>) -> Result<(), WalError> {
     let (reported, done) = mpsc::channel();
     let reported = Box::new(move |r| reported.send(r).unwrap());
-    match entries.first().is_some_and(|entry| entry.id.index.is_multiple_of(3)) {
-        true => group.append(entries, reported)?,
-        false => group.append_inline(entries, reported)?,
+    if entries.first().is_some_and(|entry| entry.id.index.is_multiple_of(3)) {
+        group.append(entries, reported)?;
+    } else {
+        group.append_inline(entries, reported)?;
     }
     done.recv().unwrap()
 }

@@ -29,9 +29,9 @@ use std::time::{Duration, Instant};
 /// A write ends once it has this many bytes, so that its jobs don't wait for all queued bytes.
 const MAX_WRITE: u64 = 8 << 20;
 /// Bytes per system call.
-const GATHERED: usize = 4 << 20;
+const GATHER_BYTES: usize = 4 << 20;
 /// Interval between attempts of a write that met a full disk.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The end of the durable log.
 pub(super) struct WalTail {
@@ -93,7 +93,7 @@ impl Writer {
         groups: BTreeMap<RangeId, DiskGroup>,
     ) -> io::Result<Self> {
         let mut writer = Self {
-            pages: Pages::new(GATHERED)?,
+            pages: Pages::new(GATHER_BYTES)?,
             pages_at: u64::from(tail.synced).next_multiple_of(PAGE),
             write_time: Duration::ZERO,
             written: Vec::new(),
@@ -305,7 +305,7 @@ impl Writer {
                     if queue.closed {
                         return Err(error);
                     }
-                    self.shared.wake.wait_for(&mut queue, RETRY);
+                    self.shared.wake.wait_for(&mut queue, RETRY_INTERVAL);
                     // A full disk is not a slow one.
                     self.shared.timer.begin();
                 }

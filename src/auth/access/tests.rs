@@ -112,9 +112,12 @@ fn letters(s: &CatalogState, name: &str, on: &str, within: bool) -> String {
         [n, d, t] => AccessTarget::Topic(s.topic(n, d, t).unwrap()),
         _ => panic!("{on}"),
     };
-    let may = |action: &Action| match within {
-        true => rights.may_within(*action, on),
-        false => rights.may(*action, on),
+    let may = |action: &Action| {
+        if within {
+            rights.may_within(*action, on)
+        } else {
+            rights.may(*action, on)
+        }
     };
     let word = |action: &Action| match action {
         Action::Describe => 'd',

@@ -157,9 +157,10 @@ impl IncomingBatch {
             stored.position += (first.len() + second.map_or(0, Bytes::len)) as u32;
         }
         let head = *first.first_chunk::<HEADER_LEN>()?;
-        let rest = match item.split {
-            true => second?.clone(),
-            false => first.slice(HEADER_LEN..),
+        let rest = if item.split {
+            second?.clone()
+        } else {
+            first.slice(HEADER_LEN..)
         };
         let extent = stored.map(|next| Extent {
             segment: next.segment,

@@ -24,9 +24,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// Maximal bytes of records in one part of an answer.
-const PART: usize = 256 << 10;
+const MAX_PART_BYTES: usize = 256 << 10;
 /// Records of at least this size are sent as they are; smaller ones are combined.
-const WHOLE: usize = 64 << 10;
+const MIN_UNCOMBINED_BYTES: usize = 64 << 10;
 
 /// Answers the requests of other members.
 pub(crate) struct MemberServer {
@@ -281,12 +281,13 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, answer: &AnswerSender)
                     .map_err(failed)?,
             };
             let part = part.map_err(failed)?;
-            if part.len() >= WHOLE || small.len() + part.len() > PART {
+            if part.len() >= MIN_UNCOMBINED_BYTES || small.len() + part.len() > MAX_PART_BYTES {
                 send(small.split().freeze()).await;
             }
-            match part.len() >= WHOLE {
-                true => send(part).await,
-                false => small.extend_from_slice(&part),
+            if part.len() >= MIN_UNCOMBINED_BYTES {
+                send(part).await
+            } else {
+                small.extend_from_slice(&part)
             }
         }
     }
@@ -297,9 +298,9 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, answer: &AnswerSender)
 /// Takes the first bytes of a piece.
 fn next_part(piece: &mut Piece) -> io::Result<Bytes> {
     match piece {
-        Piece::Memory(bytes) => Ok(bytes.split_to(PART.min(bytes.len()))),
+        Piece::Memory(bytes) => Ok(bytes.split_to(MAX_PART_BYTES.min(bytes.len()))),
         Piece::File { file, position, len } => {
-            let mut bytes = vec![0; PART.min(*len)];
+            let mut bytes = vec![0; MAX_PART_BYTES.min(*len)];
             file.read_exact_at(&mut bytes, *position)?;
             *position += bytes.len() as u64;
             *len -= bytes.len();

@@ -36,9 +36,10 @@ impl RemoteReader {
         let waits: Vec<BoxFuture<'_, ()>> = requests
             .map(|(node, parts)| self.wait_at_leader(node, parts, wait).boxed())
             .collect();
-        match waits.is_empty() {
-            true => std::future::pending().await,
-            false => drop(select_all(waits).await),
+        if waits.is_empty() {
+            std::future::pending().await
+        } else {
+            drop(select_all(waits).await)
         }
     }
 

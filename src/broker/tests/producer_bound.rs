@@ -10,7 +10,7 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-const MOST: u32 = 2000;
+const MAX_PRODUCERS: u32 = 2000;
 
 /// Number of producers in each partition's table.
 fn remembered(node: &mut Node) -> BTreeMap<PartitionId, usize> {
@@ -22,7 +22,7 @@ fn remembered(node: &mut Node) -> BTreeMap<PartitionId, usize> {
 
 fn write(node: &mut Node, now_ms: i64, batches: impl Iterator<Item = (PartitionId, i64, i32)>) -> Vec<BatchVerdict> {
     let batches = batches.map(|(id, producer, sequence)| (id, batch(Some((producer, 0, sequence)), 1)));
-    let command = append_bounded(now_ms, MOST, batches.collect());
+    let command = append_bounded(now_ms, MAX_PRODUCERS, batches.collect());
     verdicts(&node.apply(1, 1, command))
 }
 
@@ -35,7 +35,7 @@ fn a_flood_of_producers_is_bounded_and_costs_other_partitions_nothing() {
         let producers = block * 1000..(block + 1) * 1000;
         write(&mut node, 1 + block, producers.map(|producer| (flooded, producer, 0)));
         let counts = remembered(&mut node);
-        assert!(counts.values().sum::<usize>() <= MOST as usize, "{counts:?}");
+        assert!(counts.values().sum::<usize>() <= MAX_PRODUCERS as usize, "{counts:?}");
         assert_eq!(counts[&quiet], 100);
     }
     // Repeats are still detected, also from the newest producer of the flooded partition.

@@ -73,9 +73,10 @@ fn the_codec_reads_every_version() {
             let topics: Vec<_> = response.responses.iter().map(|t| t.partitions.len()).collect();
             assert_eq!(topics, [2, 1, 1]);
             let name = &response.responses[1];
-            match version >= 13 {
-                true => assert_eq!(name.topic_id, Uuid::from_u128(2)),
-                false => assert_eq!(&*name.topic.0, "x"),
+            if version >= 13 {
+                assert_eq!(name.topic_id, Uuid::from_u128(2));
+            } else {
+                assert_eq!(&*name.topic.0, "x");
             }
             let first = &response.responses[0].partitions[0];
             assert_eq!(first.records.as_deref(), Some(&b"hello world"[..]));

@@ -209,7 +209,7 @@ impl<'r> Filter<'r> {
     fn new(request: &'r DescribeAclsRequest) -> Option<Self> {
         let known = (ANY..=MOST_RESOURCE).contains(&request.resource_type_filter)
             && (ANY..=PREFIXED).contains(&request.pattern_type_filter)
-            && (ANY..=operation::MOST).contains(&request.operation)
+            && (ANY..=operation::HIGHEST).contains(&request.operation)
             && (ANY..=ALLOW).contains(&request.permission_type);
         known.then_some(Self(request))
     }

@@ -119,9 +119,10 @@ async fn create(
         most: replicas(state, None),
     };
     let mut spec = TopicSpec {
-        partitions: match requested.assignments.is_empty() {
-            true => counts(requested, call.shared.config.partitions, &replicas)?,
-            false => assigned(state, requested, &replicas)?,
+        partitions: if requested.assignments.is_empty() {
+            counts(requested, call.shared.config.partitions, &replicas)?
+        } else {
+            assigned(state, requested, &replicas)?
         },
         ..TopicSpec::default()
     };
@@ -176,13 +177,14 @@ impl NamespaceReplicas<'_> {
         if requested <= *own {
             return Ok(());
         }
-        let why = match requested <= *most {
-            true => format!(
+        let why = if requested <= *most {
+            format!(
                 "replication factor {requested}: namespace {namespace} has {own}; \
                  ALTER NAMESPACE {} REPLICATION FACTOR {requested} gives all its topics as many",
                 Identifier(namespace)
-            ),
-            false => format!("replication factor {requested}: the members that hold data allow for {most}"),
+            )
+        } else {
+            format!("replication factor {requested}: the members that hold data allow for {most}")
         };
         Err(AdminError::new(ResponseError::InvalidReplicationFactor, why))
     }

@@ -52,12 +52,11 @@ pub(crate) async fn describe_cluster(call: &KafkaCall, request: DescribeClusterR
                 })
                 .collect(),
         );
-    match request.include_cluster_authorized_operations {
-        true => {
-            let operations = Access::new(call, &state).cluster_operations();
-            response.with_cluster_authorized_operations(operations)
-        }
-        false => response,
+    if request.include_cluster_authorized_operations {
+        let operations = Access::new(call, &state).cluster_operations();
+        response.with_cluster_authorized_operations(operations)
+    } else {
+        response
     }
 }
 

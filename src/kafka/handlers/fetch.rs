@@ -109,18 +109,18 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         || first.available >= bounds.min_bytes
         || first.answers.is_empty()
         || Instant::now() >= bounds.deadline;
-    let (pass, held) = match is_done && !first.has_remote {
-        true => topics.reserve_memory(call, &wants, &bounds, |_| true, first).await,
-        false => {
-            drop(first);
-            Box::pin(wait::read(call, &mut topics, &wants, &bounds)).await
-        }
+    let (pass, held) = if is_done && !first.has_remote {
+        topics.reserve_memory(call, &wants, &bounds, |_| true, first).await
+    } else {
+        drop(first);
+        Box::pin(wait::read(call, &mut topics, &wants, &bounds)).await
     };
     call.check_user()?;
     let mut answers = record_sent(&mut wants, pass.answers, changed_only, session.is_some());
-    let endpoints = match call.version >= 12 && pass.failed {
-        true => name_leaders(call, &mut topics, &wants, &mut answers),
-        false => Vec::new(),
+    let endpoints = if call.version >= 12 && pass.failed {
+        name_leaders(call, &mut topics, &wants, &mut answers)
+    } else {
+        Vec::new()
     };
     head.endpoints = &endpoints;
     head.session = session.as_ref().map_or(0, |s| s.number);
@@ -383,8 +383,9 @@ fn name_leaders(
             named |= answer.leader.is_some();
         }
     }
-    match named {
-        true => leaders.brokers().listed().to_vec(),
-        false => Vec::new(),
+    if named {
+        leaders.brokers().listed().to_vec()
+    } else {
+        Vec::new()
     }
 }

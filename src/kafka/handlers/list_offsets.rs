@@ -89,13 +89,16 @@ pub(crate) async fn list_offsets(call: &KafkaCall, request: ListOffsetsRequest) 
         partitions.retain(|p| !is_repeated(&name, p) || seen.insert((name.0.clone(), p.partition_index)));
         (!partitions.is_empty()).then_some((name, partitions))
     });
-    let query = |name: &TopicName, partition: &ListOffsetsPartition| match is_repeated(name, partition) {
-        true => Err(ResponseError::InvalidRequest),
-        false => Ok((
-            partition.partition_index,
-            partition.current_leader_epoch,
-            query_for(call.version, partition.timestamp),
-        )),
+    let query = |name: &TopicName, partition: &ListOffsetsPartition| {
+        if is_repeated(name, partition) {
+            Err(ResponseError::InvalidRequest)
+        } else {
+            Ok((
+                partition.partition_index,
+                partition.current_leader_epoch,
+                query_for(call.version, partition.timestamp),
+            ))
+        }
     };
     let results = query_partitions(call, topics.collect(), query).await;
     let topics = results.into_iter().map(|(name, partitions)| {

@@ -20,9 +20,10 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
         return refused;
     }
     let named = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
-    let not_created = match request.allow_auto_topic_creation {
-        true => create_missing(call, named.filter_map(|topic| topic.name.as_ref()).collect()).await,
-        false => NotCreated::new(),
+    let not_created = if request.allow_auto_topic_creation {
+        create_missing(call, named.filter_map(|topic| topic.name.as_ref()).collect()).await
+    } else {
+        NotCreated::new()
     };
     let state = call.view();
     let mut leaders = LeaderLookup::new(call, &state);
@@ -139,9 +140,10 @@ impl Topics<'_> {
             .with_name(name)
             .with_topic_id(topic.uuid)
             .with_partitions(partitions.collect());
-        match self.operations {
-            true => response.with_topic_authorized_operations(self.access.topic_operations(topic)),
-            false => response,
+        if self.operations {
+            response.with_topic_authorized_operations(self.access.topic_operations(topic))
+        } else {
+            response
         }
     }
 }

@@ -69,9 +69,10 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
     let (batches, submitted) = admit(&call, &state, validated, &mut response).await;
     let deadline = Instant::now() + wait;
     // `None` if there was no room for the batches in time.
-    let answers = match batches.is_empty() {
-        true => None,
-        false => timeout_at(deadline, call.broker().appender.append(batches)).await.ok(),
+    let answers = if batches.is_empty() {
+        None
+    } else {
+        timeout_at(deadline, call.broker().appender.append(batches)).await.ok()
     };
     let answer = async move {
         if !submitted.is_empty() {
@@ -100,9 +101,10 @@ fn without_answer(response: &ProduceResponse) -> KafkaResponse {
         .iter()
         .flat_map(|t| &t.partition_responses)
         .any(|p| p.error_code != 0);
-    match failed {
-        true => KafkaResponse::Close(RequestError::Unacknowledged),
-        false => KafkaResponse::Nothing,
+    if failed {
+        KafkaResponse::Close(RequestError::Unacknowledged)
+    } else {
+        KafkaResponse::Nothing
     }
 }
 

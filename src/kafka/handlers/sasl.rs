@@ -82,9 +82,10 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<i64, String> {
             let origin = call.peer.origin();
             let auth = &call.shared.auth;
             let again = matches!(sign_in.subject(), Subject::User(user) if &*user.name == plain.name);
-            let signed_in = match again {
-                true => auth.sign_in_again(plain.name, plain.password, &origin).await,
-                false => auth.sign_in(plain.name, plain.password, &origin).await,
+            let signed_in = if again {
+                auth.sign_in_again(plain.name, plain.password, &origin).await
+            } else {
+                auth.sign_in(plain.name, plain.password, &origin).await
             };
             signed_in.map(Subject::User).map_err(|error| {
                 guessed = matches!(error, SignInError::Refused | SignInError::Throttled { .. });

@@ -23,14 +23,14 @@ use std::future::Future;
 use std::sync::Arc;
 
 /// Bytes of text from which on a message is encoded on a blocking thread, to not delay other tasks.
-const LARGE: usize = 256 << 10;
+const MAX_INLINE_BYTES: usize = 256 << 10;
 
 /// Minimum of the batch size limit. A small topic limit applies to each message, but a batch also has a header.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
 /// Maximum of the batch size limit. Consumers based on librdkafka can't get past a batch of 100 MB.
 const MAX_BATCH_LIMIT: usize = 16 << 20;
 /// Maximum overhead of a record besides its key, value and types: lengths, numbers, and the name of the types header.
-const RECORD: usize = 64;
+const RECORD_OVERHEAD: usize = 64;
 
 /// Turns values into batches, and appends them.
 pub struct MessageWriter {
@@ -133,7 +133,7 @@ impl MessageWriter {
     ) -> Result<Prepared, ErrorKind> {
         check_writable(&self.broker)?;
         prune(&mut value);
-        let large = texts(&value) > LARGE;
+        let large = texts(&value) > MAX_INLINE_BYTES;
         let limit = self.max_message_bytes(topic);
         let key = message_key(topic, &value)?;
         let partition = partition.unwrap_or_else(|| self.placement.partition(topic, key.as_deref(), &value));
@@ -144,12 +144,11 @@ impl MessageWriter {
             push(&mut builder, key.as_deref(), &document)?;
             batch(&topic, partition, builder)
         };
-        let batch = match large {
-            false => encode(),
-            true => {
-                let encoded = cluster::threads::blocking(encode).await;
-                encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
-            }
+        let batch = if large {
+            let encoded = cluster::threads::blocking(encode).await;
+            encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
+        } else {
+            encode()
         };
         Ok(Prepared { batch: batch? })
     }
@@ -203,7 +202,7 @@ impl MessageWriter {
 /// True if the batch has room for another message.
 fn has_room(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, limit: usize) -> bool {
     let types = document.types.as_ref().map_or(0, Vec::len);
-    let record = key.map_or(0, <[u8]>::len) + document.json.len() + types + RECORD;
+    let record = key.map_or(0, <[u8]>::len) + document.json.len() + types + RECORD_OVERHEAD;
     builder.uncompressed_len() + record <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
 }
 

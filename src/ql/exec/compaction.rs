@@ -37,9 +37,10 @@ pub(super) fn key_required(topic: &Topic, advice: &str) -> ErrorKind {
 
 /// The retention that is in effect, in milliseconds and bytes.
 pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
-    match topic.cleanup.policy.deletes() {
-        true => (topic.retain_ms, topic.retain_bytes),
-        false => (None, None),
+    if topic.cleanup.policy.deletes() {
+        (topic.retain_ms, topic.retain_bytes)
+    } else {
+        (None, None)
     }
 }
 

@@ -309,12 +309,13 @@ impl GroupDirectory {
     fn may_know(&self, group: &GroupSummary, rights: &Rights<'_>) -> bool {
         // A group that has not used any topic yet has no namespace.
         let on = namespace_of(group, rights).map_or(AccessTarget::Store, AccessTarget::Namespace);
-        group.topics.iter().all(|name| match name.contains('.') {
-            true => {
+        group.topics.iter().all(|name| {
+            if name.contains('.') {
                 let topic = self.topic_called(rights.state, name);
                 topic.is_none_or(|topic| rights.access.may(Action::Describe, AccessTarget::Topic(topic)))
+            } else {
+                rights.sees_all(on)
             }
-            false => rights.sees_all(on),
         })
     }
 }

@@ -49,10 +49,11 @@ impl MemberDirectory {
         let observe = |member: &Arc<Member>| {
             // Both are in the order of the catalog.
             let observed = overview.next();
-            let load = match member.node == Some(self.node) {
+            let load = if member.node == Some(self.node) {
                 // The last report may be old: a lone member sends none.
-                true => self.load.as_ref().map(|load| load()),
-                false => observed.as_ref().and_then(|observed| observed.load.clone()),
+                self.load.as_ref().map(|load| load())
+            } else {
+                observed.as_ref().and_then(|observed| observed.load.clone())
             };
             ObservedMember {
                 member: member.clone(),
@@ -161,9 +162,10 @@ fn load_of(load: &MemberLoad) -> Value {
 }
 
 fn shown((host, port): &(String, u16)) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

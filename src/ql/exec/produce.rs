@@ -29,10 +29,11 @@ impl MessageWriter {
     pub(super) async fn produce(&self, topic: &Topic, record: Produce) -> Result<Outcome, ErrorKind> {
         check_writable(&self.broker)?;
         let compacts = topic.cleanup.policy.compacts();
-        let key = match compacts && topic.by.is_some() {
+        let key = if compacts && topic.by.is_some() {
             // A tombstone must have the same key as the message of a CREATE.
-            true => key_bytes(&record.key),
-            false => bytes(&record.key),
+            key_bytes(&record.key)
+        } else {
+            bytes(&record.key)
         };
         if compacts && key.is_none() {
             return Err(key_required(topic, "give the field key a value"));

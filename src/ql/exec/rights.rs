@@ -23,10 +23,10 @@ pub(super) struct Rights<'v> {
 impl<'v> Rights<'v> {
     /// Checks an action. `what` names its object in the error.
     pub(super) fn may(&self, action: Action, on: AccessTarget<'_>, what: &str) -> Result<(), ErrorKind> {
-        match self.access.may(action, on) {
-            true => Ok(()),
-            false => Err(self.refusal(action, self.access.covers(on), what)),
+        if !self.access.may(action, on) {
+            return Err(self.refusal(action, self.access.covers(on), what));
         }
+        Ok(())
     }
 
     /// The error for a denied action. `within`: the object is in the user's scope.
@@ -57,9 +57,10 @@ impl<'v> Rights<'v> {
 
     /// The error for a missing object in `on`.
     fn missing(&self, kind: ObjectKind, name: &str, on: AccessTarget<'_>, action: Action) -> ErrorKind {
-        match self.sees_all(on) {
-            true => unknown(kind, name),
-            false => self.refusal(action, false, name),
+        if self.sees_all(on) {
+            unknown(kind, name)
+        } else {
+            self.refusal(action, false, name)
         }
     }
 
@@ -149,10 +150,10 @@ impl<'v> Rights<'v> {
 
     /// Checks that the caller may administer any users at all.
     pub(super) fn administers_users(&self, what: &str) -> Result<(), ErrorKind> {
-        match self.access.may_within(Action::Administer, AccessTarget::Store) {
-            true => Ok(()),
-            false => Err(self.refusal(Action::Administer, true, what)),
+        if !self.access.may_within(Action::Administer, AccessTarget::Store) {
+            return Err(self.refusal(Action::Administer, true, what));
         }
+        Ok(())
     }
 
     /// The user, if the caller may change it. A user it may not administer is reported as missing.

@@ -132,9 +132,10 @@ impl Scan {
 
     /// Where a read of a partition continues after this one.
     pub(super) fn next(&self, part: &PartitionScan) -> Offset {
-        match self.newest {
-            true => part.end,
-            false => part.dropped.map_or(part.at, |dropped| dropped.min(part.at)),
+        if self.newest {
+            part.end
+        } else {
+            part.dropped.map_or(part.at, |dropped| dropped.min(part.at))
         }
     }
 
@@ -202,9 +203,10 @@ impl Scan {
             part.at = run.from;
         }
         let begun = part.at;
-        let wanted = match newest {
-            true => part.floor..part.at,
-            false => part.at..Offset::MAX,
+        let wanted = if newest {
+            part.floor..part.at
+        } else {
+            part.at..Offset::MAX
         };
         if newest {
             run.batches.reverse();
@@ -222,14 +224,14 @@ impl Scan {
         } else {
             part.is_done = part.at >= run.marks.high_watermark;
         }
-        match part.at == begun && !run.batches.is_empty() {
-            false => Ok(()),
+        if part.at == begun && !run.batches.is_empty() {
             // Reading on from here would never end.
-            true => Err(ErrorKind::Internal(format!(
+            return Err(ErrorKind::Internal(format!(
                 "{} holds nothing readable at position {begun}",
                 self.topic.name
-            ))),
+            )));
         }
+        Ok(())
     }
 
     /// Takes the messages of a batch that lie in `wanted`. False if none behind it belongs to the answer.
@@ -291,9 +293,10 @@ impl Scan {
             }
         }
         let part = &mut self.partitions[place];
-        part.at = match self.newest {
-            true => part.at.min(header.base_offset),
-            false => part.at.max(header.base_offset + header.offset_count()),
+        part.at = if self.newest {
+            part.at.min(header.base_offset)
+        } else {
+            part.at.max(header.base_offset + header.offset_count())
         };
         Ok(true)
     }
@@ -390,9 +393,9 @@ impl Scanner {
             let done = cluster::threads::blocking(work).await;
             scan = done.map_err(|error| ErrorKind::Internal(format!("the read failed: {error}")))??;
         }
-        match scan.found.is_empty() && scan.cut.is_some() {
-            true => Err(ErrorKind::AnswerTooLarge(scan.budget.size)),
-            false => Ok(scan),
+        if scan.found.is_empty() && scan.cut.is_some() {
+            return Err(ErrorKind::AnswerTooLarge(scan.budget.size));
         }
+        Ok(scan)
     }
 }

@@ -27,9 +27,10 @@ impl Parser<'_> {
         let mut seen = std::collections::BTreeSet::new();
         let names = self.list(|parser| {
             let name = parser.field()?;
-            match seen.insert(name.clone()) {
-                true => Ok(name),
-                false => Err(ErrorKind::DuplicateField(name).at(parser.last)),
+            if seen.insert(name.clone()) {
+                Ok(name)
+            } else {
+                Err(ErrorKind::DuplicateField(name).at(parser.last))
             }
         })?;
         self.expect_mark(')')?;

@@ -14,9 +14,10 @@ impl Parser<'_> {
             Ok(_) => None,
             Err(error) => return self.use_dotted().map_err(|_| error),
         };
-        let database = match namespace.is_none() || self.eat("DATABASE")? {
-            true => Some(self.name(ObjectKind::Database)?),
-            false => None,
+        let database = if namespace.is_none() || self.eat("DATABASE")? {
+            Some(self.name(ObjectKind::Database)?)
+        } else {
+            None
         };
         Ok(Statement::Use { namespace, database })
     }

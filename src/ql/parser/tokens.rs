@@ -65,27 +65,28 @@ impl<'s> Parser<'s> {
     }
 
     pub(super) fn expect_mark(&mut self, mark: char) -> Result<(), Error> {
-        match self.eat_mark(mark)? {
-            true => Ok(()),
-            false => Err(self.unexpected(&format!("`{mark}`"))),
+        if !self.eat_mark(mark)? {
+            return Err(self.unexpected(&format!("`{mark}`")));
         }
+        Ok(())
     }
 
     /// Consumes the keyword if it is next.
     pub(super) fn eat(&mut self, keyword: &'static str) -> Result<bool, Error> {
         let there = matches!(self.peek()?.0, Token::Word(word) if word.eq_ignore_ascii_case(keyword));
-        match there {
-            true => drop(self.next()?),
-            false => self.tried.push(keyword),
+        if there {
+            drop(self.next()?);
+        } else {
+            self.tried.push(keyword);
         }
         Ok(there)
     }
 
     pub(super) fn expect(&mut self, keyword: &'static str) -> Result<(), Error> {
-        match self.eat(keyword)? {
-            true => Ok(()),
-            false => Err(self.unexpected(keyword)),
+        if !self.eat(keyword)? {
+            return Err(self.unexpected(keyword));
         }
+        Ok(())
     }
 
     /// Consumes one of the keywords.
@@ -170,9 +171,10 @@ impl<'s> Parser<'s> {
 
     /// `NONE` or a value.
     pub(super) fn or_none<T>(&mut self, value: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<Option<T>, Error> {
-        match self.eat("NONE")? {
-            true => Ok(None),
-            false => value(self).map(Some),
+        if self.eat("NONE")? {
+            Ok(None)
+        } else {
+            value(self).map(Some)
         }
     }
 

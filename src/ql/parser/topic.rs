@@ -55,16 +55,18 @@ impl Parser<'_> {
                 }),
             }
         } else if self.eat("RETAIN")? {
-            match self.eat("BYTES")? {
-                true => self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| parser.count(1, ANY)),
-                false => self.once(&mut spec.retain_ms, "RETAIN", |parser| parser.positive_ms("RETAIN")),
+            if self.eat("BYTES")? {
+                self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| parser.count(1, ANY))
+            } else {
+                self.once(&mut spec.retain_ms, "RETAIN", |parser| parser.positive_ms("RETAIN"))
             }
         } else if self.eat("SEGMENT")? {
-            match self.eat("BYTES")? {
-                true => self.once(&mut cleanup.segment_bytes, "SEGMENT BYTES", Self::segment_bytes),
-                false => self.once(&mut cleanup.segment_ms, "SEGMENT", |parser| {
+            if self.eat("BYTES")? {
+                self.once(&mut cleanup.segment_bytes, "SEGMENT BYTES", Self::segment_bytes)
+            } else {
+                self.once(&mut cleanup.segment_ms, "SEGMENT", |parser| {
                     parser.positive_ms("SEGMENT")
-                }),
+                })
             }
         } else {
             Ok(self.clause(&mut cleanup.min_lag_ms, "MIN LAG", Self::ms)?
@@ -142,9 +144,9 @@ impl Parser<'_> {
             (Value::Float(number), span) => (number, span),
             other => return Err(wrong("a number from 0 to 1", &other)),
         };
-        match (0.0..=1.0).contains(&ratio) {
-            true => Ok(ratio),
-            false => Err(ErrorKind::InvalidValue(format!("{ratio} is not from 0 to 1")).at(span)),
+        if !(0.0..=1.0).contains(&ratio) {
+            return Err(ErrorKind::InvalidValue(format!("{ratio} is not from 0 to 1")).at(span));
         }
+        Ok(ratio)
     }
 }

@@ -198,7 +198,7 @@ fn a_hyphen_within_a_name_needs_no_backticks() {
 
 #[test]
 fn refusals_say_what_and_where() {
-    for (script, sentence) in [
+    for (script, message) in [
         (
             "SELEKT",
             "expected a statement (USE, DEFINE, ALTER, DROP, CREATE, INSERT, READ, INFO, ..), found `SELEKT` (at 0..6)",
@@ -342,7 +342,7 @@ fn refusals_say_what_and_where() {
             "there is no COMMIT or CANCEL for this BEGIN (at 0..5)",
         ),
     ] {
-        assert_eq!(refusal(script).to_string(), sentence, "{script}");
+        assert_eq!(refusal(script).to_string(), message, "{script}");
     }
 }
 

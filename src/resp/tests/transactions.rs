@@ -3,11 +3,11 @@
 use super::*;
 
 /// Small enough to reach in a test, and large enough to need memory permits.
-const MOST: usize = 32 << 10;
+const MAX_BYTES: usize = 32 << 10;
 
 async fn server(trio: &SpreadCluster) -> RespServer {
     let config = RespConfig {
-        transaction_bytes: MOST,
+        transaction_bytes: MAX_BYTES,
         ..RespConfig::default()
     };
     open(trio, config).await
@@ -152,7 +152,7 @@ async fn a_transaction_is_bounded_and_gives_its_memory_back() {
     let topic = trio.topic("t").await;
     let budget = connections::MemoryBudget::new(1 << 20);
     let config = RespConfig {
-        transaction_bytes: MOST,
+        transaction_bytes: MAX_BYTES,
         port: connections::PortLimits {
             budget: budget.clone(),
             ..Default::default()

@@ -91,11 +91,10 @@ fn verdict(wrong: &[chaos::HistoryViolation]) -> ExitCode {
     for wrong in wrong {
         println!("WRONG: {wrong:?}");
     }
-    match wrong.is_empty() {
-        true => {
-            println!("nothing is wrong");
-            ExitCode::SUCCESS
-        }
-        false => ExitCode::FAILURE,
+    if wrong.is_empty() {
+        println!("nothing is wrong");
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }

@@ -48,9 +48,10 @@ const IN_BOTH_SETUPS: &str = "alter_configs compaction_bounds compaction_changes
 impl Scenario {
     /// The setup in which Kafka's responses are recorded.
     pub fn setup(&self) -> Setup {
-        match auto_create::SCENARIOS.iter().any(|other| other.name == self.name) {
-            true => Setup::Plain,
-            false => Setup::Declared,
+        if auto_create::SCENARIOS.iter().any(|other| other.name == self.name) {
+            Setup::Plain
+        } else {
+            Setup::Declared
         }
     }
 

@@ -51,9 +51,10 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
             json!([entry(first + 1)])
         );
         let read = python.ok(client, "xread", json!([{"t": id(last - 1)}]));
-        let reported = match read.is_object() {
-            true => read["t"].clone(),
-            false => read[0][1].clone(),
+        let reported = if read.is_object() {
+            read["t"].clone()
+        } else {
+            read[0][1].clone()
         };
         // A list of entries, in the form of this client version.
         assert!(reported.to_string().contains(&entry(last).to_string()), "{read}");

@@ -196,9 +196,10 @@ impl Cluster {
             "DEFINE REPLICA IF NOT EXISTS m{number} AT '127.0.0.1:{}'",
             self.peers[number]
         );
-        match self.numbered {
-            true => format!("{row} NODE '{}'", node_id(number)),
-            false => row,
+        if self.numbered {
+            format!("{row} NODE '{}'", node_id(number))
+        } else {
+            row
         }
     }
 

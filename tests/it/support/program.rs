@@ -87,8 +87,8 @@ pub fn try_piped(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String>
         scope.spawn(move || stdin.write_all(input));
         child.wait_with_output().expect("its end")
     });
-    match out.status.success() {
-        true => Ok(out.stdout),
-        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&out.stderr))),
+    if !out.status.success() {
+        return Err(format!("{command:?}: {}", String::from_utf8_lossy(&out.stderr)));
     }
+    Ok(out.stdout)
 }

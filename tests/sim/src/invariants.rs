@@ -33,11 +33,11 @@ type Checked = Result<(), Violation>;
 
 /// `Err` where the condition does not hold.
 fn check(invariant: &'static str, holds: bool, what: impl FnOnce() -> String) -> Checked {
-    match holds {
-        true => Ok(()),
-        false => Err(Violation {
+    if !holds {
+        return Err(Violation {
             invariant,
             what: what(),
-        }),
+        });
     }
+    Ok(())
 }

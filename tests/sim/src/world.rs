@@ -197,9 +197,10 @@ impl World {
         ));
         self.endpoints.set(node, None);
         self.net.end(id_of(node), silent);
-        match power {
-            true => machine.files.crash(),
-            false => machine.files.kill(),
+        if power {
+            machine.files.crash();
+        } else {
+            machine.files.kill();
         }
         machine.stands = false;
         let Alive { runtime, node, .. } = alive;

@@ -157,10 +157,10 @@ impl CatalogState {
     }
 
     fn check_ban(&self, node: NodeId) -> Result<(), CatalogError> {
-        match self.is_banned(node) {
-            true => Err(CatalogError::NodeTombstoned { node }),
-            false => Ok(()),
+        if self.is_banned(node) {
+            return Err(CatalogError::NodeTombstoned { node });
         }
+        Ok(())
     }
 
     /// The row that the first node of a store has before it gets a name. It keeps its broker id.

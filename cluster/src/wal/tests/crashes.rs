@@ -79,9 +79,10 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, usize
                 let (reported, at) = (reported.clone(), history.len() - 1);
                 let done = Box::new(move |r| reported.send((at, r)).unwrap());
                 let group = wal.group(RangeId(g));
-                match size.is_multiple_of(2) {
-                    true => group.append(entries, done).unwrap(),
-                    false => group.append_inline(entries, done).unwrap(),
+                if size.is_multiple_of(2) {
+                    group.append(entries, done).unwrap();
+                } else {
+                    group.append_inline(entries, done).unwrap();
                 }
                 waiting += 1;
             }

@@ -23,9 +23,10 @@ impl Writer {
         self.make_room(entry.len as usize)?;
         let offset = self.put_header(group, RecordKind::Entry, entry.len, entry.crc)?;
         for slice in entry.slices() {
-            match slice.len() >= self.shared.config.extent_bytes {
-                true => self.put_large(slice)?,
-                false => self.put(slice)?,
+            if slice.len() >= self.shared.config.extent_bytes {
+                self.put_large(slice)?
+            } else {
+                self.put(slice)?
             }
         }
         Ok(EntryRecord {

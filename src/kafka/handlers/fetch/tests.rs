@@ -287,9 +287,10 @@ async fn the_partitions_of_a_leader_that_dies_are_refused_and_the_others_are_not
     trio.kill(3).await;
     let first = client.receive::<FetchRequest>(VERSION).await;
     // The leader may have reported that it has nothing before it died.
-    let answer = match errors(&first).is_empty() {
-        true => client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await,
-        false => first,
+    let answer = if errors(&first).is_empty() {
+        client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await
+    } else {
+        first
     };
     assert_eq!(errors(&answer), lost.iter().map(|index| (*index, 6)).collect());
     // Partitions of the other leaders are served as before.

@@ -166,9 +166,10 @@ async fn any(leaders: &mut [RemoteLeader]) -> (usize, LeaderMessage) {
     let open = open.filter(|(_, leader)| leader.responses.is_some());
     let messages = open.map(|(at, leader)| Box::pin(async move { (at, next(&mut leader.responses).await) }));
     let messages: Vec<_> = messages.collect();
-    match messages.is_empty() {
-        true => std::future::pending().await,
-        false => select_all(messages).await.0,
+    if messages.is_empty() {
+        std::future::pending().await
+    } else {
+        select_all(messages).await.0
     }
 }
 
@@ -214,9 +215,10 @@ async fn round(
     let mut subscription = may_wait.then(|| call.broker().local.subscribe(&topics.partitions(wants, here)));
     let mut local = topics.read(call, wants, &own_share, here).await;
     let missing = bounds.min_bytes.saturating_sub(local.available);
-    let wait = match local.failed || missing == 0 {
-        true => Duration::ZERO,
-        false => bounds.deadline.saturating_duration_since(Instant::now()),
+    let wait = if local.failed || missing == 0 {
+        Duration::ZERO
+    } else {
+        bounds.deadline.saturating_duration_since(Instant::now())
     };
     // The other members may use what the local partitions leave.
     let left = bounds.max_bytes.saturating_sub(local.bytes);
@@ -245,9 +247,10 @@ async fn round(
             return None;
         }
         let all_said = leaders.iter().all(|leader| leader.responses.is_none());
-        let until = match all_said {
-            true => bounds.deadline,
-            false => bounds.deadline + DEADLINE_GRACE,
+        let until = if all_said {
+            bounds.deadline
+        } else {
+            bounds.deadline + DEADLINE_GRACE
         };
         // A wait may be long, so it keeps no records in memory. They are read again.
         let mut reads = local.bytes > 0;
@@ -276,10 +279,10 @@ async fn round(
             local = topics.read(call, wants, &own_share, here).await;
         }
     }
-    match leaders.iter().any(|leader| leader.is_released) {
-        true => None,
-        false => Some(merge(call, topics, wants, bounds, local, leaders).await),
+    if leaders.iter().any(|leader| leader.is_released) {
+        return None;
     }
+    Some(merge(call, topics, wants, bounds, local, leaders).await)
 }
 
 /// The share of `bytes` for `some` of `all` partitions.

@@ -159,10 +159,10 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
         .keys()
         .filter_map(|partition| state.topic_by_id(partition.topic))
         .all(|topic| names.reaches(topic) && access.may(Action::Declare, AccessTarget::Topic(topic)));
-    match all {
-        true => Ok(()),
-        false => Err(access.refused(Action::Declare, &address.group, ResponseError::GroupAuthorizationFailed)),
+    if !all {
+        return Err(access.refused(Action::Declare, &address.group, ResponseError::GroupAuthorizationFailed));
     }
+    Ok(())
 }
 
 pub(crate) async fn offset_delete(call: &KafkaCall, request: OffsetDeleteRequest) -> OffsetDeleteResponse {

@@ -35,12 +35,11 @@ pub(super) async fn validate(
             })
             .collect()
     };
-    let mut outcomes = match is_light(&items) {
-        true => work(items, INLINE_DECOMPRESSED),
-        false => {
-            let _turn = call.shared.validators.acquire().await;
-            off_reactor(move || work(items, USUAL_DECOMPRESSED)).await
-        }
+    let mut outcomes = if is_light(&items) {
+        work(items, INLINE_DECOMPRESSED)
+    } else {
+        let _turn = call.shared.validators.acquire().await;
+        off_reactor(move || work(items, USUAL_DECOMPRESSED)).await
     };
     if outcomes.iter().any(|(_, outcome)| exceeds_cap(outcome)) {
         let _turn = call.shared.large_validations.acquire().await;
@@ -80,9 +79,10 @@ fn is_light(items: &[ReceivedBatch]) -> bool {
     let is_compressed = |sent: &[u8]| sent.get(22).is_some_and(|b| b & 7 != 0);
     let (mut plain, mut compressed) = (0, 0);
     for item in items {
-        match is_compressed(&item.sent) {
-            true => compressed += item.sent.len(),
-            false => plain += item.sent.len(),
+        if is_compressed(&item.sent) {
+            compressed += item.sent.len()
+        } else {
+            plain += item.sent.len()
         }
     }
     plain <= INLINE_BYTES && compressed <= INLINE_COMPRESSED

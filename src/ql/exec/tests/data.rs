@@ -185,7 +185,7 @@ async fn limits_and_positions_fall_inside_batches_of_every_codec() {
 async fn unsupported_topic_statements_are_refused() {
     let store = Store::with_topic().await;
     store.text("DEFINE TOPIC small MAX BYTES 10").await;
-    for (script, sentence) in [
+    for (script, message) in [
         (
             "CREATE small = { a: 'too long' }",
             "a message is larger than the 10 bytes the topic small takes",
@@ -218,7 +218,7 @@ async fn unsupported_topic_statements_are_refused() {
             "the position 1 does not exist yet; the last is 0",
         ),
     ] {
-        assert_eq!(store.refusal(script).await, sentence, "{script}");
+        assert_eq!(store.refusal(script).await, message, "{script}");
     }
     assert_eq!(store.text("READ FROM small; READ FROM plain").await, "");
 }

@@ -56,7 +56,7 @@ async fn a_topic_is_altered_one_thing_at_a_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_names_and_non_empty_drops_are_refused() {
     let store = Store::with_topic().await;
-    for (script, sentence) in [
+    for (script, message) in [
         ("DEFINE NAMESPACE shop", "the namespace shop already exists"),
         ("DEFINE DATABASE orders", "the database orders already exists"),
         ("DEFINE TOPIC orders", "the topic orders already exists"),
@@ -76,7 +76,7 @@ async fn invalid_names_and_non_empty_drops_are_refused() {
             "no database is selected; USE DATABASE selects one",
         ),
     ] {
-        assert_eq!(store.refusal(script).await, sentence, "{script}");
+        assert_eq!(store.refusal(script).await, message, "{script}");
     }
     let none = store.run("DEFINE DATABASE d").await.unwrap_err();
     assert_eq!(
@@ -132,7 +132,7 @@ async fn declarations_between_begin_and_commit_are_applied_together() {
         let view = store.broker.catalog().view();
         view.topics().map(|topic| topic.name.clone()).collect::<Vec<_>>()
     };
-    for (script, sentence) in [
+    for (script, message) in [
         (
             "BEGIN; DEFINE TOPIC u; DEFINE TOPIC t; COMMIT",
             "the topic t already exists",
@@ -158,7 +158,7 @@ async fn declarations_between_begin_and_commit_are_applied_together() {
             .run(&format!("USE NAMESPACE a DATABASE d; {script}"))
             .await
             .unwrap_err();
-        assert_eq!(error.kind.to_string(), sentence, "{script}");
+        assert_eq!(error.kind.to_string(), message, "{script}");
     }
     store
         .done("USE NAMESPACE a DATABASE d; BEGIN; DEFINE TOPIC u; CANCEL; BEGIN; COMMIT")
@@ -193,12 +193,12 @@ async fn a_topic_is_named_with_its_database_where_none_is_selected() {
     let printed: Vec<String> = outcomes.iter().map(|one| timeless(&one.to_string())).collect();
     assert_eq!(printed[3], "2: { appended: T, position: 2, value: { a: 2 } }\n");
     assert!(printed[4].contains("max_bytes: 1000, name: 'user'"), "{}", printed[4]);
-    for (name, sentence) in [
+    for (name, message) in [
         ("nowhere.orders.orders", "the namespace nowhere does not exist"),
         ("shop.nowhere.orders", "the database nowhere does not exist"),
         ("shop.orders.nowhere", "the topic shop.orders.nowhere does not exist"),
     ] {
         let error = store.run(&format!("READ FROM {name}")).await.unwrap_err();
-        assert_eq!(error.kind.to_string(), sentence);
+        assert_eq!(error.kind.to_string(), message);
     }
 }

@@ -84,7 +84,7 @@ async fn a_group_is_reset_to_each_kind_of_position() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reset_that_makes_no_sense_is_refused() {
     let store = with_group().await;
-    for (script, sentence) in [
+    for (script, message) in [
         (
             "RESET GROUP 'biling' ON orders TO LATEST",
             "the group biling does not exist",
@@ -102,7 +102,7 @@ async fn a_reset_that_makes_no_sense_is_refused() {
             "the partition 3 of orders does not exist",
         ),
     ] {
-        assert_eq!(store.refusal(script).await, sentence, "{script}");
+        assert_eq!(store.refusal(script).await, message, "{script}");
     }
     let address = GroupAddress {
         group: Arc::from("billing"),

@@ -195,9 +195,10 @@ async fn a_role_allows_what_it_says_and_no_more() {
         // A refusal does not depend on whether the object exists, unless the user may see that it is missing.
         let refused = store.refused("viewer", &format!("{prefix}{script}")).await;
         let known = !script.starts_with("ALTER") && script != "DROP TOPIC t";
-        match known {
-            true => assert_eq!(refused, forbids("viewer"), "{script}"),
-            false => assert!(matches!(refused, ErrorKind::Unknown { .. }), "{script}: {refused:?}"),
+        if known {
+            assert_eq!(refused, forbids("viewer"), "{script}")
+        } else {
+            assert!(matches!(refused, ErrorKind::Unknown { .. }), "{script}: {refused:?}")
         }
     }
     for name in ["editor", "root"] {
@@ -413,7 +414,7 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
             "{script}"
         );
     }
-    for (script, sentence) in [
+    for (script, message) in [
         ("GRANT read ON nothing TO ada", "the topic nothing does not exist"),
         ("GRANT read ON plain TO nobody", "the user nobody does not exist"),
         ("DROP DATABASE nothing", "the database nothing does not exist"),
@@ -432,7 +433,7 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
     ] {
         assert_eq!(
             store.refused("root", &format!("{here}{script}")).await.to_string(),
-            sentence,
+            message,
             "{script}"
         );
     }
@@ -475,7 +476,7 @@ async fn users_are_declared_together_with_their_grants() {
     assert!(view.user("root").is_none() && view.user("second").is_some());
     let ada = view.user("ada").unwrap();
     assert!(ada.granted && ada.grants.len() == 1);
-    for (script, sentence) in [
+    for (script, message) in [
         (
             "BEGIN; DEFINE TOPIC t; GRANT read ON t TO ada; COMMIT",
             "a topic declared since BEGIN cannot be altered, dropped or granted before COMMIT",
@@ -495,7 +496,7 @@ async fn users_are_declared_together_with_their_grants() {
     ] {
         assert_eq!(
             store.refused("second", &format!("{here}{script}")).await.to_string(),
-            sentence,
+            message,
             "{script}"
         );
     }

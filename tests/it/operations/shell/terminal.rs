@@ -45,9 +45,12 @@ impl Terminal {
         // SAFETY: only system calls, which may follow a fork. They make the terminal that of a new session, so that
         // Ctrl-C becomes a signal.
         unsafe {
-            command.pre_exec(|| match libc::setsid() < 0 || libc::ioctl(0, libc::TIOCSCTTY, 0) < 0 {
-                true => Err(io::Error::last_os_error()),
-                false => Ok(()),
+            command.pre_exec(|| {
+                if libc::setsid() < 0 || libc::ioctl(0, libc::TIOCSCTTY, 0) < 0 {
+                    Err(io::Error::last_os_error())
+                } else {
+                    Ok(())
+                }
             });
         }
         let child = command.spawn().expect("tessaridb starts");

@@ -13,9 +13,12 @@ fn compacted() -> Process {
     let node = node();
     run(&node, &format!("DEFINE TOPIC t PARTITIONS 1 BY id {EAGER}"));
     // The survivors are large, so that each statement needs several reads.
-    let row = |position| match LEFT.contains(&position) {
-        true => format!("({position}, '{}')", "x".repeat(20_000)),
-        false => "(3000, '')".to_owned(),
+    let row = |position| {
+        if LEFT.contains(&position) {
+            format!("({position}, '{}')", "x".repeat(20_000))
+        } else {
+            "(3000, '')".to_owned()
+        }
     };
     let rows: Vec<String> = (1..=3000).map(row).collect();
     for batch in rows.chunks(100) {

@@ -37,9 +37,10 @@ impl Inner {
     /// How long a piece takes.
     pub fn delay(&mut self) -> u64 {
         let (least, most) = self.weather.delay;
-        match self.random.random_bool(self.weather.spikes) {
-            true => self.random.random_range(most..=20 * most.max(1)),
-            false => self.random.random_range(least..=most),
+        if self.random.random_bool(self.weather.spikes) {
+            self.random.random_range(most..=20 * most.max(1))
+        } else {
+            self.random.random_range(least..=most)
         }
     }
 
