@@ -262,7 +262,7 @@ impl BulkFetcher for DamagingFetcher {
         self.count += 1;
         if self.count.is_multiple_of(3) {
             let mut piece = piece.to_vec();
-            *piece.last_mut().unwrap() ^= 1;
+            *piece.last_mut().unwrap() ^= 0x80;
             return Ok(piece.into());
         }
         Ok(piece)
