@@ -74,7 +74,7 @@ pub struct Config {
     )]
     pub log_format: LogFormat,
 
-    /// Log level: error, warn, info, debug, trace, or a filter such as info,openraft=error,tessaridb::kafka=debug.
+    /// Log level: error, warn, info, debug, trace, or a filter such as info,openraft=error,kafka=debug.
     #[arg(
         long,
         value_name = "FILTER",

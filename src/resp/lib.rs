@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   socket -> decode -> table -> dispatch --+-- session   AUTH, HELLO, PING, ..
-//!     ^                                     +-- write     XADD -> ql::exec::Engine::submit (as CREATE), XTRIM -> broker
+//!     ^                                     +-- write     XADD -> ql::exec::MessageWriter (as CREATE), XTRIM -> broker
 //!     |                                     +-- transaction   MULTI, EXEC, DISCARD
 //!     |                                     +-- read, xread   stream -> broker, wherever a partition is led -> entries
 //!     +----------- connection <---- reply <-+

@@ -1,4 +1,4 @@
-//! Tests the alert rules with Prometheus' own tool. `src/metrics.rs` checks the names of the metrics.
+//! Tests the alert rules with Prometheus' own tool. `src/metrics/lib.rs` checks the names of the metrics.
 
 use super::{file, output, text};
 use crate::support::docs::anchors;
