@@ -102,6 +102,12 @@ impl StampedBatch {
         i64::from(bytes.get_i32()) <= self.last_offset - self.base_offset
     }
 
+    fn set_leader_epoch(&mut self, epoch: i32) {
+        let mut head = self.head.to_vec();
+        head[12..16].copy_from_slice(&epoch.to_be_bytes());
+        (self.head, self.leader_epoch) = (head.into(), epoch);
+    }
+
     /// A whole batch that was read from a log.
     fn stored(header: &BatchHeader, batch: &Bytes, append_ms: i64) -> Self {
         Self {

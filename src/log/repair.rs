@@ -163,12 +163,16 @@ impl Repair {
         }
         self.marks.compacted_end = self.marks.compacted_end.min(from);
         for batch in batches {
-            let batch = batch?;
+            let mut batch = batch?;
             // The log start may lie within a batch.
             let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
             if !continues || batch.base_offset < self.draft.next() {
                 let (base, last, rest) = (batch.base_offset, batch.last_offset, &self.rest);
                 return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")));
+            }
+            // No checksum covers the epoch, and a folder that does not open has no checkpoint to compare it with.
+            if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
+                batch.set_leader_epoch(epoch);
             }
             self.push(&batch)?;
         }

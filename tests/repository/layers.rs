@@ -15,7 +15,7 @@ const CLUSTER: Table = &[
     ("membership", "catalog clock ids peer planted raft routes"),
     // Any member can propose declarations: they are forwarded.
     ("catalog", "forward ids machine meta peer planted raft"),
-    ("forward", "ids machine peer raft routes"),
+    ("forward", "ids machine peer raft routes threads"),
     ("routes", "ids raft"),
     ("raft", "fs ids machine peer planted threads wal"),
     ("peer", "ids"),

@@ -274,3 +274,20 @@ fn giving_up_removes_only_the_damaged_batches() {
     let kept: Vec<u8> = kept.flat_map(|batch| content(&batch)).collect();
     assert!(fetched(&copy.log().read(Offset(0), usize::MAX).unwrap()) == kept);
 }
+
+#[test]
+fn a_wrong_epoch_in_a_salvaged_folder_does_not_spread() {
+    let (copy, broken) = (Replica::new(), Replica::new());
+    let flip = |replica: &Replica, at| {
+        let (file, mut byte) = (replica.memory.open(&replica.files(".log")[0]).unwrap(), [0]);
+        file.read_exact_at(&mut byte, at).unwrap();
+        file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+    };
+    // The records of the first batch here, and its epoch there.
+    flip(&copy, 64 + 100);
+    flip(&broken, 64 + 12);
+    broken.logs.close();
+    let logs = Logs::salvage(Arc::new(broken.memory.clone()), config(DIR)).unwrap();
+    assert_eq!(copy.repair_from(&Replica { logs, ..broken }).unwrap(), 1);
+    assert_eq!(copy.scrub(), []);
+}
