@@ -35,6 +35,7 @@ const POSITIONS: &str = "positions";
 const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
 const GIVEN_UP: &str = "given_up";
+const SNAPSHOT_VERSION: u32 = 1;
 
 /// The tables with a range's state, without its marker.
 const STATE: [&str; 5] = [LOGS, PRODUCERS, POSITIONS, DROPPED, APPLIED_ENDS];
@@ -270,13 +271,20 @@ impl CheckpointRows {
             let (table, key, value) = (row.table.into(), row.key.into(), row.value?.into());
             Some(range_snapshot::Row { table, key, value })
         });
-        RangeSnapshot { rows: rows.collect() }.encode_to_vec().into()
+        let (rows, version) = (rows.collect(), SNAPSHOT_VERSION);
+        RangeSnapshot { rows, version }.encode_to_vec().into()
     }
 
     /// Adds the rows of a snapshot, without the logs: these still have to be fetched. Returns the state.
     pub(super) fn add_snapshot(&mut self, snapshot: &[u8]) -> io::Result<RangeState> {
         let mut state = RangeState::default();
-        for row in RangeSnapshot::decode(snapshot)?.rows {
+        let RangeSnapshot { rows, version } = RangeSnapshot::decode(snapshot)?;
+        if version != SNAPSHOT_VERSION {
+            return Err(io::Error::other(format!(
+                "a snapshot has the unknown version {version}"
+            )));
+        }
+        for row in rows {
             let table = STATE.into_iter().find(|table| *table == row.table);
             let table =
                 table.ok_or_else(|| io::Error::other(format!("a snapshot has the unknown table {}", row.table)))?;

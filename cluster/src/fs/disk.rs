@@ -39,10 +39,6 @@ impl DiskFile {
         })
     }
 
-    fn grow_to(&self, len: u64) -> io::Result<()> {
-        if len > self.len()? { self.set_len(len) } else { Ok(()) }
-    }
-
     /// Opens the file for direct I/O on first use. Uses the open file, because its name may belong to another file by
     /// now.
     #[cfg(target_os = "linux")]
@@ -204,17 +200,21 @@ impl File for DiskFile {
 
     #[cfg(target_os = "linux")]
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        let mode = rustix::fs::FallocateFlags::empty();
-        match retry_on_intr(|| rustix::fs::fallocate(&self.file, mode, offset, len)) {
-            // Without support, the space is taken when it is written.
-            Err(rustix::io::Errno::OPNOTSUPP) => self.grow_to(offset.saturating_add(len)),
-            allocated => Ok(allocated?),
-        }
+        let offset_and_len = libc::off_t::try_from(offset).ok().zip(len.try_into().ok());
+        let (offset, len) = offset_and_len.ok_or(io::ErrorKind::InvalidInput)?;
+        // Unlike the system call, this writes the blocks if the file system can't reserve them.
+        // SAFETY: a plain call on an open descriptor.
+        let allocate = || match unsafe { libc::posix_fallocate(self.file.as_raw_fd(), offset, len) } {
+            0 => Ok(()),
+            code => Err(rustix::io::Errno::from_raw_os_error(code)),
+        };
+        Ok(retry_on_intr(allocate)?)
     }
 
     #[cfg(not(target_os = "linux"))]
     fn preallocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.grow_to(offset.saturating_add(len))
+        let end = offset.saturating_add(len);
+        if end > self.len()? { self.set_len(end) } else { Ok(()) }
     }
 
     fn allocated(&self) -> io::Result<u64> {

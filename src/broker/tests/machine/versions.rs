@@ -41,3 +41,9 @@ fn a_command_of_a_newer_version_is_refused_before_it_is_proposed() {
     )
     .unwrap();
 }
+
+#[test]
+fn empty_bytes_are_no_snapshot() {
+    let mut rows = crate::checkpoint::CheckpointRows::new(RANGE, Vec::new());
+    assert!(rows.add_snapshot(&[]).is_err());
+}
