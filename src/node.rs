@@ -45,7 +45,7 @@ pub use script::shell;
 use crate::config::Config;
 use anyhow::Context;
 use auth::{Auth, AuthConfig};
-use broker::{Broker, BrokerParts, LiveMembers, admit};
+use broker::{Broker, BrokerParts, LiveMembers, command_check};
 use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogMachine, CatalogReply};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs;
@@ -145,7 +145,7 @@ impl Node {
             host: host.clone(),
             leaders: routes.clone(),
             peers,
-            admit: admit(&logs),
+            admit: command_check(&logs),
         });
         catalog.forward_through(&forward);
         let membership = peering.as_ref().map(|peering| peering.membership.clone());

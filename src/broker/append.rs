@@ -21,7 +21,7 @@ use tokio::time::Instant;
 const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Maximal number of idempotent producers that a range remembers over all its partitions. Beyond it, the least recent
-/// ones are forgotten early. They take some 15 MB on each slot.
+/// ones are forgotten early. They take some 15 MB on each member.
 const MAX_PRODUCERS: u32 = 100_000;
 
 type Answer = Result<Appended, AppendError>;

@@ -92,7 +92,7 @@ pub use positions::{Reader, StoredPosition};
 pub use producer_ids::ProducerIds;
 pub use queries::Queries;
 pub use quota::Account;
-pub use ranges::{Ranges, admit};
+pub use ranges::{Ranges, command_check};
 pub use read::LocalReader;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
 pub use repair::read_chunk;
@@ -301,7 +301,7 @@ pub struct BrokerParts {
     pub catalog: Catalog,
     /// The leader of each range.
     pub routes: Routes,
-    /// Forwards to ranges that other members lead. Create it with [`admit`].
+    /// Forwards to ranges that other members lead. Create it with [`command_check`].
     pub forward: Forward,
     /// The partition logs, opened with [`log_checkpoints`] of `meta`.
     pub logs: Arc<Logs>,

@@ -239,7 +239,7 @@ pub(super) fn partitions_of(
 /// The check before this node, as a range's leader, accepts a command. It must understand the command and, for records,
 /// be able to write its logs. A newer member may forward a command that, once committed, would stop all nodes of this
 /// version.
-pub fn admit(logs: &Logs) -> Admit {
+pub fn command_check(logs: &Logs) -> Admit {
     let health = logs.health();
     Arc::new(move |range, command| {
         let newer = match range {

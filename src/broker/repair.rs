@@ -1,5 +1,7 @@
 //! Repairs the damaged segments of this member from the other copies, and serves batches for their repairs.
 //!
+//! `Compactor::run` calls [`Repairer::run`] every 5 s, because both replace segments.
+//!
 //! ```text
 //!   a read or the scrubber notes damage --> Repairer::run --> begin --> own sound batches --> chunks of another copy --> commit
 //! ```

@@ -1,11 +1,11 @@
 //! Partition logs: they store the committed batches of a range, and serve fetches.
 //!
 //! ```text
-//!   log_start <= high_watermark <= log_end           (one voter: high_watermark == log_end)
+//!   log_start <= log_end           only committed batches are appended, so the log end is the high watermark
 //!
 //!   append --> tail (memory, stamped batches by reference) --> writer thread --> segment files (page cache)
 //!                 |                                                                    |
-//!   read <--------+--------------------------------------------------------------------+   whole batches, not parsed
+//!   read <--------+--------------------------------------------------------------------+   whole batches, verified
 //!                                                                                      checkpoint: sync, then durable
 //! ```
 //!

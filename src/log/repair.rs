@@ -42,8 +42,8 @@ pub struct Repair {
     marks: CompactionMarks,
     /// The offsets that the draft still lacks.
     rest: Range<Offset>,
-    /// Only the index has the append times. Without it, all batches come from other members.
-    has_index: bool,
+    /// Whether sound batches of this copy are taken. That needs its index, which alone has their append times.
+    takes_own: bool,
     /// Set by [`Self::distrust_own`].
     replaces_earlier: bool,
     /// Append time of the last batch so far.
@@ -51,7 +51,7 @@ pub struct Repair {
 }
 
 /// The name for missing first segments. Fillers stand for the offsets before the log start.
-fn missing() -> SegmentId {
+fn missing_first_segment() -> SegmentId {
     SegmentId::appended(Offset(0))
 }
 
@@ -73,7 +73,7 @@ impl PartitionLog {
         };
         // Only now, because the segment grows until it is closed.
         let (now, end) = self.segment_around(offset);
-        let id = old.unwrap_or_else(missing);
+        let id = old.unwrap_or_else(missing_first_segment);
         let rest = id.base.max(self.log_start())..end;
         if now != old || rest.is_empty() {
             return Err(io::ErrorKind::Interrupted.into());
@@ -87,7 +87,7 @@ impl PartitionLog {
             old,
             marks,
             rest,
-            has_index: old.is_some_and(|id| self.verify_files(id).is_ok()),
+            takes_own: old.is_some_and(|id| self.verify_files(id).is_ok()),
             replaces_earlier: false,
             append_ms: i64::MAX,
         })))
@@ -103,7 +103,7 @@ impl Repair {
     pub fn copy_sound(&mut self, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<Range<Offset>> {
         let log = self.log.clone();
         let mut times = AppendTimes::new(&log);
-        while self.has_index && !self.rest.is_empty() {
+        while self.takes_own && !self.rest.is_empty() {
             let slice = match log.read(self.rest.start, READ_BYTES) {
                 Ok(slice) if slice.next > self.rest.start => slice,
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
@@ -147,7 +147,7 @@ impl Repair {
     /// Takes no own batches from now on. The earlier segments must have been replaced like this. Returns the offset
     /// after the segment.
     pub fn distrust_own(&mut self) -> Offset {
-        (self.has_index, self.replaces_earlier) = (false, true);
+        (self.takes_own, self.replaces_earlier) = (false, true);
         self.rest.end
     }
 
@@ -188,7 +188,7 @@ impl Repair {
     /// # Errors
     /// As for [`Self::copy_sound`].
     pub fn skip_damaged(&mut self) -> io::Result<Vec<Range<Offset>>> {
-        self.has_index = true;
+        self.takes_own = true;
         let mut skipped = Vec::new();
         loop {
             let lacking = self.copy_sound(&|_| Ok(()))?;
@@ -231,10 +231,10 @@ impl Repair {
             // An empty segment for the draft to replace.
             state
                 .segments
-                .push_front(Segment::found(missing().base, FILE_HEADER, 0));
+                .push_front(Segment::found(missing_first_segment().base, FILE_HEADER, 0));
         }
         self.draft.commit(self.append_ms, self.marks)?;
-        let repaired = self.old.unwrap_or_else(missing).base..end;
+        let repaired = self.old.unwrap_or_else(missing_first_segment).base..end;
         let mut damaged = log.shared.damaged.lock();
         damaged.retain(|(id, _), at| *id != log.id || !repaired.contains(at));
         Ok(())

@@ -1,7 +1,7 @@
 //! One of three members in one process: a broker with real ranges and sockets, and files in memory.
 
 use super::store;
-use crate::{Broker, BrokerParts, admit, log_checkpoints};
+use crate::{Broker, BrokerParts, command_check, log_checkpoints};
 use cluster::catalog::{Catalog, CatalogMachine};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs::{FileSystem, MemoryFs};
@@ -98,7 +98,7 @@ impl TestMember {
             host: host.clone(),
             leaders: routes.clone(),
             peers: Some(peers),
-            admit: admit(&logs),
+            admit: command_check(&logs),
         });
         catalog.forward_through(&forward);
         let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));

@@ -1,6 +1,6 @@
 //! A broker with real ranges and files in memory.
 
-use crate::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
+use crate::{AppendBatch, Broker, BrokerConfig, BrokerParts, command_check, log_checkpoints};
 use bytes::Bytes;
 use cluster::catalog::{Acknowledge, Catalog, CatalogCommand, CatalogMachine, CatalogReply, Topic, TopicSpec};
 use cluster::forward::{Forward, ForwardParts};
@@ -70,7 +70,7 @@ impl Store {
             host: host.clone(),
             leaders: routes.clone(),
             peers: None,
-            admit: admit(&logs),
+            admit: command_check(&logs),
         });
         let broker = Broker::start(BrokerParts {
             node: NODE,

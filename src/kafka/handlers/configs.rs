@@ -130,9 +130,9 @@ enum Accept {
     AnyListed,
 }
 
-/// True if the resource is this broker, false if it stands for all brokers. `others`: any listed broker will do. Behind
-/// a load balancer, requests for another member may arrive here. All members should have the same configuration, so
-/// this node answers with its own.
+/// True if the resource is this broker, false if it stands for all brokers. Behind a load balancer, requests for
+/// another member may arrive here. All members should have the same configuration, so this node
+/// answers with its own.
 fn names_broker(call: &KafkaCall, state: &CatalogState, name: &str, accept: Accept) -> Result<bool, AdminError> {
     if name.is_empty() {
         return Ok(false);

@@ -1,8 +1,8 @@
 //! Produce (0): appends batches and returns their offsets.
 //!
 //! ```text
-//!   submit:   resolve names -> validate each batch -> admit its producer -> Appender::append (order fixed here)
-//!   respond:  durable and applied -> offsets, in request order
+//!   at once:  resolve names -> validate each batch -> admit its producer -> Appender::append (order fixed here)
+//!   later:    durable and applied -> offsets, in request order
 //! ```
 //!
 //! An error affects a single partition. The others are stored.
@@ -69,15 +69,15 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
     let (batches, submitted) = admit(&call, &state, validated, &mut response).await;
     let deadline = Instant::now() + wait;
     // `None` if there was no room for the batches in time.
-    let answers = if batches.is_empty() {
+    let pending = if batches.is_empty() {
         None
     } else {
         timeout_at(deadline, call.broker().appender.append(batches)).await.ok()
     };
     let answer = async move {
         if !submitted.is_empty() {
-            let answers = match answers {
-                Some(answers) => timeout_at(deadline, answers).await.ok(),
+            let answers = match pending {
+                Some(pending) => timeout_at(deadline, pending).await.ok(),
                 None => None,
             };
             fill(&call, &mut response, submitted, answers);

@@ -15,7 +15,7 @@ mod users;
 use super::{Engine, Outcome, Scripts, Settings};
 use crate::{Error, Parameters};
 use auth::{Auth, AuthConfig, Caller, Origin, Subject, Surface};
-use broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, admit, log_checkpoints};
+use broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, command_check, log_checkpoints};
 use bytes::Bytes;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, Topic};
 use cluster::forward::{Forward, ForwardParts};
@@ -97,7 +97,7 @@ impl Store {
             host: host.clone(),
             leaders: routes.clone(),
             peers: None,
-            admit: admit(&logs),
+            admit: command_check(&logs),
         });
         let broker = Broker::start(BrokerParts {
             node: NODE,

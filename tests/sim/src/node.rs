@@ -4,7 +4,7 @@
 use crate::net::{Line, Net, address};
 use crate::plan::Plan;
 use anyhow::Context;
-use broker::{Broker, BrokerConfig, BrokerParts, ScrubConfig, admit};
+use broker::{Broker, BrokerConfig, BrokerParts, ScrubConfig, command_check};
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, CatalogReply, ReportedAddresses};
 use cluster::forward::{Forward, ForwardParts};
 use cluster::fs::MemoryFs;
@@ -91,7 +91,7 @@ impl Beginning {
             host: host.clone(),
             leaders: routes.clone(),
             peers: Some(peers.clone()),
-            admit: admit(&logs),
+            admit: command_check(&logs),
         });
         catalog.forward_through(&forward);
         let declares = membership.clone();

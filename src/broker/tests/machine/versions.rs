@@ -1,7 +1,7 @@
 //! Commands of newer versions.
 
 use super::*;
-use crate::admit;
+use crate::command_check;
 use cluster::ids::SYSTEM_RANGE;
 use cluster::raft::ProposeError;
 
@@ -28,7 +28,7 @@ fn a_command_of_a_newer_version_is_an_error() {
 #[test]
 fn a_command_of_a_newer_version_is_refused_before_it_is_proposed() {
     let node = node();
-    let ask = |range, command: Payload| admit(&node.logs)(range, &command);
+    let ask = |range, command: Payload| command_check(&node.logs)(range, &command);
     let newer = [(RangeId(1), NEW_KIND), (SYSTEM_RANGE, br#"{"do":"drop_everything"}"#)];
     for (range, head) in newer {
         let refused = ask(range, Payload::head(head));

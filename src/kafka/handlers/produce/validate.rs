@@ -75,7 +75,7 @@ async fn off_reactor<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
 }
 
 fn is_light(items: &[ReceivedBatch]) -> bool {
-    // The codec is in the low bits of the attributes, at byte 21.
+    // The codec is in the low bits of the attributes, which are bytes 21 and 22.
     let is_compressed = |sent: &[u8]| sent.get(22).is_some_and(|b| b & 7 != 0);
     let (mut plain, mut compressed) = (0, 0);
     for item in items {
