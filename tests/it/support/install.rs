@@ -90,13 +90,15 @@ pub fn installed(name: &str, pins: &str, install: impl FnOnce(&Path)) -> PathBuf
     let mut hasher = DefaultHasher::new();
     pins.hash(&mut hasher);
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{:016x}", hasher.finish()));
-    std::fs::create_dir_all(&root).expect("a folder in target/tmp");
+    std::fs::create_dir_all(env!("CARGO_TARGET_TMPDIR")).expect("target/tmp");
     // Another test may be installing it.
     let lock = File::create(root.with_extension("lock")).expect("a lock file");
     lock.lock().expect("the lock");
     let complete = root.join("complete");
     if !complete.exists() {
-        std::fs::remove_dir_all(&root).expect("an incomplete installation");
+        if root.exists() {
+            std::fs::remove_dir_all(&root).expect("an incomplete installation");
+        }
         std::fs::create_dir(&root).expect("an empty folder");
         install(&root);
         File::create(complete).expect("a mark");
