@@ -20,6 +20,8 @@ RUN groupadd --system --gid 10001 tessaridb && \
     useradd --system --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/tessaridb tessaridb && \
     install -d -m 0700 -o tessaridb -g tessaridb /var/lib/tessaridb /etc/tessaridb/pki /etc/tessaridb/authority
 COPY --from=build /usr/local/bin/tessaridb /usr/local/bin/tessaridb-connect /usr/local/bin/
+# The connector verifies hosted clusters, registries and runs with these.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --chmod=0755 deploy/form /usr/local/bin/form
 USER 10001:10001
 VOLUME /var/lib/tessaridb

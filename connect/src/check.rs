@@ -74,7 +74,7 @@ pub async fn check(config: &ConnectorConfig, mut show: impl FnMut(&Probe)) -> Ve
     if let Some(registry) = &config.registry {
         let finding = reach::registry(registry).await.into();
         show(&Probe::new(
-            format!("registry {}", crate::http_client::origin(&registry.url)),
+            format!("registry {}", tessaridb_registry::http_client::origin(&registry.url)),
             finding,
         ));
     }
@@ -168,7 +168,7 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
     }
     let commands = match missing == Needs::default() {
         true => Vec::new(),
-        false => grants::commands(kafka, &id, needs, &missing),
+        false => grants::commands(kafka, &cluster, needs, &missing),
     };
     Permissions { probes, commands }
 }

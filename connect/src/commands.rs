@@ -73,11 +73,11 @@ pub async fn redrive(config: ConnectorConfig, dry_run: bool) -> Result<(), Conne
             if dry_run {
                 let key = letter.key.as_deref().unwrap_or_default();
                 println!(
-                    "{}-{}-{}  key {:?}  {}",
+                    "{}-{}-{}  key {}  {}",
                     origin.topic,
                     origin.partition,
                     origin.offset,
-                    String::from_utf8_lossy(key),
+                    crate::decode::text_or_binary(key),
                     origin.reason
                 );
             }

@@ -4,10 +4,9 @@
 //! that a wrong file ends the process before it joins a group.
 
 mod kafka;
-mod secret;
 
 pub use kafka::{KafkaProperties, Purpose};
-pub use secret::{Secret, SecretError};
+pub use tessaridb_registry::{RegistryConfig, Secret, SecretError};
 
 use bytesize::ByteSize;
 use serde::Deserialize;
@@ -15,6 +14,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tessaridb_registry::http_client::{self, SettingError};
 
 /// One connector, as its file describes it.
 #[derive(Debug, Deserialize)]
@@ -44,7 +44,7 @@ pub struct ConnectorConfig {
 pub struct Source {
     /// Topic names. Patterns are not supported.
     pub topics: Vec<String>,
-    /// Where a partition without a committed offset begins.
+    /// Where the group begins in a topic that it has not read before.
     #[serde(default)]
     pub from: From,
     /// Which records wait for each other.
@@ -67,7 +67,7 @@ pub struct Source {
     pub drain: Duration,
 }
 
-/// Where a partition without a committed offset begins. A committed offset always wins.
+/// Where a group begins in a topic that it has not read before. Partitions that are added later begin at their start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum From {
     /// The oldest record that is still there.
@@ -101,22 +101,25 @@ pub enum Format {
     /// JSON without a schema.
     #[default]
     Json,
+    /// Schema and payload, as Kafka Connect's `JsonConverter` writes them.
+    Connect,
     /// UTF-8 text.
     Text,
     /// Anything, as base64.
     Bytes,
+    /// Text if it is text, else `{"base64": ..}`.
+    Auto,
 }
 
-/// `[registry]`: a Confluent-compatible Schema Registry.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RegistryConfig {
-    /// Base address, such as `https://registry.internal:8081`.
-    pub url: String,
-    /// `user:password` for basic authentication, or a bearer token.
-    pub auth: Option<Secret>,
-    /// Certificate authorities in PEM form, instead of the system's.
-    pub ca: Option<PathBuf>,
+/// How the JSON of a key or value that is published becomes bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Encoding {
+    /// As its text. A key that is a string loses its quotes.
+    #[default]
+    Json,
+    /// By the latest schema of the topic's subject.
+    Registry,
 }
 
 /// `[deliver]`: the run, and what happens when it does not accept a record.
@@ -154,6 +157,8 @@ pub struct Retry {
     pub max: Duration,
     /// Attempts before a record counts as refused: 1 to 1,000. Counted only with a dead-letter topic.
     pub attempts: u32,
+    /// Different records that the run refuses in a row before it counts as broken: 2 or more.
+    pub refusals: u32,
 }
 
 impl Default for Retry {
@@ -162,6 +167,7 @@ impl Default for Retry {
             base: Duration::from_secs(1),
             max: Duration::from_secs(60),
             attempts: 20,
+            refusals: 5,
         }
     }
 }
@@ -175,6 +181,12 @@ pub struct Produce {
     pub listen: SocketAddr,
     /// Topics that may be written to.
     pub topics: Vec<String>,
+    /// How keys are encoded.
+    #[serde(default)]
+    pub key: Encoding,
+    /// How values are encoded.
+    #[serde(default)]
+    pub value: Encoding,
     /// Bearer token that each request must carry.
     pub token: Option<Secret>,
 }
@@ -229,6 +241,9 @@ pub enum ConfigError {
     /// A secret cannot be read.
     #[error(transparent)]
     Secret(#[from] SecretError),
+    /// An HTTP client cannot be made.
+    #[error(transparent)]
+    Setting(#[from] SettingError),
 }
 
 fn invalid(message: impl Into<String>) -> ConfigError {
@@ -314,9 +329,9 @@ impl ConnectorConfig {
                     "produce.topics is empty: name the topics that may be written to",
                 ));
             }
-            if matches!(produce.token, Some(Secret::Literal(_))) {
+            if [produce.key, produce.value].contains(&Encoding::Registry) && self.registry.is_none() {
                 return Err(invalid(
-                    "produce.token is written out in the file: use { file = \"PATH\" } or { env = \"NAME\" }",
+                    "produce.value or produce.key is \"registry\": add [registry] with its url",
                 ));
             }
             if !produce.listen.ip().is_loopback() && produce.token.is_none() {
@@ -367,7 +382,7 @@ impl Deliver {
     /// The run's name in messages. It leaves out paths and arguments, which may hold secrets.
     pub fn name(&self) -> String {
         match &self.url {
-            Some(url) => crate::http_client::origin(url),
+            Some(url) => http_client::origin(url),
             None => self.exec.iter().flatten().next().cloned().unwrap_or_default(),
         }
     }
@@ -409,6 +424,12 @@ impl Deliver {
             return Err(invalid(format!(
                 "deliver.retry.attempts is {}: use 1 to 1000",
                 self.retry.attempts
+            )));
+        }
+        if self.retry.refusals < 2 {
+            return Err(invalid(format!(
+                "deliver.retry.refusals is {}: use 2 or more",
+                self.retry.refusals
             )));
         }
         if self.retry.base.is_zero() || self.retry.max < self.retry.base {
@@ -475,7 +496,7 @@ fn default_buffer() -> ByteSize {
 }
 
 fn default_key_format() -> Format {
-    Format::Text
+    Format::Auto
 }
 
 fn default_drain() -> Duration {
@@ -487,7 +508,7 @@ fn default_timeout() -> Duration {
 }
 
 fn default_produce_listen() -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], 9180))
+    SocketAddr::from(([127, 0, 0, 1], 9280))
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use crate::deliver::Run;
 use crate::engine::{EngineError, EngineSettings, RunningEngine, Stop, Work};
 use crate::event::EventOrigin;
 use crate::observe::{self, Observer, Progress, Terminal, Trace};
-use crate::produce::{PublishEndpoint, Publisher};
-use crate::registry::Registry;
+use crate::produce::PublishEndpoint;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use tessaridb_registry::Registry;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -98,7 +98,7 @@ async fn publish(
     observer: &Arc<Observer>,
 ) -> Result<Serving, ConnectError> {
     let (listener, address) = listen(produce.listen, "produce.listen").await?;
-    let endpoint = PublishEndpoint::new(produce, Publisher::new(&config.kafka)?, observer.clone())?;
+    let endpoint = PublishEndpoint::new(config, produce, observer.clone())?;
     let topics = produce.topics.join(", ");
     tracing::info!("publishing to {topics} by POST http://{address}/topics/TOPIC");
     Ok(tokio::spawn(endpoint.serve(listener, stop_signal())))
@@ -133,7 +133,8 @@ async fn start(
     observer: &Arc<Observer>,
     terminal: Option<Terminal>,
 ) -> Result<RunningEngine, ConnectError> {
-    let registry = config.registry.as_ref().map(Registry::new).transpose()?.map(Arc::new);
+    let registry = config.registry.as_ref().map(Registry::new).transpose();
+    let registry = registry.map_err(ConfigError::from)?.map(Arc::new);
     let group = config.group().to_owned();
     let dead_letters = deliver
         .dead_letter

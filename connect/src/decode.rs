@@ -1,57 +1,13 @@
 //! Bytes of a key or value -> JSON, by the format that the connector file names.
 
 use crate::config::Format;
-use crate::registry::Registry;
+use crate::record::Record;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
-
-/// Whether bytes are a record's key or its value. The two have schemas of their own.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Part {
-    /// The key.
-    Key,
-    /// The value.
-    Value,
-}
-
-/// A decoded key or value.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Decoded {
-    /// The typed JSON that `docs/connect.md` describes.
-    pub json: Value,
-    /// The schema that the bytes were written with, if the registry decoded them.
-    pub schema: Option<Arc<SchemaInfo>>,
-}
-
-/// What an event says of the schema of its record.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct SchemaInfo {
-    /// Identifier in the registry: a number, or a GUID as text.
-    pub id: Value,
-    /// `AVRO`, `PROTOBUF` or `JSON`.
-    #[serde(rename = "type")]
-    pub kind: &'static str,
-    /// Full name of the record or message type. JSON schemas have their title, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// Address of the schema.
-    #[serde(skip)]
-    pub url: String,
-}
-
-/// Why bytes were not decoded. The two cases have different consequences: see `docs/connect.md`.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum DecodeError {
-    /// The bytes are at fault. No later attempt can succeed.
-    #[error("{0}")]
-    Record(String),
-    /// The registry did not answer, or refused the connector's credentials. The record waits.
-    #[error("schema registry: {0}")]
-    Registry(String),
-}
+use tessaridb_registry::{CodecError, Decoded, Part, Registry, connect_json, json};
 
 /// Decodes keys and values of one connector.
 #[derive(Debug, Clone)]
@@ -67,36 +23,64 @@ impl Decoder {
         Self { key, value, registry }
     }
 
-    /// The format of keys or values.
-    pub fn format(&self, part: Part) -> Format {
-        match part {
-            Part::Key => self.key,
-            Part::Value => self.value,
+    /// Decodes the key or value of a record. `None` if it has none.
+    pub async fn decode(&self, record: &Record, part: Part) -> Result<Option<Decoded>, CodecError> {
+        let (format, bytes) = match part {
+            Part::Key => (self.key, &record.key),
+            Part::Value => (self.value, &record.value),
+        };
+        let Some(bytes) = bytes else { return Ok(None) };
+        let refused = |why| CodecError::Record(format!("{}: {why}", part.name()));
+        let json = match format {
+            Format::Registry => {
+                let registry = self.registry.as_ref();
+                let registry = registry.ok_or_else(|| CodecError::Registry("the connector file has none".into()))?;
+                return match registry.decode(&record.topic, part, bytes, &record.headers).await {
+                    Err(CodecError::Record(why)) => Err(refused(why)),
+                    decoded => decoded.map(Some),
+                };
+            }
+            Format::Json => json::verbatim(bytes),
+            Format::Connect => connect_json::decode(bytes),
+            Format::Text => (str::from_utf8(bytes).map(raw)).map_err(|e| format!("not valid UTF-8: {e}")),
+            Format::Bytes => Ok(raw(STANDARD.encode(bytes))),
+            Format::Auto => Ok(text_or_binary(bytes)),
+        };
+        let json = json.map_err(refused)?;
+        Ok(Some(Decoded { json, schema: None }))
+    }
+}
+
+/// Bytes in a place that may hold text, too: `{"base64": "AAE="}`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Binary {
+    pub base64: String,
+}
+
+impl Binary {
+    pub fn new(bytes: &[u8]) -> Self {
+        Self {
+            base64: STANDARD.encode(bytes),
         }
     }
 
-    /// Decodes `bytes`. `headers` may hold the schema's identifier.
-    pub async fn decode(
-        &self,
-        part: Part,
-        bytes: &[u8],
-        headers: &[(String, Option<Vec<u8>>)],
-    ) -> Result<Decoded, DecodeError> {
-        let json = match self.format(part) {
-            Format::Registry => {
-                let registry = self.registry.as_ref();
-                let registry = registry.ok_or_else(|| DecodeError::Registry("the connector file has none".into()))?;
-                return registry.decode(part, bytes, headers).await;
-            }
-            Format::Json => {
-                serde_json::from_slice(bytes).map_err(|e| DecodeError::Record(format!("not valid JSON: {e}")))?
-            }
-            Format::Text => match std::str::from_utf8(bytes) {
-                Ok(text) => Value::String(text.to_owned()),
-                Err(e) => return Err(DecodeError::Record(format!("not valid UTF-8: {e}"))),
-            },
-            Format::Bytes => Value::String(STANDARD.encode(bytes)),
-        };
-        Ok(Decoded { json, schema: None })
+    /// `None` if the JSON has another form.
+    pub fn from_json(json: &RawValue) -> Option<Self> {
+        json.get()
+            .starts_with('{')
+            .then(|| serde_json::from_str(json.get()).ok())?
     }
+}
+
+/// Text, or else [`Binary`]. Bytes with control characters are no text: most small binary numbers are valid UTF-8.
+pub(crate) fn text_or_binary(bytes: &[u8]) -> Box<RawValue> {
+    let is_text = |text: &&str| !text.contains(|c: char| c.is_control() && !"\t\n\r".contains(c));
+    let text = str::from_utf8(bytes).ok().filter(is_text);
+    text.map_or_else(|| raw(Binary::new(bytes)), raw)
+}
+
+fn raw(text: impl Serialize) -> Box<RawValue> {
+    // Text always has a JSON form.
+    to_raw_value(&text).unwrap_or_default()
 }

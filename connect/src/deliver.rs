@@ -3,9 +3,11 @@
 mod breaker;
 mod exec;
 mod http;
+mod refusals;
 mod verdict;
 
-pub use breaker::Breaker;
+pub use breaker::{Breaker, Outage};
+pub use refusals::{Blame, Refusals};
 pub use verdict::{Failure, Verdict};
 
 use crate::config::{ConfigError, Deliver};

@@ -15,11 +15,12 @@ mod partition;
 mod read;
 mod rebalance;
 mod snapshot;
+mod starts;
 
 pub use item::{Item, StepOutcome, Work};
 
 use crate::config::{From, Order, Purpose, Retry};
-use crate::deliver::Breaker;
+use crate::deliver::{Breaker, Refusals};
 use crate::librdkafka::sentence;
 use crate::observe::Observer;
 use crate::scheduler::Scheduler;
@@ -130,15 +131,17 @@ impl RunningEngine {
             .create_with_context(Callbacks::new(sender.clone()))?;
         let events = sender.clone();
         group.set_nonempty_callback(move || drop(events.send(Signal::Events)));
-        group.subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
 
         let (monitor, monitor_ended) = Monitor::start(kafka, &settings, sender.clone())?;
         let now = Instant::now();
         let driver = Driver {
             breaker: Breaker::new(settings.retry.base, settings.retry.max),
+            refusals: Refusals::new(settings.retry.refusals),
+            undecided: Vec::new(),
+            starts: None,
             settings,
             monitor,
-            group: Arc::new(group),
+            group: kafka.share(group, |group| group.client().native_ptr()),
             work: work.clone(),
             observer,
             runtime: tokio::runtime::Handle::current(),

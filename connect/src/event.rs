@@ -2,17 +2,14 @@
 //!
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>
 
-use crate::config::Format;
-use crate::decode::{DecodeError, Decoded, Decoder, Part, SchemaInfo};
+use crate::decode::Binary;
 use crate::record::Record;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::ser::{SerializeSeq, SerializeTuple};
 use serde::{Serialize, Serializer};
-use serde_json::Value;
 use serde_json::value::RawValue;
 use std::sync::Arc;
+use tessaridb_registry::{CodecError, Decoded, SchemaInfo};
 
 /// Where events come from. The same for all records of a connector.
 #[derive(Debug, Clone)]
@@ -34,23 +31,21 @@ pub struct Event {
     pub traceparent: String,
     /// The JSON document, without a line break.
     pub body: Bytes,
-    /// The key as the event shows it.
-    pub key: Option<Value>,
     /// The value's schema.
     pub schema: Option<Arc<SchemaInfo>>,
 }
 
 impl Event {
-    /// Decodes a record and wraps it.
-    pub async fn new(record: &Record, decoder: &Decoder, origin: &EventOrigin) -> Result<Self, DecodeError> {
-        let key = decode(record, decoder, Part::Key).await?;
-        let value = decode(record, decoder, Part::Value).await?;
+    /// Wraps a record with its decoded key and value.
+    pub fn new(
+        record: &Record,
+        key: Option<&RawValue>,
+        value: Option<Decoded>,
+        origin: &EventOrigin,
+    ) -> Result<Self, CodecError> {
         let id = id(record);
         let source = format!("/kafka/{}/{}", origin.cluster, record.topic);
-        let subject = key.as_ref().map(|key| match &key.json {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        });
+        let subject = key.map(subject);
         let schema = value.as_ref().and_then(|v| v.schema.clone());
         let body = Body {
             specversion: "1.0",
@@ -69,19 +64,18 @@ impl Event {
             kafkaoffset: record.offset.to_string(),
             datacontenttype: "application/json",
             data: Data {
-                key: Content::of(decoder.format(Part::Key), record.key.as_deref(), key.as_ref()),
-                value: Content::of(decoder.format(Part::Value), record.value.as_deref(), value.as_ref()),
+                key,
+                value: value.as_ref().map(|value| &*value.json),
                 headers: HeaderList(&record.headers),
                 schema: schema.as_deref(),
             },
         };
-        let body = serde_json::to_vec(&body).map_err(|e| DecodeError::Record(format!("no JSON can hold it: {e}")))?;
+        let body = serde_json::to_vec(&body).map_err(|e| CodecError::Record(format!("no JSON can hold it: {e}")))?;
         Ok(Self {
             id,
             source,
             traceparent: traceparent(record),
             body: body.into(),
-            key: key.map(|k| k.json),
             schema,
         })
     }
@@ -92,17 +86,10 @@ pub fn id(record: &Record) -> String {
     format!("{}-{}-{}", record.topic, record.partition, record.offset)
 }
 
-async fn decode(record: &Record, decoder: &Decoder, part: Part) -> Result<Option<Decoded>, DecodeError> {
-    let (bytes, name) = match part {
-        Part::Key => (&record.key, "key"),
-        Part::Value => (&record.value, "value"),
-    };
-    let Some(bytes) = bytes else { return Ok(None) };
-    match decoder.decode(part, bytes, &record.headers).await {
-        Ok(decoded) => Ok(Some(decoded)),
-        Err(DecodeError::Record(why)) => Err(DecodeError::Record(format!("{name}: {why}"))),
-        Err(other) => Err(other),
-    }
+/// A key as text.
+fn subject(key: &RawValue) -> String {
+    let text = Binary::from_json(key).map_or_else(|| serde_json::from_str(key.get()), |binary| Ok(binary.base64));
+    text.unwrap_or_else(|_| key.get().to_owned())
 }
 
 /// The record's trace context if it has a valid one, else a new one, not sampled by us.
@@ -147,29 +134,11 @@ struct Body<'a> {
 
 #[derive(Serialize)]
 struct Data<'a> {
-    key: Option<Content<'a>>,
-    value: Option<Content<'a>>,
+    key: Option<&'a RawValue>,
+    value: Option<&'a RawValue>,
     headers: HeaderList<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     schema: Option<&'a SchemaInfo>,
-}
-
-/// A key or value within an event.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Content<'a> {
-    Decoded(&'a Value),
-    /// Plain JSON as its producer wrote it, so that numbers keep all their digits.
-    Verbatim(Box<RawValue>),
-}
-
-impl<'a> Content<'a> {
-    fn of(format: Format, bytes: Option<&[u8]>, decoded: Option<&'a Decoded>) -> Option<Self> {
-        let json = bytes.filter(|_| format == Format::Json).map(String::from_utf8_lossy);
-        // An event is one line. Valid JSON has line breaks only between its tokens.
-        let verbatim = json.and_then(|json| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok());
-        Some(verbatim.map_or(Self::Decoded(&decoded?.json), Self::Verbatim))
-    }
 }
 
 /// Headers as pairs: Kafka allows names to repeat, and values that are no text.
@@ -194,9 +163,7 @@ impl Serialize for Pair<'_> {
         match self.1.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
             None => pair.serialize_element(&None::<()>)?,
             Some((Ok(text), _)) => pair.serialize_element(text)?,
-            Some((Err(_), bytes)) => {
-                pair.serialize_element(&serde_json::json!({ "base64": STANDARD.encode(bytes) }))?
-            }
+            Some((Err(_), bytes)) => pair.serialize_element(&Binary::new(bytes))?,
         }
         pair.end()
     }
@@ -206,7 +173,9 @@ impl Serialize for Pair<'_> {
 mod tests {
     use super::*;
     use crate::config::Format;
-    use serde_json::json;
+    use crate::decode::Decoder;
+    use serde_json::{Value, json};
+    use tessaridb_registry::Part;
 
     fn record() -> Record {
         Record {
@@ -224,17 +193,19 @@ mod tests {
         }
     }
 
-    async fn event(record: &Record) -> Result<Event, DecodeError> {
-        let decoder = Decoder::new(Format::Text, Format::Json, None);
+    async fn event(record: &Record) -> Result<Event, CodecError> {
+        let decoder = Decoder::new(Format::Auto, Format::Json, None);
+        let key = decoder.decode(record, Part::Key).await?.map(|key| key.json);
+        let origin = EventOrigin {
+            cluster: "c1".into(),
+            group: "g".into(),
+        };
         Event::new(
             record,
-            &decoder,
-            &EventOrigin {
-                cluster: "c1".into(),
-                group: "g".into(),
-            },
+            key.as_deref(),
+            decoder.decode(record, Part::Value).await?,
+            &origin,
         )
-        .await
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ use rdkafka::producer::{DeliveryResult, Producer, ProducerContext, ThreadedProdu
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time that the cluster may take to answer anything at all.
@@ -18,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to the cluster that only asks. Its methods block.
 pub(crate) struct ClusterInspector {
-    client: ThreadedProducer<Trouble>,
+    client: Arc<ThreadedProducer<Trouble>>,
 }
 
 /// The id that a topic gets when it is created (KIP-516).
@@ -66,7 +67,8 @@ impl ReportedAccess {
 impl ClusterInspector {
     /// An inspector that connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
-        let client = kafka.client(Purpose::Inspect).create_with_context(Trouble::default())?;
+        let client: ThreadedProducer<_> = kafka.client(Purpose::Inspect).create_with_context(Trouble::default())?;
+        let client = kafka.share(client, |client| client.client().native_ptr());
         Ok(Self { client })
     }
 

@@ -16,6 +16,7 @@ use crate::deliver::Verdict;
 use crate::engine::StepOutcome;
 use crate::record::Record;
 use parking_lot::Mutex;
+use serde_json::value::RawValue;
 use std::time::{Duration, Instant};
 
 /// One step of a record that has ended.
@@ -23,6 +24,8 @@ use std::time::{Duration, Instant};
 pub struct Attempt<'a> {
     /// The record.
     pub record: &'a Record,
+    /// Its key as the event shows it, if that was decoded.
+    pub key: Option<&'a RawValue>,
     /// What became of it.
     pub outcome: &'a StepOutcome,
     /// Counts from 1.

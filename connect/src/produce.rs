@@ -1,11 +1,12 @@
 //! Publishing records: over HTTP, and from standard input.
 //!
-//! `input` turns JSON and CloudEvents into records, [`Publisher`] writes them with an idempotent producer, and `answer`
-//! says what became of each.
+//! `input` turns JSON and CloudEvents into records, `encoder` applies their schemas, [`Publisher`] writes them with an
+//! idempotent producer, and `answer` says what became of each.
 
 mod answer;
 mod cloud_event;
 mod command;
+mod encoder;
 mod http;
 mod input;
 mod lines;

@@ -71,11 +71,8 @@ impl Record {
 pub struct Failures {
     /// When the first attempt failed.
     pub since: jiff::Timestamp,
-    /// Failed attempts that count towards `deliver.retry.attempts`.
+    /// Attempts so far.
     pub attempts: u32,
-    /// Failed attempts of this process, whatever the cause.
-    #[serde(skip)]
-    pub tries: u32,
     /// HTTP status of the last one, if the run answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,

@@ -3,9 +3,10 @@
 //! The broker is a tessaridb node started by the test. If `CONNECT_PROPERTIES` names a file with `name=value` lines for
 //! librdkafka, the tests of [`order`], [`topics`] and [`trouble`] use that cluster instead, such as Apache Kafka.
 
+mod authorities;
 mod broker;
 mod connector;
-mod file;
+pub mod file;
 mod order;
 mod page;
 mod permissions;
@@ -14,10 +15,11 @@ mod produce;
 mod redrive;
 #[allow(dead_code, reason = "the tests of the decoder need more of it")]
 #[path = "../../connect/tests/support/registry.rs"]
-mod registry;
+pub mod registry;
 mod run;
 mod topics;
 mod trouble;
+mod values;
 
 pub use broker::Broker;
 pub use connector::Connector;

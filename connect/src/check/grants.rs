@@ -1,7 +1,8 @@
 //! What a connector needs to be allowed, and the commands that allow it.
 
 use crate::config::{ConnectorConfig, KafkaProperties};
-use crate::inspector::Operation;
+use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
+use rdkafka::error::RDKafkaErrorCode;
 use std::collections::BTreeMap;
 
 /// What a connector does with topics and groups.
@@ -54,13 +55,17 @@ impl Needs {
 }
 
 /// The commands that grant what is missing, one per line.
-///
-/// `cluster` is the cluster's identifier: that of tessaridb is a UUID in 32 hexadecimal digits.
-pub(super) fn commands(kafka: &KafkaProperties, cluster: &str, needs: &Needs, missing: &Needs) -> Vec<String> {
+pub(super) fn commands(
+    kafka: &KafkaProperties,
+    cluster: &ClusterInspector,
+    needs: &Needs,
+    missing: &Needs,
+) -> Vec<String> {
     let user = kafka.get("sasl.username");
-    let is_tessaridb = cluster.len() == 32 && cluster.bytes().all(|b| b.is_ascii_hexdigit());
-    if is_tessaridb {
-        return tessaridb(user.unwrap_or("USER"), needs);
+    // The id of a tessaridb store is a UUID in 32 hexadecimal digits.
+    let id = cluster.cluster_id();
+    if id.len() == 32 && id.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return tessaridb(user.unwrap_or("USER"), needs, |name| is_full_name(cluster, name));
     }
     // Without SASL, the user is the subject of the client's certificate, or ANONYMOUS.
     let encrypted = kafka
@@ -72,6 +77,19 @@ pub(super) fn commands(kafka: &KafkaProperties, cluster: &str, needs: &Needs, mi
         "ANONYMOUS"
     });
     apache(kafka.get("bootstrap.servers").unwrap_or_default(), user, missing)
+}
+
+/// Whether a node reads a name as namespace, database and topic. With `--kafka-plain-names`, dots are part of the topic's
+/// name. Only such a node takes a name with one dot, and any user may learn that.
+fn is_full_name(cluster: &ClusterInspector, name: &str) -> bool {
+    const ONE_DOT: &str = "connect.check";
+    let invalid = ReportedAccess::Refused(RDKafkaErrorCode::InvalidTopic);
+    let is_plain = || {
+        cluster
+            .topics(&[ONE_DOT])
+            .is_ok_and(|found| found.values().all(|topic| topic.access != invalid))
+    };
+    name.matches('.').count() == 2 && !is_plain()
 }
 
 fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
@@ -105,7 +123,7 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
 /// A user with grants has nothing but its grants, so all that the connector needs is granted. Groups need no grant of
 /// their own: who may read a topic may join groups in its namespace. A name without a database is one of the node's
 /// `--kafka-database`, which has to be selected first.
-fn tessaridb(user: &str, needs: &Needs) -> Vec<String> {
+fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
         let names: Vec<&str> = operations
             .iter()
@@ -114,10 +132,10 @@ fn tessaridb(user: &str, needs: &Needs) -> Vec<String> {
                 Operation::Write => "write",
             })
             .collect();
-        // Any other number of dots is part of a plain name.
-        let topic = match name.matches('.').count() {
-            2 => name.replace('.', "`.`"),
-            _ => name.to_string(),
+        let topic = if is_full_name(name) {
+            name.replace('.', "`.`")
+        } else {
+            name.clone()
         };
         format!("GRANT {} ON `{topic}` TO `{user}`;", names.join(", "))
     });
@@ -163,13 +181,16 @@ mod tests {
     fn a_plain_name_keeps_its_dot() {
         let mut needs = Needs::default();
         needs.reads("orders.v1");
-        assert_eq!(tessaridb("tessel", &needs), ["GRANT read ON `orders.v1` TO `tessel`;"]);
+        assert_eq!(
+            tessaridb("tessel", &needs, |_| false),
+            ["GRANT read ON `orders.v1` TO `tessel`;"]
+        );
     }
 
     #[test]
     fn tessaridb_gets_all_grants_because_they_replace_the_users_role() {
         assert_eq!(
-            tessaridb("tessel", &needs()),
+            tessaridb("tessel", &needs(), |_| true),
             [
                 "GRANT write ON `shop`.`orders`.`dead` TO `tessel`;",
                 "GRANT read ON `shop`.`orders`.`payments` TO `tessel`;",

@@ -1,14 +1,11 @@
 //! Whether the run and the registry can be reached. Nothing is delivered for that.
 
 use crate::config::{Deliver, RegistryConfig};
-use crate::decode::DecodeError;
-use crate::http_client;
-use crate::registry::Registry;
-use reqwest::{Method, RequestBuilder};
-use std::error::Error;
+use reqwest::{Method, RequestBuilder, Url};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tessaridb_registry::{CodecError, Registry, http_client};
 
 /// Time that an address may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,13 +14,20 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn run(config: &Deliver) -> Result<String, String> {
     if let Some(command) = &config.exec {
         let program = command.first().map(String::as_str).unwrap_or_default();
-        return match find(program, std::env::var_os("PATH").unwrap_or_default().as_os_str()) {
-            Some(path) => Ok(format!("the command is {}", path.display())),
-            None => Err(format!("{program} is no program on the PATH")),
-        };
+        let path = find(program, std::env::var_os("PATH").unwrap_or_default().as_os_str());
+        let path = path.ok_or_else(|| format!("{program} is no program on the PATH"))?;
+        if let Some(script) = script(command) {
+            std::fs::metadata(script).map_err(|e| format!("its script {script}: {e}"))?;
+        }
+        return Ok(format!("the command is {}", path.display()));
     }
-    let client = http_client::build(config.ca.as_deref(), "deliver.ca", 1).map_err(|e| e.to_string())?;
-    let url = config.url.as_deref().unwrap_or_default();
+    let url: Url = config
+        .url
+        .as_deref()
+        .unwrap_or_default()
+        .parse()
+        .map_err(|e| format!("deliver.url: {e}"))?;
+    let client = http_client::build(&url, config.ca.as_deref(), "deliver.ca", 1).map_err(|e| e.to_string())?;
     let mut request = client.request(Method::OPTIONS, url);
     for (name, value) in &config.headers {
         request = request.header(name, value.read().map_err(|e| e.to_string())?);
@@ -36,7 +40,7 @@ pub(super) async fn registry(config: &RegistryConfig) -> Result<String, String> 
     let registry = Registry::new(config).map_err(|e| e.to_string())?;
     match registry.check().await {
         Ok(()) => Ok("answers".into()),
-        Err(DecodeError::Registry(reason) | DecodeError::Record(reason)) => Err(reason),
+        Err(CodecError::Registry(reason) | CodecError::Record(reason)) => Err(reason),
     }
 }
 
@@ -55,14 +59,31 @@ async fn answer(request: RequestBuilder) -> Result<String, String> {
             status => Ok(format!("answers {status}")),
         },
         Err(e) if e.is_timeout() => Err(format!("no answer within {TIMEOUT:?}")),
-        Err(e) => {
-            let mut cause: &dyn Error = &e;
-            while let Some(source) = cause.source() {
-                cause = source;
-            }
-            Err(cause.to_string())
-        }
+        Err(e) => Err(http_client::root_cause(&e)),
     }
+}
+
+/// The file that a known interpreter is told to run. Arguments of other programs may mean anything.
+fn script(command: &[String]) -> Option<&str> {
+    const INTERPRETERS: &str = "python node deno bun ruby perl php sh bash java";
+    const EXTENSIONS: &str = "py js mjs cjs ts rb pl php sh java jar";
+    let is_in = |list: &str, word: &str| list.split(' ').any(|known| known == word);
+    let (program, arguments) = command.split_first()?;
+    let name = program
+        .rsplit('/')
+        .next()?
+        .trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    // After these options, code or the name of a module follows.
+    let mut arguments = arguments
+        .iter()
+        .take_while(|argument| !is_in("-c -e -m -r -cp", argument));
+    let is_script = |argument: &&String| argument.rsplit_once('.').is_some_and(|(_, end)| is_in(EXTENSIONS, end));
+    let first = arguments
+        .clone()
+        .next()
+        .filter(|first| !first.starts_with('-') && !is_in("deno bun java", name));
+    let script = first.or_else(|| arguments.find(|argument| !argument.starts_with('-') && is_script(argument)));
+    script.map(String::as_str).filter(|_| is_in(INTERPRETERS, name))
 }
 
 /// The program that a command name starts: a path, or a name in one of the folders of `path`.
@@ -82,6 +103,22 @@ fn find(program: &str, path: &std::ffi::OsStr) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_script_of_an_interpreter_must_exist() {
+        for (command, expected) in [
+            ("python3 land.py out.js", Some("land.py")),
+            ("/opt/venv/bin/python3.12 -u -W ignore land.py", Some("land.py")),
+            ("sh run", Some("run")),
+            ("java -jar run.jar", Some("run.jar")),
+            ("python3 -m runs land.py", None),
+            ("java Main", None),
+            ("docker run image land.py", None),
+        ] {
+            let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
+            assert_eq!(script(&words), expected, "{command}");
+        }
+    }
 
     #[test]
     fn a_command_is_found_as_the_system_finds_it() {

@@ -1,17 +1,22 @@
 //! `[kafka]`: librdkafka's client properties, passed through by their own names.
 
 use super::{ConfigError, Secret, SecretError, invalid, nearest, not_literal};
+use crate::oauth::Tokens;
 use rdkafka::ClientConfig;
+use rdkafka::bindings::rd_kafka_t;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Client properties by librdkafka's names. `sasl.username` may be written as a nested TOML key.
 #[derive(Debug, Clone, Default)]
 pub struct KafkaProperties {
     given: BTreeMap<String, Secret>,
+    /// What librdkafka gets.
     resolved: BTreeMap<String, String>,
+    tokens: Option<Arc<Tokens>>,
 }
 
 /// What a client is made for. It decides which properties are set for the user.
@@ -97,13 +102,24 @@ impl KafkaProperties {
     }
 
     /// Reads the secrets among the properties.
-    pub(super) fn resolve(&mut self) -> Result<(), SecretError> {
-        self.resolved = self
-            .given
+    pub(super) fn resolve(&mut self) -> Result<(), ConfigError> {
+        let mut passed_on = self.given.clone();
+        self.tokens = Tokens::take_from(&mut passed_on)?.map(Arc::new);
+        self.resolved = passed_on
             .iter()
             .map(|(name, value)| Ok((name.clone(), value.read()?)))
             .collect::<Result<_, SecretError>>()?;
         Ok(())
+    }
+
+    /// Shares a new client, and supplies it with tokens if it signs in with them. `handle` returns its librdkafka
+    /// instance.
+    pub(crate) fn share<C: Send + Sync + 'static>(&self, client: C, handle: fn(&C) -> *mut rd_kafka_t) -> Arc<C> {
+        let client = Arc::new(client);
+        if let Some(tokens) = &self.tokens {
+            tokens.supply(&client, handle);
+        }
+        client
     }
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
@@ -141,6 +157,11 @@ impl KafkaProperties {
         config
             .set("client.id", "tessaridb-connect")
             .set("topic.metadata.refresh.interval.ms", "30000");
+        // The OpenSSL in this program does not know where the system keeps its authorities. It reads these variables.
+        let is_named = |variable| std::env::var_os(variable).is_some();
+        if !is_named("SSL_CERT_FILE") && !is_named("SSL_CERT_DIR") {
+            config.set("ssl.ca.location", "probe");
+        }
         let foreign: &[&str] = match purpose {
             Purpose::Consume => {
                 config
@@ -261,7 +282,7 @@ impl<'de> Deserialize<'de> for KafkaProperties {
         flatten("", table, &mut given).map_err(serde::de::Error::custom)?;
         Ok(Self {
             given,
-            resolved: BTreeMap::new(),
+            ..Self::default()
         })
     }
 }

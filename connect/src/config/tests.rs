@@ -55,7 +55,7 @@ fn a_dead_letter_topic_is_no_source() {
 
 #[test]
 fn a_publishing_endpoint_that_others_reach_needs_a_token() {
-    let text = format!("{SMALLEST}[produce]\nlisten = \"0.0.0.0:9180\"\ntopics = [\"t\"]\n");
+    let text = format!("{SMALLEST}[produce]\nlisten = \"0.0.0.0:9280\"\ntopics = [\"t\"]\n");
     assert!(refusal(&text).contains("set produce.token"));
     let text = format!("{text}token = \"s3cret\"\n");
     assert!(refusal(&text).contains("produce.token is written out"));

@@ -12,8 +12,16 @@ pub struct Breaker {
     base: Duration,
     max: Duration,
     failures: u32,
-    answers: u64,
     open: Option<Open>,
+}
+
+/// Why the run takes no records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// It may end by itself.
+    Passing,
+    /// A person must change something. The breaker opens at once.
+    Misconfigured,
 }
 
 #[derive(Debug)]
@@ -32,7 +40,6 @@ impl Breaker {
             base,
             max,
             failures: 0,
-            answers: 0,
             open: None,
         }
     }
@@ -52,17 +59,11 @@ impl Breaker {
     /// The run answered, whatever it said of the record. Returns whether the breaker was open.
     pub fn answered(&mut self) -> bool {
         self.failures = 0;
-        self.answers += 1;
         self.open.take().is_some()
     }
 
-    /// How often the run has answered.
-    pub fn answers(&self) -> u64 {
-        self.answers
-    }
-
-    /// The run failed. If it is `misconfigured`, the breaker opens at once. Returns whether this opened it.
-    pub fn failed(&mut self, now: Instant, reason: &str, misconfigured: bool, pause: Option<Duration>) -> bool {
+    /// The run failed. Returns whether this opened the breaker.
+    pub fn failed(&mut self, now: Instant, reason: &str, outage: Outage, pause: Option<Duration>) -> bool {
         self.failures = self.failures.saturating_add(1);
         if let Some(open) = &mut self.open {
             reason.clone_into(&mut open.reason);
@@ -70,15 +71,15 @@ impl Breaker {
             if open.probing {
                 open.probing = false;
                 // Other failures may depend on the record, and a healthy key may be next in line.
-                open.pause = match misconfigured {
-                    true => (open.pause * 2).min(self.max),
-                    false => self.base,
+                open.pause = match outage {
+                    Outage::Misconfigured => (open.pause * 2).min(self.max),
+                    Outage::Passing => self.base,
                 };
                 open.next_probe = now + open.pause.max(pause.unwrap_or_default());
             }
             return false;
         }
-        if !misconfigured && self.failures < THRESHOLD {
+        if outage == Outage::Passing && self.failures < THRESHOLD {
             return false;
         }
         let wait = self.base.max(pause.unwrap_or_default());
@@ -124,21 +125,21 @@ mod tests {
         let start = Instant::now();
         let mut breaker = Breaker::new(SECOND, SECOND * 60);
         for _ in 0..4 {
-            assert!(!breaker.failed(start, "503", false, None));
+            assert!(!breaker.failed(start, "503", Outage::Passing, None));
         }
         assert!(!breaker.answered());
         for _ in 0..4 {
-            breaker.failed(start, "503", false, None);
+            breaker.failed(start, "503", Outage::Passing, None);
         }
         assert!(breaker.admit(start));
-        assert!(breaker.failed(start, "503", false, None));
+        assert!(breaker.failed(start, "503", Outage::Passing, None));
         assert!(!breaker.admit(start));
         assert!(breaker.admit(start + SECOND));
         assert!(!breaker.admit(start + SECOND), "one probe at a time");
-        breaker.failed(start + SECOND, "503", false, None);
+        breaker.failed(start + SECOND, "503", Outage::Passing, None);
         assert_eq!(breaker.next_probe(), Some(start + SECOND * 2));
         assert!(breaker.admit(start + SECOND * 2));
-        breaker.failed(start + SECOND * 2, "401", true, None);
+        breaker.failed(start + SECOND * 2, "401", Outage::Misconfigured, None);
         assert_eq!(breaker.next_probe(), Some(start + SECOND * 4), "the pause doubles");
         assert!(breaker.answered());
         assert!(breaker.admit(start + SECOND * 3));
@@ -148,7 +149,7 @@ mod tests {
     fn a_wrong_address_stops_deliveries_at_once() {
         let start = Instant::now();
         let mut breaker = Breaker::new(SECOND, SECOND);
-        assert!(breaker.failed(start, "401", true, None));
+        assert!(breaker.failed(start, "401", Outage::Misconfigured, None));
         assert_eq!(breaker.open().unwrap().1, "401");
     }
 
@@ -156,9 +157,9 @@ mod tests {
     fn late_failures_of_earlier_deliveries_postpone_no_probe() {
         let start = Instant::now();
         let mut breaker = Breaker::new(SECOND, SECOND * 60);
-        breaker.failed(start, "401", true, None);
+        breaker.failed(start, "401", Outage::Misconfigured, None);
         for _ in 0..60 {
-            breaker.failed(start, "401", true, None);
+            breaker.failed(start, "401", Outage::Misconfigured, None);
         }
         assert!(breaker.admit(start + SECOND));
     }

@@ -168,10 +168,11 @@ async fn supervise(
         // It may still print while it cleans up.
         tokio::spawn(async move { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
         let reason = format!("{} {}", command[0], end(child, reason, grace).await);
+        let waiting = waiting.into_inner();
         if !requests.is_closed() {
-            tracing::warn!("{reason}; it is started again for the next event");
+            tracing::warn!("{reason}{}; it is started again for the next event", waiting.names());
         }
-        waiting.into_inner().end(&reason);
+        waiting.end(&reason);
     }
 }
 

@@ -6,15 +6,14 @@ use super::Verdict;
 use super::verdict::{any_text, retry_after};
 use crate::config::{ConfigError, Deliver, Secret};
 use crate::event::Event;
-use crate::http_client;
 use parking_lot::RwLock;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Response, Url};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
+use tessaridb_registry::http_client::{self, root_cause};
 
 /// Bytes of an answer that are read. The rest is not needed.
 const LONGEST_ANSWER: usize = 64 * 1024;
@@ -45,7 +44,7 @@ impl HttpRun {
         let url = url
             .parse()
             .map_err(|e| ConfigError::Invalid(format!("deliver.url: {e}")))?;
-        let client = http_client::build(config.ca.as_deref(), "deliver.ca", concurrency)?;
+        let client = http_client::build(&url, config.ca.as_deref(), "deliver.ca", concurrency)?;
         let secrets = Arc::new(config.headers.clone());
         let headers = RwLock::new(read(&secrets)?);
         Ok(Self {
@@ -132,15 +131,6 @@ fn redact(text: String, sent: &HeaderMap) -> String {
         .filter_map(|value| str::from_utf8(value.as_bytes()).ok())
         .flat_map(str::split_whitespace);
     words.fold(text, |text, word| text.replace(word, "[redacted]"))
-}
-
-/// The innermost reason, such as "connection refused": the outer ones only repeat the address.
-fn root_cause(error: &dyn Error) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub enum Verdict {
     Failed(Failure),
     /// The run is down or overloaded. The record is not the cause.
     Unavailable(Failure),
-    /// The address or the credentials are wrong. No record gets through until a person has changed something.
+    /// The address, the credentials or the form of the request are wrong. No record gets through until a person has changed something.
     Misconfigured(Failure),
 }
 
@@ -70,6 +70,8 @@ impl Verdict {
             409 | 425 => Self::Busy(failure),
             408 | 429 | 502..=504 => Self::Unavailable(failure),
             401 | 403 | 404 | 405 | 407 | 410 | 421 => Self::Misconfigured(failure),
+            // These are about the form of the request, which is the same for all records.
+            402 | 406 | 411 | 414 | 415 | 417 | 426 | 428 | 431 => Self::Misconfigured(failure),
             400..=499 => Self::Refused(failure),
             500..=599 if retry_after.is_some() => Self::Unavailable(failure),
             500..=599 => Self::Failed(failure),
@@ -93,14 +95,19 @@ impl Verdict {
         Self::Misconfigured(Failure::because(reason))
     }
 
-    /// The status of a delivery that failed, if the run answered.
-    pub fn status(&self) -> Option<u16> {
+    /// Why the record was not accepted.
+    pub fn failure(&self) -> Option<&Failure> {
         match self {
             Self::Accepted { .. } => None,
             Self::Refused(f) | Self::Busy(f) | Self::Failed(f) | Self::Unavailable(f) | Self::Misconfigured(f) => {
-                f.status
+                Some(f)
             }
         }
+    }
+
+    /// The status of a delivery that failed, if the run answered.
+    pub fn status(&self) -> Option<u16> {
+        self.failure()?.status
     }
 }
 
@@ -142,12 +149,12 @@ mod tests {
     fn only_an_answer_about_the_record_blames_the_record() {
         let table: [(&[u16], &str); 6] = [
             (&[200, 201, 202, 204], "accepted"),
-            (&[400, 402, 406, 411, 413, 415, 418, 422, 451], "refused"),
+            (&[400, 413, 418, 422, 451], "refused"),
             (&[409, 425], "busy"),
             (&[500, 501, 599], "failed"),
             (&[408, 429, 502, 503, 504], "unavailable"),
             (
-                &[301, 302, 307, 308, 401, 403, 404, 405, 407, 410, 421],
+                &[301, 302, 307, 308, 401, 403, 404, 405, 406, 407, 410, 415, 421],
                 "misconfigured",
             ),
         ];

@@ -4,14 +4,15 @@
 //! [`Signal`]. It never waits for a run, so the group's heartbeat and poll deadlines hold however slow the run is.
 
 use super::group::{ConnectorConsumer, Rebalance};
-use super::item::{Item, ItemStep, StepOutcome, Work};
+use super::item::{Item, ItemStep, Job, StepOutcome, Work};
 use super::monitor::{Backlog, Monitor, TopicStatus};
 use super::partition::Partition;
 use super::rebalance::Leaving;
+use super::starts::Starts;
 use super::{EngineError, EngineSettings};
-use crate::deliver::Breaker;
+use crate::deliver::{Breaker, Refusals};
 use crate::observe::Observer;
-use crate::scheduler::{Assignment, OrderingKey, Scheduler};
+use crate::scheduler::{Assignment, Scheduler};
 use futures::FutureExt;
 use rdkafka::consumer::Consumer;
 use rdkafka::statistics::Statistics;
@@ -68,9 +69,7 @@ pub(super) enum Committed {
 /// The end of a step.
 #[derive(Debug)]
 pub(super) struct Finished {
-    pub assignment: Assignment,
-    pub ordering_key: OrderingKey,
-    pub item: Item,
+    pub job: Job,
     pub outcome: StepOutcome,
     pub took: Duration,
 }
@@ -96,8 +95,13 @@ pub(super) struct Driver {
     /// Partitions whose queue is not known to be empty.
     pub readable: BTreeSet<Assignment>,
     pub breaker: Breaker,
+    pub refusals: Refusals,
+    /// Refused records that wait until it is known whose fault that is.
+    pub undecided: Vec<Job>,
     pub in_flight: usize,
 
+    /// `None` until the consumer has subscribed.
+    pub starts: Option<Starts>,
     /// Rebalances that are not answered.
     pub rebalances: VecDeque<Rebalance>,
     /// The group has answered which partitions are this process's, maybe none.
@@ -118,6 +122,7 @@ impl Driver {
     pub fn run(mut self) -> Result<(), EngineError> {
         loop {
             self.poll_events();
+            self.subscribe();
             self.advance_rebalance();
             self.read();
             self.dispatch();
@@ -195,31 +200,34 @@ impl Driver {
                 self.breaker.abandoned();
                 return;
             };
-            self.start(assignment, ordering_key, item);
+            self.start(Job {
+                assignment,
+                ordering_key,
+                item,
+            });
+        }
+        if self.in_flight == 0 && !self.scheduler.is_ready() {
+            self.blame_undecided();
         }
     }
 
     /// Starts the next step of a record. Its queue rests until the step has finished.
-    pub fn start(&mut self, assignment: Assignment, ordering_key: OrderingKey, item: Item) {
-        let Some(partition) = self.partitions.get_mut(&assignment) else {
+    pub fn start(&mut self, mut job: Job) {
+        let Some(partition) = self.partitions.get_mut(&job.assignment) else {
             return;
         };
-        let attempt = partition.ledger.attempts(item.record.offset) + 1;
-        let (work, sender) = (self.work.clone(), self.sender.clone());
+        if job.item.step == ItemStep::Deliver {
+            job.item.attempts = job.item.attempts.saturating_add(1);
+        }
+        let (work, sender, ordering_key) = (self.work.clone(), self.sender.clone(), job.ordering_key);
         let task = self.runtime.spawn(async move {
             let started = Instant::now();
             // A defect that one record lays bare must not stop the others.
-            let step = AssertUnwindSafe(work.step(&item, attempt)).catch_unwind().await;
+            let step = AssertUnwindSafe(work.step(&mut job.item)).catch_unwind().await;
             let outcome =
                 step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
             let took = started.elapsed();
-            let _ = sender.send(Signal::Finished(Box::new(Finished {
-                assignment,
-                ordering_key,
-                item,
-                outcome,
-                took,
-            })));
+            let _ = sender.send(Signal::Finished(Box::new(Finished { job, outcome, took })));
         });
         partition.in_flight.insert(ordering_key, task.abort_handle());
         self.in_flight += 1;
@@ -292,15 +300,5 @@ impl Drop for Driver {
         self.partitions.clear();
         self.answer_all();
         self.group.client().context().close();
-    }
-}
-
-/// A new item for a record that was read.
-pub(super) fn item(record: crate::record::Record) -> Item {
-    Item {
-        record,
-        step: ItemStep::Deliver,
-        failures: None,
-        answers: None,
     }
 }

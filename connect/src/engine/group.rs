@@ -14,6 +14,10 @@ use rdkafka::types::{RDKafkaErrorCode, RDKafkaRespErr};
 use rdkafka::{Offset, TopicPartitionList, bindings};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+/// Time limit for a query of offsets.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The consumer of a connector.
 pub(super) type ConnectorConsumer = BaseConsumer<Callbacks>;
@@ -130,6 +134,16 @@ pub(super) fn commit(consumer: &ConnectorConsumer, offsets: &TopicPartitionList)
         RDKafkaErrorCode::NoError => Ok(()),
         code => Err(KafkaError::ConsumerCommit(code)),
     }
+}
+
+/// The group's commits of these partitions. Blocks.
+pub(super) fn committed(
+    consumer: &ConnectorConsumer,
+    partitions: TopicPartitionList,
+) -> KafkaResult<TopicPartitionList> {
+    let commits = consumer.committed_offsets(partitions, QUERY_TIMEOUT)?;
+    commits.elements().iter().try_for_each(|commit| commit.error())?;
+    Ok(commits)
 }
 
 /// Accepts partitions, with the offsets to begin at.

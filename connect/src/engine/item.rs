@@ -1,11 +1,14 @@
 //! A record on its way through the engine, and the work that is done for it outside of the driver.
 
 use crate::dead_letter::{DeadLetters, Stage};
-use crate::decode::{DecodeError, Decoder};
+use crate::decode::Decoder;
 use crate::deliver::{Run, Verdict};
 use crate::event::{Event, EventOrigin};
 use crate::record::{Failures, Record};
+use crate::scheduler::{Assignment, OrderingKey};
+use serde_json::value::RawValue;
 use std::sync::Arc;
+use tessaridb_registry::{CodecError, Part};
 use tokio::sync::Semaphore;
 
 /// Events up to this size, in bytes, are delivered at once.
@@ -23,9 +26,43 @@ pub struct Item {
     pub step: ItemStep,
     /// Why it was not accepted so far.
     pub failures: Option<Failures>,
-    /// Answers of the run when it last failed on this record; see
-    /// [`Breaker::answers`](crate::deliver::Breaker::answers).
-    pub answers: Option<u64>,
+    /// Its key as the event shows it, once that was decoded.
+    pub key: Option<Box<RawValue>>,
+    /// Attempts that have begun. Of a former owner's attempts, only those that counted are known.
+    pub attempts: u32,
+    /// How often its pause has doubled.
+    pub retries: u8,
+    /// How many records the run had accepted when it last failed on this one.
+    pub failed_at: Option<u64>,
+    /// The same for its last refusal.
+    pub refused_at: Option<u64>,
+    /// Its last attempt failed because of the Schema Registry.
+    pub waits_for_registry: bool,
+}
+
+impl Item {
+    /// A record that was just read, and that former owners have tried `attempts` times.
+    pub(super) fn new(record: Record, attempts: u32) -> Self {
+        Self {
+            record,
+            step: ItemStep::Deliver,
+            failures: None,
+            key: None,
+            attempts,
+            retries: 0,
+            failed_at: None,
+            refused_at: None,
+            waits_for_registry: false,
+        }
+    }
+}
+
+/// An item that was taken from the scheduler, and the queue that rests until it is finished or put back.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub assignment: Assignment,
+    pub ordering_key: OrderingKey,
+    pub item: Item,
 }
 
 /// What is to be done next for a record.
@@ -81,8 +118,8 @@ impl Work {
         self.run.close().await;
     }
 
-    /// Does one step. `attempt` counts from 1.
-    pub async fn step(self: Arc<Self>, item: &Item, attempt: u32) -> StepOutcome {
+    /// Does one step.
+    pub async fn step(self: Arc<Self>, item: &mut Item) -> StepOutcome {
         match (item.step, &self.dead_letters) {
             (ItemStep::DeadLetter(stage), Some(dead_letters)) => {
                 match dead_letters.bury(&item.record, stage, item.failures.as_ref()).await {
@@ -90,25 +127,30 @@ impl Work {
                     Err(e) => StepOutcome::NotBuried(e),
                 }
             }
-            _ => match self.deliver(item, attempt).await {
+            _ => match self.deliver(item).await {
                 Ok((verdict, event)) => StepOutcome::Delivered(verdict, Box::new(event)),
-                Err(DecodeError::Record(reason)) => StepOutcome::Undecodable(reason),
-                Err(e @ DecodeError::Registry(_)) => StepOutcome::RegistryTrouble(e.to_string()),
+                Err(CodecError::Record(reason)) => StepOutcome::Undecodable(reason),
+                Err(e @ CodecError::Registry(_)) => StepOutcome::RegistryTrouble(e.to_string()),
             },
         }
     }
 
-    async fn deliver(&self, item: &Item, attempt: u32) -> Result<(Verdict, Event), DecodeError> {
-        let event = || Event::new(&item.record, &self.decoder, &self.origin);
-        let first = event().await?;
+    async fn deliver(&self, item: &mut Item) -> Result<(Verdict, Event), CodecError> {
+        let first = self.event(item).await?;
         if first.body.len() <= SMALL_EVENT {
-            return Ok((self.run.deliver(&first, attempt).await, first));
+            return Ok((self.run.deliver(&first, item.attempts).await, first));
         }
         // Made again once there is room, so that none waits with its event in memory.
         let size = (first.body.len() >> 10).min(LARGE_EVENTS) as u32;
         drop(first);
         let _capacity = self.large.acquire_many(size).await;
-        let event = event().await?;
-        Ok((self.run.deliver(&event, attempt).await, event))
+        let event = self.event(item).await?;
+        Ok((self.run.deliver(&event, item.attempts).await, event))
+    }
+
+    async fn event(&self, item: &mut Item) -> Result<Event, CodecError> {
+        item.key = self.decoder.decode(&item.record, Part::Key).await?.map(|key| key.json);
+        let value = self.decoder.decode(&item.record, Part::Value).await?;
+        Event::new(&item.record, item.key.as_deref(), value, &self.origin)
     }
 }

@@ -1,228 +1,199 @@
 //! What follows from the end of a step: the record is finished, is tried again, or becomes a dead letter.
 
 use super::driver::{Driver, Finished};
-use super::item::{Item, ItemStep, StepOutcome};
+use super::item::{Item, ItemStep, Job, StepOutcome};
 use crate::dead_letter::Stage;
-use crate::deliver::{Failure, Verdict};
+use crate::deliver::{Blame, Failure, Outage, Verdict};
 use crate::observe::Attempt;
 use crate::record::Failures;
-use crate::scheduler::{Assignment, OrderingKey};
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
-/// Whether a failed attempt brings the record closer to the dead-letter topic.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Counts {
-    /// The record may be the cause.
-    Yes,
-    /// The run, the registry or the cluster is the cause.
-    No,
-}
-
 impl Driver {
     /// Takes the end of a step.
-    pub fn finished(&mut self, finished: Finished) {
-        let Finished {
-            assignment,
-            ordering_key,
-            item,
-            outcome,
-            took,
-        } = finished;
-        let Some(partition) = self.partitions.get_mut(&assignment) else {
-            return;
-        };
-        if partition.in_flight.remove(&ordering_key).is_none() {
+    pub fn finished(&mut self, Finished { mut job, outcome, took }: Finished) {
+        let partition = self.partitions.get_mut(&job.assignment);
+        if partition.and_then(|p| p.in_flight.remove(&job.ordering_key)).is_none() {
             return;
         }
         self.in_flight -= 1;
-        let attempt = partition.ledger.attempts(item.record.offset) + 1;
         self.observer.attempt(&Attempt {
-            record: &item.record,
+            record: &job.item.record,
+            key: job.item.key.as_deref(),
             outcome: &outcome,
-            attempt,
+            attempt: job.item.attempts,
             took,
         });
+        job.item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
+        if !matches!(outcome, StepOutcome::Delivered(..)) {
+            // It may have taken the place of a probe.
+            self.breaker.abandoned();
+        }
         match outcome {
-            StepOutcome::Delivered(verdict, _) => self.delivered(assignment, ordering_key, item, verdict),
+            StepOutcome::Delivered(verdict, _) => self.delivered(job, verdict),
             StepOutcome::Undecodable(reason) => {
-                self.breaker.abandoned();
-                self.refused(assignment, ordering_key, item, Stage::Decode, Failure::because(reason));
+                note(&mut job.item, &Failure::because(reason));
+                self.give_up(job, Stage::Decode);
             }
             StepOutcome::RegistryTrouble(reason) => {
-                self.breaker.abandoned();
-                self.again(assignment, ordering_key, item, Failure::because(reason), Counts::No);
+                note(&mut job.item, &Failure::because(reason));
+                self.retry(job, None);
             }
             StepOutcome::Buried => {
-                // It may have taken the place of a probe.
-                self.breaker.abandoned();
-                if let ItemStep::DeadLetter(stage) = item.step {
+                if let ItemStep::DeadLetter(stage) = job.item.step {
                     self.observer.metrics.dead_letter(stage.name());
                 }
-                self.finish(assignment, ordering_key, &item);
+                self.finish(&job);
             }
             StepOutcome::NotBuried(reason) => {
-                self.breaker.abandoned();
                 self.observer.cluster_trouble(&reason);
-                // The dead letter must still say why the record was given up.
-                let cause = item.failures.as_ref().map(|f| Failure {
-                    status: f.status,
-                    ..Failure::because(&f.reason)
-                });
-                self.again(assignment, ordering_key, item, cause.unwrap_or_default(), Counts::No);
+                self.retry(job, None);
             }
         }
     }
 
-    fn delivered(&mut self, assignment: Assignment, ordering_key: OrderingKey, mut item: Item, verdict: Verdict) {
-        let now = Instant::now();
-        match verdict {
-            Verdict::Accepted { .. } => {
-                self.answered();
-                self.finish(assignment, ordering_key, &item);
-            }
-            Verdict::Refused(failure) => {
-                self.answered();
-                self.refused(assignment, ordering_key, item, Stage::Deliver, failure);
-            }
-            Verdict::Busy(failure) => {
-                self.answered();
-                self.again(assignment, ordering_key, item, failure, Counts::Yes);
-            }
-            Verdict::Failed(failure) => {
-                let answers = self.breaker.answers();
-                let before = item.answers.replace(answers);
-                // A record that fails again says nothing new about the run, so it does not open the breaker.
-                if before.is_none() || self.breaker.open().is_some() {
-                    self.failed(now, &failure, false);
-                }
-                // The record is to blame only if the run answered others since it last failed.
-                let counts = match answers > before.unwrap_or(0) {
-                    true => Counts::Yes,
-                    false => Counts::No,
-                };
-                self.again(assignment, ordering_key, item, failure, counts);
-            }
-            Verdict::Unavailable(failure) => {
-                self.failed(now, &failure, false);
-                self.again(assignment, ordering_key, item, failure, Counts::No);
-            }
-            Verdict::Misconfigured(failure) => {
-                self.failed(now, &failure, true);
-                self.again(assignment, ordering_key, item, failure, Counts::No);
-            }
-        }
-    }
-
-    fn answered(&mut self) {
-        if self.breaker.answered() {
+    fn delivered(&mut self, mut job: Job, verdict: Verdict) {
+        let has_answered = matches!(
+            verdict,
+            Verdict::Accepted { .. } | Verdict::Refused(_) | Verdict::Busy(_)
+        );
+        if has_answered && self.breaker.answered() {
             tracing::info!("the run answers again");
         }
+        if let Some(failure) = verdict.failure() {
+            note(&mut job.item, failure);
+        }
+        match &verdict {
+            Verdict::Accepted { .. } => {
+                self.refusals.accept();
+                self.finish(&job);
+                self.blame_undecided();
+            }
+            Verdict::Refused(failure) => self.refused(job, failure),
+            Verdict::Busy(failure) => self.retry_or_give_up(job, failure),
+            Verdict::Failed(failure) => {
+                // A record that fails again says nothing new about the run, so it does not open the breaker.
+                if job.item.failed_at.is_none() || self.breaker.open().is_some() {
+                    self.run_failed(failure, Outage::Passing);
+                }
+                self.retry_or_give_up(job, failure);
+            }
+            Verdict::Unavailable(failure) => {
+                self.run_failed(failure, Outage::Passing);
+                self.retry(job, failure.retry_after);
+            }
+            Verdict::Misconfigured(failure) => {
+                self.run_failed(failure, Outage::Misconfigured);
+                self.retry(job, failure.retry_after);
+            }
+        }
     }
 
-    fn failed(&mut self, now: Instant, failure: &Failure, misconfigured: bool) {
-        if self
-            .breaker
-            .failed(now, &failure.reason, misconfigured, failure.retry_after)
+    fn run_failed(&mut self, failure: &Failure, outage: Outage) {
+        let reason = &failure.reason;
+        if self.breaker.failed(Instant::now(), reason, outage, failure.retry_after) {
+            let advice = if outage == Outage::Misconfigured {
+                ": check [deliver]"
+            } else {
+                ""
+            };
+            tracing::warn!("the run takes no records ({reason}); they wait, and one at a time probes it{advice}");
+        }
+    }
+
+    fn refused(&mut self, mut job: Job, failure: &Failure) {
+        let was_broken = self.refusals.fault().is_some();
+        match self
+            .refusals
+            .refuse(&mut job.item.refused_at, &failure.reason, Instant::now())
         {
-            let advice = if misconfigured { ": check [deliver]" } else { "" };
-            tracing::warn!(
-                "the run takes no records ({}); they wait, and one at a time probes it{advice}",
-                failure.reason
-            );
+            Blame::Record => self.give_up(job, Stage::Deliver),
+            Blame::Undecided => self.undecided.push(job),
+            Blame::Run => {
+                if !was_broken {
+                    tracing::warn!(
+                        "the run refuses every record ({}); they wait until it accepts one",
+                        failure.reason
+                    );
+                }
+                for job in std::mem::take(&mut self.undecided).into_iter().chain([job]) {
+                    self.retry(job, None);
+                }
+            }
+        }
+    }
+
+    /// Decides that the undecided refusals are their records' fault.
+    pub fn blame_undecided(&mut self) {
+        for job in std::mem::take(&mut self.undecided) {
+            self.give_up(job, Stage::Deliver);
         }
     }
 
     /// The record needs nothing more: its offset may be committed, and its queue continues.
-    fn finish(&mut self, assignment: Assignment, ordering_key: OrderingKey, item: &Item) {
-        if let Some(partition) = self.partitions.get_mut(&assignment) {
-            partition.ledger.finish(item.record.offset);
-            partition.bytes = partition.bytes.saturating_sub(item.record.size());
+    fn finish(&mut self, job: &Job) {
+        if let Some(partition) = self.partitions.get_mut(&job.assignment) {
+            partition.ledger.finish(job.item.record.offset);
+            partition.bytes = partition.bytes.saturating_sub(job.item.record.size());
             partition.progress = Instant::now();
-            self.readable.insert(assignment);
+            self.readable.insert(job.assignment);
         }
-        self.scheduler.release(assignment, ordering_key);
+        self.scheduler.release(job.assignment, job.ordering_key);
     }
 
     /// The record is at fault: it becomes a dead letter, or waits for a person where there is no topic for that.
-    fn refused(
-        &mut self,
-        assignment: Assignment,
-        ordering_key: OrderingKey,
-        mut item: Item,
-        stage: Stage,
-        failure: Failure,
-    ) {
-        let first = item.failures.is_none();
-        let attempts = self.count(assignment, &item);
-        note(&mut item, &failure, attempts);
+    fn give_up(&mut self, mut job: Job, stage: Stage) {
+        let is_first = self.count(&job) == 1;
         if self.work.dead_letters.is_some() {
-            item.step = ItemStep::DeadLetter(stage);
-            self.start(assignment, ordering_key, item);
-            return;
+            job.item.step = ItemStep::DeadLetter(stage);
+            return self.start(job);
         }
-        if first {
+        if let Some(failures) = job.item.failures.as_ref().filter(|_| is_first) {
             tracing::warn!(
                 "{} waits, and its key with it: {} (deliver.dead_letter would let them go on)",
-                crate::event::id(&item.record),
-                failure.reason
+                crate::event::id(&job.item.record),
+                failures.reason
             );
         }
-        let pause = self.settings.retry.max;
-        self.scheduler
-            .hold(assignment, ordering_key, item, Instant::now() + pause);
+        self.hold(job, self.settings.retry.max);
     }
 
-    /// The record is tried again after a pause, or was tried too often.
-    fn again(
-        &mut self,
-        assignment: Assignment,
-        ordering_key: OrderingKey,
-        mut item: Item,
-        failure: Failure,
-        counts: Counts,
-    ) {
-        let before = item.failures.as_ref().map_or(0, |f| f.attempts);
-        let attempts = if counts == Counts::Yes {
-            self.count(assignment, &item)
-        } else {
-            before
-        };
-        let spent = counts == Counts::Yes && attempts >= self.settings.retry.attempts;
-        note(&mut item, &failure, attempts);
-        if spent && self.work.dead_letters.is_some() {
-            item.step = ItemStep::DeadLetter(Stage::Deliver);
-            self.start(assignment, ordering_key, item);
-            return;
+    /// The record may be the cause of the failure. The attempt counts only if the run has accepted others since the
+    /// record's last failure.
+    fn retry_or_give_up(&mut self, mut job: Job, failure: &Failure) {
+        let accepted = self.refusals.accepted();
+        let counts = accepted > job.item.failed_at.replace(accepted).unwrap_or(0);
+        if counts && self.count(&job) >= self.settings.retry.attempts && self.work.dead_letters.is_some() {
+            return self.give_up(job, Stage::Deliver);
         }
-        let tries = item.failures.as_ref().map_or(1, |f| f.tries);
-        let pause = self.pause_after(tries).max(failure.retry_after.unwrap_or_default());
-        self.scheduler
-            .hold(assignment, ordering_key, item, Instant::now() + pause);
+        self.retry(job, failure.retry_after);
     }
 
-    fn count(&mut self, assignment: Assignment, item: &Item) -> u32 {
-        self.partitions
-            .get_mut(&assignment)
-            .map_or(0, |p| p.ledger.fail(item.record.offset))
-    }
-
-    /// `deliver.retry.base`, doubled for each try, up to `max`; a fifth of it at random, so that records that failed
-    /// together do not return together.
-    fn pause_after(&self, tries: u32) -> Duration {
+    /// Tries the step again after `deliver.retry.base`, doubled for each failure, up to `max`. A fifth of the pause is
+    /// random, so that records that failed together do not return together.
+    fn retry(&mut self, mut job: Job, requested: Option<Duration>) {
         let retry = &self.settings.retry;
-        let doubled = retry.base.saturating_mul(1 << tries.saturating_sub(1).min(20));
-        doubled.min(retry.max).mul_f64(rand::random_range(0.8..1.0))
+        let doubled = retry.base.saturating_mul(1 << job.item.retries);
+        job.item.retries = (job.item.retries + 1).min(20);
+        let pause = doubled.min(retry.max).mul_f64(rand::random_range(0.8..1.0));
+        self.hold(job, pause.max(requested.unwrap_or_default()));
+    }
+
+    fn hold(&mut self, job: Job, pause: Duration) {
+        (self.scheduler).hold(job.assignment, job.ordering_key, job.item, Instant::now() + pause);
+    }
+
+    /// Counts an attempt towards `deliver.retry.attempts`, and returns how many have counted.
+    fn count(&mut self, job: &Job) -> u32 {
+        let partition = self.partitions.get_mut(&job.assignment);
+        partition.map_or(0, |p| p.ledger.fail(job.item.record.offset))
     }
 }
 
-fn note(item: &mut Item, failure: &Failure, attempts: u32) {
-    let since = item.failures.as_ref().map_or_else(Timestamp::now, |f| f.since);
-    let before = item.failures.as_ref().map_or(0, |f| f.tries);
+fn note(item: &mut Item, failure: &Failure) {
     item.failures = Some(Failures {
-        since,
-        attempts,
-        tries: before.saturating_add(1),
+        since: item.failures.as_ref().map_or_else(Timestamp::now, |f| f.since),
+        attempts: item.attempts,
         status: failure.status,
         reason: failure.reason.clone(),
     });

@@ -1,6 +1,7 @@
 //! Reading records from the partitions that have room, and committing what is finished.
 
-use super::driver::{Committed, Driver, Signal, item};
+use super::driver::{Committed, Driver, Signal};
+use super::item::Item;
 use super::monitor::TopicStatus;
 use super::partition::Partition;
 use super::{EngineError, group};
@@ -74,7 +75,9 @@ impl Driver {
             let (key, time) = (record.key.as_deref(), record.timestamp.unwrap_or(0));
             if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
                 partition.bytes += record.size();
-                self.scheduler.push(assignment, ordering_key, item(record));
+                let attempts = partition.ledger.attempts(record.offset);
+                self.scheduler
+                    .push(assignment, ordering_key, Item::new(record, attempts));
             } else {
                 self.observer.metrics.skipped.inc();
             }
@@ -91,6 +94,9 @@ impl Driver {
 
     /// Binds the ledgers of a topic to its id. Progress in a deleted topic of the same name is discarded.
     pub fn take_topic(&mut self, name: String, status: TopicStatus) {
+        if let Some(starts) = self.starts.as_mut().filter(|_| status.recreated) {
+            starts.forget(&name);
+        }
         let mut void = Vec::new();
         for (assignment, partition) in self.partitions.iter_mut().filter(|(_, p)| *p.topic == *name) {
             partition.absent = status.recreated && partition.number as usize >= status.partitions;

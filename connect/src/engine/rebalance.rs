@@ -4,18 +4,17 @@ use super::EngineError;
 use super::driver::{Driver, Signal};
 use super::group::{self, Rebalance};
 use super::partition::Partition;
-use crate::config::From;
+use super::starts::Starts;
 use crate::ledger::Ledger;
 use crate::scheduler::Assignment;
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Offset, TopicPartitionList};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Time limit for a query of the first offsets.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after a query of offsets has failed.
+const QUERY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Partitions that are given up as soon as their deliveries have ended.
 pub(super) struct Leaving {
@@ -29,6 +28,27 @@ pub(super) struct Leaving {
 }
 
 impl Driver {
+    /// Joins the group, once it is known where partitions without a commit begin.
+    pub fn subscribe(&mut self) {
+        if self.starts.is_some() || self.stopping || Instant::now() < self.assign_again {
+            return;
+        }
+        match Starts::query(&self.group, &self.settings.topics, self.settings.from).map_err(EngineError::from) {
+            Ok(starts) => {
+                self.starts = Some(starts);
+                let topics: Vec<&str> = self.settings.topics.iter().map(String::as_str).collect();
+                if let Err(e) = self.group.subscribe(&topics) {
+                    self.fatal = Some(e.into());
+                }
+            }
+            Err(denied @ EngineError::Denied(_)) => self.fatal = Some(denied),
+            Err(e) => {
+                tracing::warn!("cannot find the offsets for source.from: {e}; trying again");
+                self.assign_again = Instant::now() + QUERY_PAUSE;
+            }
+        }
+    }
+
     /// Takes the next step of the oldest rebalance that is not answered.
     pub fn advance_rebalance(&mut self) {
         if let Some(leaving) = self.leaving.take() {
@@ -81,22 +101,12 @@ impl Driver {
     }
 
     fn begin(&mut self, mut partitions: TopicPartitionList) {
-        let found = self
-            .group
-            .committed_offsets(partitions.clone(), TIMEOUT)
-            .and_then(|committed| {
-                for partition in committed.elements() {
-                    partition.error()?;
-                }
-                let starts = self.starts(&committed)?;
-                Ok((committed, starts))
-            });
         // An unknown position must never become a reset: that would repeat or skip records.
-        let (committed, starts) = match found {
+        let committed = match group::committed(&self.group, partitions.clone()) {
             Ok(found) => found,
             Err(e) => {
                 tracing::warn!("cannot read the group's offsets: {e}; trying again");
-                self.assign_again = Instant::now() + Duration::from_secs(1);
+                self.assign_again = Instant::now() + QUERY_PAUSE;
                 self.rebalances.push_front(Rebalance::Assign(partitions));
                 return;
             }
@@ -109,7 +119,7 @@ impl Driver {
                     tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
                     Ledger::new(offset, order)
                 }),
-                None => Ledger::new(starts.get(&(topic.to_owned(), number)).copied().unwrap_or(0), order),
+                None => Ledger::new(self.starts.as_ref().map_or(0, |starts| starts.of(topic, number)), order),
             };
             if let Some(status) = self.topics.get(topic)
                 && !ledger.bind(status.tag)
@@ -143,6 +153,8 @@ impl Driver {
             });
         }
         self.accept(&partitions);
+        // Until its first commit, a restart would apply `source.from` again.
+        self.commit_due = Instant::now();
     }
 
     fn accept(&mut self, partitions: &TopicPartitionList) {
@@ -150,47 +162,6 @@ impl Driver {
             self.fatal = Some(EngineError::Client(format!("the assignment was refused: {e}")));
         }
         self.assigned = true;
-    }
-
-    /// Where partitions without a committed offset begin, by `source.from`.
-    fn starts(&self, committed: &TopicPartitionList) -> KafkaResult<HashMap<(String, i32), i64>> {
-        let wanted = match self.settings.from {
-            // Offset 0, or the first that is there. A partition without a leader must not hold up the others.
-            From::Earliest => return Ok(HashMap::new()),
-            From::Latest => Offset::End,
-            From::Time(time) => Offset::Offset(time.as_millisecond()),
-        };
-        let mut open = TopicPartitionList::new();
-        for partition in committed
-            .elements()
-            .iter()
-            .filter(|p| group::offset(p.offset()).is_none())
-            // All records of a recreated topic are newer than this process.
-            .filter(|p| !self.topics.get(p.topic()).is_some_and(|status| status.recreated))
-        {
-            open.add_partition_offset(partition.topic(), partition.partition(), wanted)?;
-        }
-        let mut starts = HashMap::new();
-        // A time after the last record is answered by "end", which a second question turns into an offset.
-        for _ in 0..2 {
-            if open.count() == 0 {
-                break;
-            }
-            let found = self.group.offsets_for_times(open, TIMEOUT)?;
-            open = TopicPartitionList::new();
-            for partition in found.elements() {
-                partition.error()?;
-                let (topic, number) = (partition.topic(), partition.partition());
-                match group::offset(partition.offset()) {
-                    Some(offset) => drop(starts.insert((topic.to_owned(), number), offset)),
-                    None => open.add_partition_offset(topic, number, Offset::End)?,
-                }
-            }
-        }
-        if open.count() > 0 {
-            return Err(KafkaError::OffsetFetch(rdkafka::types::RDKafkaErrorCode::NoOffset));
-        }
-        Ok(starts)
     }
 
     /// Adds a partition under a new assignment, and begins to read it.
@@ -210,6 +181,7 @@ impl Driver {
     /// Removes a partition and ends its deliveries, so that none arrives after those of the next owner.
     pub fn forget(&mut self, assignment: Assignment) -> Option<Partition> {
         self.scheduler.revoke(assignment);
+        self.undecided.retain(|job| job.assignment != assignment);
         self.readable.remove(&assignment);
         let mut partition = self.partitions.remove(&assignment)?;
         if !partition.in_flight.is_empty() {
@@ -247,6 +219,7 @@ impl Driver {
         for assignment in &assignments {
             // Records that wait are delivered by the next owner.
             self.scheduler.revoke(*assignment);
+            self.undecided.retain(|job| job.assignment != *assignment);
             if let Some(partition) = self.partitions.get_mut(assignment) {
                 partition.leaving = true;
             }

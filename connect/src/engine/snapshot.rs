@@ -45,13 +45,17 @@ impl Driver {
         let blocked = waiting.len();
         waiting.sort_by_key(|w| w.failures.since);
         waiting.truncate(LISTED);
+        // Without partitions, no record could show that the run is well again.
+        let refusing = self.refusals.fault().filter(|_| !self.partitions.is_empty());
         Snapshot {
             assigned: self.assigned,
             stopping: self.stopping,
             in_flight: self.in_flight,
             buffered_bytes: self.partitions.values().map(|p| p.bytes).sum(),
             blocked_keys: blocked,
-            run: self.breaker.open().map(|(since, reason)| RunState {
+            registry: (self.scheduler.held().find(|(_, item)| item.waits_for_registry))
+                .and_then(|(_, item)| Some(item.failures.as_ref()?.reason.clone())),
+            run: self.breaker.open().or(refusing).map(|(since, reason)| RunState {
                 seconds: since.elapsed().as_secs(),
                 reason: reason.to_owned(),
             }),

@@ -21,6 +21,9 @@ pub struct Snapshot {
     /// Set while the run takes no records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<RunState>,
+    /// Set while records wait for the Schema Registry: the reason of one of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry: Option<String>,
     /// The partitions of this process.
     pub partitions: Vec<PartitionState>,
     /// Records that failed and are tried again: the 20 that have waited longest.
@@ -89,6 +92,7 @@ impl Snapshot {
                 run.seconds, run.reason
             ));
         }
+        obstacles.extend(self.registry.clone());
         for p in self.partitions.iter().filter(|p| p.full) {
             let prefix = format!("{}-{}-", p.topic, p.partition);
             let first = self.waiting.iter().find(|w| w.id.starts_with(&prefix));

@@ -2,10 +2,13 @@
 
 use super::Attempt;
 use crate::config::{ConfigError, KeyTrace, Observe};
+use crate::decode::text_or_binary;
 use crate::deliver::Verdict;
 use crate::engine::StepOutcome;
 use crate::event::HeaderList;
 use parking_lot::Mutex;
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use std::fs::OpenOptions;
 use std::hash::{BuildHasher, RandomState};
@@ -24,6 +27,15 @@ pub struct Trace {
     key: KeyTrace,
     hasher: RandomState,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
+}
+
+/// The key stays text, so that its numbers keep all their digits.
+#[derive(Serialize)]
+struct Line {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Box<RawValue>>,
+    #[serde(flatten)]
+    rest: Value,
 }
 
 impl Trace {
@@ -69,29 +81,23 @@ impl Trace {
             "ms": attempt.took.as_millis() as u64,
         });
         let mut set = |name: &str, value: Value| drop(line.as_object_mut().map(|l| l.insert(name.into(), value)));
-        match (&record.key, self.key) {
-            (Some(key), KeyTrace::Plain) => set("key", String::from_utf8_lossy(key).into()),
-            (Some(key), KeyTrace::Hash) => set("key", format!("{:016x}", self.hasher.hash_one(key)).into()),
-            _ => {}
-        }
+        let key = record.key.as_ref().and_then(|bytes| match self.key {
+            KeyTrace::Plain => Some(attempt.key.map_or_else(|| text_or_binary(bytes), ToOwned::to_owned)),
+            KeyTrace::Hash => to_raw_value(&format!("{:016x}", self.hasher.hash_one(bytes))).ok(),
+            KeyTrace::Off => None,
+        });
         match attempt.outcome {
             StepOutcome::Delivered(verdict, event) => {
                 set("traceparent", event.traceparent.as_str().into());
                 if let Some(schema) = &event.schema {
                     set("schema", schema.id.clone());
                 }
-                match verdict {
-                    Verdict::Accepted { run } => {
-                        run.iter().for_each(|run| set("run", run.as_str().into()));
-                    }
-                    Verdict::Refused(f)
-                    | Verdict::Busy(f)
-                    | Verdict::Failed(f)
-                    | Verdict::Unavailable(f)
-                    | Verdict::Misconfigured(f) => {
-                        f.status.iter().for_each(|status| set("status", (*status).into()));
-                        set("error", f.reason.as_str().into());
-                    }
+                if let Verdict::Accepted { run: Some(run) } = verdict {
+                    set("run", run.as_str().into());
+                }
+                if let Some(failure) = verdict.failure() {
+                    failure.status.iter().for_each(|status| set("status", (*status).into()));
+                    set("error", failure.reason.as_str().into());
                 }
             }
             StepOutcome::Undecodable(reason)
@@ -101,7 +107,8 @@ impl Trace {
             }
             StepOutcome::Buried => {}
         }
-        if let Err(TrySendError::Full(_)) = self.lines.try_send(line.to_string())
+        let line = serde_json::to_string(&Line { key, rest: line }).unwrap_or_default();
+        if let Err(TrySendError::Full(_)) = self.lines.try_send(line)
             && self.lost.fetch_add(1, Ordering::Relaxed) == 0
         {
             tracing::warn!("the reader of the trace is too slow: lines are left out");

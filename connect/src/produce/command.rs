@@ -1,5 +1,6 @@
 //! `connect produce`: publishes the records of standard input.
 
+use super::encoder::Encoder;
 use super::{Answer, Publisher, lines};
 use crate::config::{ConfigError, ConnectorConfig};
 use bytes::Bytes;
@@ -33,6 +34,7 @@ pub async fn publish_input(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<PublishSummary, ConfigError> {
     let publisher = Arc::new(Publisher::new(&config.kafka)?);
+    let encoder = Arc::new(Encoder::new(config)?);
     let mut summary = PublishSummary::default();
     let interrupted = Arc::new(AtomicBool::new(false));
     let flag = interrupted.clone();
@@ -48,7 +50,7 @@ pub async fn publish_input(
         };
         next.map(|chunk| (chunk, (chunks, stop)))
     });
-    let mut answers = Box::pin(lines::publish(publisher, topic, input));
+    let mut answers = Box::pin(lines::publish(publisher, encoder, topic, input));
     while let Some(answer) = answers.next().await {
         match answer {
             Answer::Stored { .. } => summary.published += 1,

@@ -1,9 +1,10 @@
 //! `POST /topics/{topic}`: publishes a record, a CloudEvent, or a stream of records.
 
+use super::encoder::Encoder;
 use super::repeats::Repeats;
 use super::token::BearerToken;
-use super::{Answer, OutgoingRecord, PublishError, Publisher, cloud_event, lines};
-use crate::config::{ConfigError, Produce};
+use super::{Answer, PublishError, Publisher, cloud_event, lines};
+use crate::config::{ConfigError, ConnectorConfig, Produce};
 use crate::observe::Observer;
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
@@ -35,6 +36,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct PublishEndpoint {
     publisher: Arc<Publisher>,
+    encoder: Arc<Encoder>,
     topics: Vec<String>,
     token: Option<BearerToken>,
     observer: Arc<Observer>,
@@ -53,11 +55,12 @@ enum Form {
 
 impl PublishEndpoint {
     /// The endpoint that `[produce]` describes.
-    pub fn new(config: &Produce, publisher: Publisher, observer: Arc<Observer>) -> Result<Self, ConfigError> {
+    pub fn new(config: &ConnectorConfig, produce: &Produce, observer: Arc<Observer>) -> Result<Self, ConfigError> {
         Ok(Self {
-            publisher: Arc::new(publisher),
-            topics: config.topics.clone(),
-            token: config.token.as_ref().map(BearerToken::new).transpose()?,
+            publisher: Arc::new(Publisher::new(&config.kafka)?),
+            encoder: Arc::new(Encoder::new(config)?),
+            topics: produce.topics.clone(),
+            token: produce.token.as_ref().map(BearerToken::new).transpose()?,
             observer,
             repeats: Repeats::default(),
             capacity: Semaphore::new(CAPACITY),
@@ -131,9 +134,14 @@ impl PublishEndpoint {
         let outcome = async {
             let body = self.read(body).await?;
             let record = match form {
+                Form::Structured | Form::Binary if self.encoder.uses_schemas() => {
+                    return Err(PublishError::Invalid(
+                        "a CloudEvent cannot be encoded by a schema: send a record".into(),
+                    ));
+                }
                 Form::Structured => cloud_event::structured(body)?,
                 Form::Binary => cloud_event::binary(headers, body)?,
-                Form::Record | Form::Records => OutgoingRecord::from_json(&body)?,
+                Form::Record | Form::Records => self.encoder.record(topic, &body).await?,
             };
             let submit = || self.publisher.submit(topic, &record);
             match headers.get("idempotency-key").and_then(|key| key.to_str().ok()) {
@@ -150,7 +158,7 @@ impl PublishEndpoint {
             return respond(&Answer::new(&topic, None, Err(PublishError::QueueFull)));
         };
         let input = body.into_data_stream().map_err(io::Error::other);
-        let answers = lines::publish(self.publisher.clone(), topic.clone(), input);
+        let answers = lines::publish(self.publisher.clone(), self.encoder.clone(), topic.clone(), input);
         let mut answers = Box::pin(answers.peekable());
         // The first answer comes before the head: by then a client that waits for "100 Continue" has got it.
         if answers.as_mut().peek().await.is_none() {
@@ -240,10 +248,10 @@ mod tests {
     #[test]
     fn without_a_token_only_names_of_this_machine_are_served() {
         for (host, local) in [
-            ("127.0.0.1:9180", true),
+            ("127.0.0.1:9280", true),
             ("localhost", true),
-            ("[::1]:9180", true),
-            ("attacker.example:9180", false),
+            ("[::1]:9280", true),
+            ("attacker.example:9280", false),
             ("127.0.0.1.attacker.example", false),
             ("", false),
         ] {

@@ -4,14 +4,12 @@
 //! `{"key": "acct-17", "value": {"amount": "12.30"}, "headers": [["trace", "x"]], "partition": 3}`.
 
 use super::PublishError;
+use crate::decode::Binary;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-
-/// Levels that JSON may be nested. The connector's own decoder, and many others, read no deeper.
-const DEEPEST: usize = 127;
 
 /// A record to be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -28,18 +26,21 @@ pub struct OutgoingRecord {
     pub timestamp: Option<i64>,
 }
 
+/// A record in its JSON form.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Input<'a> {
+pub(super) struct Input<'a> {
     #[serde(borrow, default)]
-    key: Option<&'a RawValue>,
+    pub key: Option<&'a RawValue>,
     key_base64: Option<String>,
     #[serde(borrow, default, deserialize_with = "present")]
-    value: Option<&'a RawValue>,
+    pub value: Option<&'a RawValue>,
     value_base64: Option<String>,
     #[serde(default)]
     headers: Vec<(String, HeaderValue)>,
     partition: Option<i32>,
+    /// The full name of the value's Protobuf message.
+    pub message: Option<String>,
 }
 
 /// Keeps `null` apart from a member that is missing.
@@ -51,25 +52,25 @@ fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<&
 #[serde(untagged, expecting = "header values are text, null or {\"base64\": \"..\"}")]
 enum HeaderValue {
     Text(Option<String>),
-    Bytes { base64: String },
+    Bytes(Binary),
 }
 
-impl OutgoingRecord {
-    /// Reads a record in its JSON form.
-    ///
-    /// A value is written as its JSON text stands in the input. A key that is a string is written as its text. The
-    /// members `key_base64` and `value_base64` hold bytes that are no JSON.
-    pub fn from_json(json: &[u8]) -> Result<Self, PublishError> {
+impl<'a> Input<'a> {
+    pub fn parse(json: &'a [u8]) -> Result<Self, PublishError> {
         check_depth(json)?;
-        let input: Input<'_> =
-            serde_json::from_slice(json).map_err(|e| PublishError::Syntax(format!("not a record: {e}")))?;
-        let key = match (input.key, input.key_base64) {
+        serde_json::from_slice(json).map_err(|e| PublishError::Syntax(format!("not a record: {e}")))
+    }
+
+    /// The record without a schema. A value is written as its JSON text stands in the input. A key that is a string is
+    /// written as its text. The members `key_base64` and `value_base64` hold bytes that are no JSON.
+    pub fn record(&self) -> Result<OutgoingRecord, PublishError> {
+        let key = match (self.key, &self.key_base64) {
             (None, None) => None,
-            (Some(json), None) => text_or_json(json),
-            (None, Some(text)) => Some(bytes("key_base64", &text)?),
+            (Some(json), None) => Some(key_bytes(json)?),
+            (None, Some(text)) => Some(bytes("key_base64", text)?),
             (Some(_), Some(_)) => return Err(both("key")),
         };
-        let value = match (input.value, input.value_base64) {
+        let value = match (self.value, &self.value_base64) {
             (None, None) => {
                 return Err(PublishError::Invalid(
                     "the record has no value: write \"value\": null for a tombstone".into(),
@@ -77,32 +78,35 @@ impl OutgoingRecord {
             }
             (Some(json), None) if json.get() == "null" => None,
             (Some(json), None) => Some(Bytes::copy_from_slice(json.get().as_bytes())),
-            (None, Some(text)) => Some(bytes("value_base64", &text)?),
+            (None, Some(text)) => Some(bytes("value_base64", text)?),
             (Some(_), Some(_)) => return Err(both("value")),
         };
-        if let Some(partition) = input.partition.filter(|p| *p < 0) {
+        if let Some(partition) = self.partition.filter(|p| *p < 0) {
             return Err(PublishError::Invalid(format!("partition {partition}: use 0 or more")));
         }
-        let headers = input.headers.into_iter().map(|(name, value)| {
+        let headers = self.headers.iter().map(|(name, value)| {
             let value = match value {
-                HeaderValue::Text(text) => text.map(String::into_bytes),
-                HeaderValue::Bytes { base64 } => Some(bytes("headers", &base64)?.to_vec()),
+                HeaderValue::Text(text) => text.clone().map(String::into_bytes),
+                HeaderValue::Bytes(Binary { base64 }) => Some(bytes("headers", base64)?.to_vec()),
             };
-            Ok((name, value))
+            Ok((name.clone(), value))
         });
-        Ok(Self {
+        Ok(OutgoingRecord {
             key,
             value,
             headers: headers.collect::<Result<_, _>>()?,
-            partition: input.partition,
+            partition: self.partition,
             timestamp: None,
         })
     }
 }
 
-fn text_or_json(json: &RawValue) -> Option<Bytes> {
-    let text: Option<String> = serde_json::from_str(json.get()).ok();
-    Some(text.map_or_else(|| Bytes::copy_from_slice(json.get().as_bytes()), Bytes::from))
+fn key_bytes(json: &RawValue) -> Result<Bytes, PublishError> {
+    if let Some(binary) = Binary::from_json(json) {
+        return bytes("key", &binary.base64);
+    }
+    let text = serde_json::from_str::<String>(json.get());
+    Ok(text.unwrap_or_else(|_| json.get().to_owned()).into())
 }
 
 fn bytes(member: &str, text: &str) -> Result<Bytes, PublishError> {
@@ -116,26 +120,9 @@ fn both(member: &str) -> PublishError {
     PublishError::Invalid(format!("the record has both {member} and {member}_base64: keep one"))
 }
 
-/// Refuses JSON that is nested so deeply that readers would fail on it. Parsing without building a tree does not
-/// notice.
+/// Refuses JSON that is nested so deeply that readers would fail on it.
 pub(super) fn check_depth(json: &[u8]) -> Result<(), PublishError> {
-    let (mut depth, mut in_text, mut escaped) = (0usize, false, false);
-    for byte in json {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' if in_text => escaped = true,
-            b'"' => in_text = !in_text,
-            b'{' | b'[' if !in_text => depth += 1,
-            b'}' | b']' if !in_text => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        if depth > DEEPEST {
-            return Err(PublishError::Invalid(format!(
-                "the JSON is nested deeper than {DEEPEST} levels"
-            )));
-        }
-    }
-    Ok(())
+    tessaridb_registry::json::check_depth(json).map_err(PublishError::Invalid)
 }
 
 #[cfg(test)]
@@ -143,11 +130,13 @@ mod tests {
     use super::*;
 
     fn read(json: &str) -> OutgoingRecord {
-        OutgoingRecord::from_json(json.as_bytes()).unwrap()
+        Input::parse(json.as_bytes()).and_then(|input| input.record()).unwrap()
     }
 
     fn refusal(json: &str) -> (u16, String) {
-        let refusal = OutgoingRecord::from_json(json.as_bytes()).expect_err(json);
+        let refusal = Input::parse(json.as_bytes())
+            .and_then(|input| input.record())
+            .expect_err(json);
         (refusal.status(), refusal.to_string())
     }
 
@@ -180,6 +169,7 @@ mod tests {
         );
         assert_eq!((record.key, record.partition), (None, Some(2)));
         assert_eq!(record.value.as_deref(), Some(&[0, 255][..]));
+        assert_eq!(read(r#"{"key":{"base64":"AP8="},"value":1}"#).key, record.value);
         let headers = [("trace", Some(&b"x"[..])), ("trace", None), ("bin", Some(&[0, 1][..]))];
         assert_eq!(
             record.headers,

@@ -1,6 +1,7 @@
 //! A stream of records, one JSON document per line, and one answer for each.
 
-use super::{Answer, OutgoingRecord, PublishError, Publisher};
+use super::encoder::Encoder;
+use super::{Answer, PublishError, Publisher};
 use bytes::{Bytes, BytesMut};
 use futures::future::Either;
 use futures::{Stream, StreamExt, future, stream};
@@ -20,20 +21,20 @@ const WINDOW: usize = 10_000;
 /// silently.
 pub(super) fn publish(
     publisher: Arc<Publisher>,
+    encoder: Arc<Encoder>,
     topic: String,
     input: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> impl Stream<Item = Answer> + Send {
     let submitted = lines(input).then({
         let topic = topic.clone();
         move |(number, line)| {
-            let (publisher, topic) = (publisher.clone(), topic.clone());
+            let (publisher, encoder, topic) = (publisher.clone(), encoder.clone(), topic.clone());
             async move {
-                let record = line.and_then(|line| OutgoingRecord::from_json(line.as_bytes()));
-                let receipt = match record {
-                    Ok(record) => publisher.submit_when_possible(&topic, &record).await,
-                    Err(e) => Err(e),
+                let receipt = async {
+                    let record = encoder.record(&topic, line?.as_bytes()).await?;
+                    publisher.submit_when_possible(&topic, &record).await
                 };
-                (number, receipt)
+                (number, receipt.await)
             }
         }
     });

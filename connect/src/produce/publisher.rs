@@ -6,13 +6,13 @@ use crate::engine::EngineError;
 use crate::librdkafka::{self, is_refused_sign_in, sentence};
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
+use rdkafka::Message;
 use rdkafka::bindings::{rd_kafka_message_status, rd_kafka_msg_status_t};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
-use rdkafka::{ClientConfig, Message};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -36,7 +36,7 @@ pub struct Stored {
 /// A producer that reports a fatal error is replaced. Records that it had not finished are answered by their own
 /// outcome.
 pub struct Publisher {
-    config: ClientConfig,
+    kafka: KafkaProperties,
     current: RwLock<Arc<Client>>,
 }
 
@@ -83,17 +83,9 @@ fn lost() -> PublishError {
 impl Publisher {
     /// A publisher to the cluster of the connector file. Connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
-        let mut config = kafka.client(Purpose::Produce);
-        // The cluster judges the size. The client's own limit is below what Kafka allows.
-        config.set("message.max.bytes", "100000000");
-        // How long a topic that was just created may be unknown. The default is 30 seconds.
-        config.set("topic.metadata.propagation.max.ms", "5000");
-        if kafka.get("message.timeout.ms").is_none() && kafka.get("delivery.timeout.ms").is_none() {
-            config.set("message.timeout.ms", "30000");
-        }
-        let client = connect(&config).map_err(|e| ConfigError::Invalid(format!("[kafka]: {e}")))?;
+        let client = connect(kafka).map_err(|e| ConfigError::Invalid(format!("[kafka]: {e}")))?;
         Ok(Self {
-            config,
+            kafka: kafka.clone(),
             current: RwLock::new(client),
         })
     }
@@ -154,7 +146,7 @@ impl Publisher {
         };
         let mut current = self.current.write();
         if Arc::ptr_eq(&current, client) {
-            match connect(&self.config) {
+            match connect(&self.kafka) {
                 Ok(new) => {
                     tracing::warn!("the producer failed ({reason}); a new one takes its place");
                     let old = std::mem::replace(&mut *current, new);
@@ -168,8 +160,17 @@ impl Publisher {
     }
 }
 
-fn connect(config: &ClientConfig) -> Result<Arc<Client>, KafkaError> {
-    config.create_with_context(Callbacks::default()).map(Arc::new)
+fn connect(kafka: &KafkaProperties) -> Result<Arc<Client>, KafkaError> {
+    let mut config = kafka.client(Purpose::Produce);
+    // The cluster judges the size. The client's own limit is below what Kafka allows.
+    config.set("message.max.bytes", "100000000");
+    // How long a topic that was just created may be unknown. The default is 30 seconds.
+    config.set("topic.metadata.propagation.max.ms", "5000");
+    if kafka.get("message.timeout.ms").is_none() && kafka.get("delivery.timeout.ms").is_none() {
+        config.set("message.timeout.ms", "30000");
+    }
+    let client: Client = config.create_with_context(Callbacks::default())?;
+    Ok(kafka.share(client, |client| client.client().native_ptr()))
 }
 
 fn headers(record: &OutgoingRecord) -> OwnedHeaders {

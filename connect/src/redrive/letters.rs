@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The letters that were in the topic when it was opened, without those that the group has committed.
 pub(super) struct Letters {
-    consumer: BaseConsumer<Logged>,
+    consumer: Arc<BaseConsumer<Logged>>,
     topic: Arc<str>,
     /// Partitions that have letters left, and their ends.
     open: BTreeMap<i32, i64>,
@@ -32,6 +32,7 @@ impl Letters {
             .set("enable.partition.eof", "true")
             .set("statistics.interval.ms", "0");
         let consumer: BaseConsumer<Logged> = client.create_with_context(Logged)?;
+        let consumer = config.kafka.share(consumer, |consumer| consumer.client().native_ptr());
         let mut wanted = TopicPartitionList::new();
         wanted.add_partition_range(topic, 0, partitions(&consumer, topic)? - 1);
         let committed = consumer.committed_offsets(wanted, TIMEOUT)?;

@@ -1,14 +1,15 @@
 //! Records that Confluent's own serializers wrote, after they registered their schemas over HTTP.
 
 use crate::server::RegistryServer;
-use crate::{client, install};
+use crate::{client, install, tree};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use tessaridb_connect::decode::Part;
+use tessaridb_registry::{CodecError, Part};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 /// What the programs in `clients/` print for a record.
 #[derive(Deserialize)]
@@ -30,9 +31,7 @@ fn folder(name: &str) -> PathBuf {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
 async fn records_of_confluents_python_serializers_decode_to_the_documented_json() {
-    let requirements = folder("clients/requirements.txt");
-    let python = install::environment("registry", &requirements);
-    let mut command = Command::new(python);
+    let mut command = Command::new(python());
     command.arg(folder("clients/encode.py"));
     assert_eq!(check(command).await, 11);
 }
@@ -45,12 +44,51 @@ async fn records_of_confluents_javascript_serializers_decode_to_the_documented_j
     assert_eq!(check(command).await, 7);
 }
 
+/// `clients/compare` generates the records, and judges. This test answers each with what we make of it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
+async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
+    let server = RegistryServer::start().await;
+    let registry = client(&server);
+    let mut command = tokio::process::Command::new(python());
+    command.arg("-B").arg(folder("clients/compare")).arg(server.url());
+    let child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn();
+    let mut child = child.expect("Python starts");
+    let mut answers = child.stdin.take().expect("a pipe");
+    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+    while let Some(line) = lines.next_line().await.expect("a line") {
+        let record: Value = serde_json::from_str(&line).expect("a record");
+        let text = |name: &str| record[name].as_str();
+        let topic = text("topic").expect("a topic");
+        let bytes = STANDARD.decode(text("bytes").expect("bytes")).expect("base64");
+        let answer = async {
+            let json = registry.decode(topic, Part::Value, &bytes, &[]).await?.json;
+            let encoded = registry.encode(topic, Part::Value, &json, text("message")).await?;
+            Ok(json!({"json": json.get(), "bytes": STANDARD.encode(encoded)}))
+        };
+        let answer = (answer.await).unwrap_or_else(|e: CodecError| json!({"error": e.to_string()}));
+        answers
+            .write_all(format!("{answer}\n").as_bytes())
+            .await
+            .expect("it reads");
+    }
+    assert!(child.wait().await.expect("its end").success());
+}
+
+fn python() -> PathBuf {
+    install::environment("registry", &folder("clients/requirements.txt"))
+}
+
 /// Runs an encoder against a registry of its own and decodes what it prints. Returns the number of records.
 async fn check(mut command: Command) -> usize {
     let server = RegistryServer::start().await;
     let temporary = tempfile::tempdir().expect("a folder");
     let descriptors = temporary.path().join("descriptors");
-    let known = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/registry/protobuf/known");
+    let known = Path::new(env!("CARGO_MANIFEST_DIR")).join("registry/src/protobuf/known");
     let set = protox::compile(["types.proto"], [folder("data"), known]).expect("the test's schema");
     std::fs::write(&descriptors, prost::Message::encode_to_vec(&set)).expect("written");
     command
@@ -76,7 +114,7 @@ async fn check(mut command: Command) -> usize {
             .map(|(k, v)| (k.clone(), Some(STANDARD.decode(v).expect("base64"))))
             .collect();
         let part = if encoded.part == "key" { Part::Key } else { Part::Value };
-        let decoded = registry.decode(part, &bytes, &headers).await;
+        let decoded = registry.decode("t", part, &bytes, &headers).await;
         let decoded = decoded.unwrap_or_else(|e| panic!("{}: {e}", encoded.name));
         let expected = match &encoded.file {
             Some(file) => {
@@ -84,7 +122,7 @@ async fn check(mut command: Command) -> usize {
             }
             None => encoded.json.clone(),
         };
-        assert_eq!(decoded.json, expected, "{}: {:#}", encoded.name, decoded.json);
+        assert_eq!(tree(&decoded), expected, "{}: {:#}", encoded.name, tree(&decoded));
     }
     lines.len()
 }

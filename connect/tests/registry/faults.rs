@@ -1,14 +1,14 @@
-//! Whose fault it is: only what the registry said of a schema may cost a record, and only if it said so repeatedly.
+//! Whose fault it is: only an id that the registry does not know may cost a record, and only if it said so repeatedly.
 
 use crate::server::{Fault, RegistryServer};
-use crate::{client, config, decode, framed, record_fault, registry_fault, timing};
+use crate::{client, config, decode, framed, record_fault, registry_fault, timing, tree};
 use rustls::pki_types::PrivateKeyDer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tessaridb_connect::config::Secret;
-use tessaridb_connect::decode::Part;
-use tessaridb_connect::registry::{Registry, Timing};
+use tessaridb_registry::Part;
+use tessaridb_registry::Secret;
+use tessaridb_registry::{Registry, Timing};
 
 #[tokio::test]
 async fn no_failure_of_the_registry_is_the_records_fault_or_is_kept() {
@@ -42,14 +42,14 @@ async fn no_failure_of_the_registry_is_the_records_fault_or_is_kept() {
     let error = registry_fault(decode(&impatient, id, &[2]).await);
     assert!(error.contains("timed out"), "{error}");
     server.fail(None);
-    assert_eq!(decode(&registry, id, &[2]).await.unwrap().json, 1);
+    assert_eq!(tree(&decode(&registry, id, &[2]).await.unwrap()), 1);
     registry.check().await.unwrap();
 
     drop(server);
     let unreachable_registry = Registry::with_timing(&config("http://127.0.0.1:1".into()), self::timing()).unwrap();
     registry_fault(decode(&unreachable_registry, id, &[2]).await);
     // What is known needs no registry.
-    assert_eq!(decode(&registry, id, &[2]).await.unwrap().json, 1);
+    assert_eq!(tree(&decode(&registry, id, &[2]).await.unwrap()), 1);
 }
 
 #[tokio::test]
@@ -70,9 +70,13 @@ async fn an_unknown_id_is_the_records_fault_after_several_attempts_and_stays_so_
         error.contains("schema 7") && error.contains("does not know it"),
         "{error}"
     );
-    assert_eq!(server.requests(), ["/schemas/ids/7?deleted=true"; 3]);
+    let attempt = [
+        "/schemas/ids/7?subject=t-value&deleted=true",
+        "/schemas/ids/7?deleted=true",
+    ];
+    assert_eq!(server.requests(), attempt.repeat(3));
     record_fault(decode(&registry, 7, &[2]).await);
-    assert_eq!(server.requests().len(), 3);
+    assert_eq!(server.requests().len(), 6);
 }
 
 #[tokio::test]
@@ -80,11 +84,29 @@ async fn a_schema_beyond_the_limit_is_refused_and_not_read_to_its_end() {
     let server = RegistryServer::start().await;
     let registry = client(&server);
     let id = server.register("s", "JSON", &format!("{{\"title\": \"{}\"}}", "x".repeat(5 << 20)), &[]);
-    assert!(record_fault(decode(&registry, id, b"1").await).contains("more than 4 MiB"));
+    assert!(registry_fault(decode(&registry, id, b"1").await).contains("more than 4 MiB"));
     let half = format!("{{\"title\": \"{}\"}}", "x".repeat(3 << 20));
     server.register("half", "JSON", &half, &[]);
     let id = server.register("s", "JSON", &half, &[("half", "half")]);
-    assert!(record_fault(decode(&registry, id, b"1").await).contains("4 MiB with its references"));
+    assert!(registry_fault(decode(&registry, id, b"1").await).contains("4 MiB with its references"));
+}
+
+#[tokio::test]
+async fn a_schema_that_cannot_be_compiled_is_never_the_records_fault() {
+    let server = RegistryServer::start().await;
+    let registry = client(&server);
+    for (kind, text, references, part) in [
+        ("AVRO", "{", &[][..], "not valid JSON"),
+        ("AVRO", "\"Missing\"", &[], "type Missing is not defined"),
+        ("AVRO", "\"Missing\"", &[("Missing", "gone")], "its reference Missing"),
+        ("PROTOBUF", "message", &[], "cannot be used"),
+        ("JSON", "{\"type\": 7}", &[], "cannot be used"),
+        ("THRIFT", "", &[], "type THRIFT"),
+    ] {
+        let id = server.register("s", kind, text, references);
+        let error = registry_fault(decode(&registry, id, &[0]).await);
+        assert!(error.contains(part), "{kind} {text}: {error}");
+    }
 }
 
 #[tokio::test]
@@ -117,8 +139,8 @@ async fn a_schema_that_appears_late_is_found() {
         }
         server.register("s", "AVRO", "\"long\"", &[]);
     };
-    let (decoded, ()) = tokio::join!(registry.decode(Part::Value, &frame, &[]), registered);
-    assert_eq!(decoded.unwrap().json, 1);
+    let (decoded, ()) = tokio::join!(registry.decode("t", Part::Value, &frame, &[]), registered);
+    assert_eq!(tree(&decoded.unwrap()), 1);
 }
 
 #[tokio::test]
@@ -127,7 +149,7 @@ async fn records_that_arrive_together_share_one_request() {
     let id = server.register("s", "AVRO", "\"long\"", &[]);
     let registry = client(&server);
     let decoded = futures::future::join_all((0..100).map(|_| decode(&registry, id, &[2]))).await;
-    assert!(decoded.iter().all(|d| d.as_ref().is_ok_and(|d| d.json == 1)));
+    assert!(decoded.iter().all(|d| d.as_ref().is_ok_and(|d| tree(d) == 1)));
     assert_eq!(server.requests().len(), 1);
 }
 
@@ -145,7 +167,7 @@ async fn records_outlive_their_deleted_schema_and_its_deleted_references() {
     server.delete("color");
     server.delete("s");
     let decoded = decode(&client(&server), id, &[2, 0, 0]).await.unwrap();
-    assert_eq!(decoded.json, serde_json::json!(["RED"]));
+    assert_eq!(tree(&decoded), serde_json::json!(["RED"]));
 }
 
 #[tokio::test]
@@ -206,7 +228,7 @@ async fn only_a_registry_of_the_given_authority_is_trusted() {
     std::fs::write(&file, certified.cert.pem()).unwrap();
     config.ca = Some(file.clone());
     let registry = Registry::with_timing(&config, timing()).unwrap();
-    assert_eq!(decode(&registry, id, &[2]).await.unwrap().json, 1);
+    assert_eq!(tree(&decode(&registry, id, &[2]).await.unwrap()), 1);
 
     let other = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
     std::fs::write(&file, other.cert.pem()).unwrap();

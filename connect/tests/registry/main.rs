@@ -1,6 +1,7 @@
-//! Decoding by a Schema Registry.
+//! Decoding and encoding by a Schema Registry.
 //!
 //! * [`clients`]: what Confluent's serializers write, against the JSON that `docs/connect-types.md` promises;
+//! * [`encoding`]: what publishing refuses, and what it fills in;
 //! * [`faults`]: whose fault it is when the registry or a schema fails;
 //! * [`poison`]: records that are made to do harm; [`properties`]: what holds for any bytes;
 //! * [`schemas`]: what schemas may look like.
@@ -8,6 +9,7 @@
 #[path = "../../../tests/fuzz/src/allocation.rs"]
 mod allocation;
 mod clients;
+mod encoding;
 mod faults;
 #[allow(dead_code, reason = "it has more clients than these tests need")]
 #[path = "../../../tests/it/support/install.rs"]
@@ -20,9 +22,9 @@ mod server;
 
 use server::RegistryServer;
 use std::time::Duration;
-use tessaridb_connect::config::RegistryConfig;
-use tessaridb_connect::decode::{DecodeError, Decoded, Part};
-use tessaridb_connect::registry::{Registry, Timing};
+use tessaridb_registry::RegistryConfig;
+use tessaridb_registry::{CodecError, Decoded, Part};
+use tessaridb_registry::{Registry, Timing};
 
 /// Times that suit a test. Only [`faults`] waits for any of them.
 fn timing() -> Timing {
@@ -51,24 +53,28 @@ fn framed(id: u32, payload: &[u8]) -> Vec<u8> {
     [&[0], &id.to_be_bytes()[..], payload].concat()
 }
 
-async fn decode(registry: &Registry, id: u32, payload: &[u8]) -> Result<Decoded, DecodeError> {
-    registry.decode(Part::Value, &framed(id, payload), &[]).await
+async fn decode(registry: &Registry, id: u32, payload: &[u8]) -> Result<Decoded, CodecError> {
+    registry.decode("t", Part::Value, &framed(id, payload), &[]).await
+}
+
+fn tree(decoded: &Decoded) -> serde_json::Value {
+    serde_json::from_str(decoded.json.get()).expect("JSON")
 }
 
 /// The record's fault, or a panic.
 #[track_caller]
-fn record_fault(result: Result<Decoded, DecodeError>) -> String {
+fn record_fault(result: Result<Decoded, CodecError>) -> String {
     match result {
-        Err(DecodeError::Record(what)) => what,
+        Err(CodecError::Record(what)) => what,
         other => panic!("not the record's fault: {other:?}"),
     }
 }
 
 /// The registry's fault, or a panic.
 #[track_caller]
-fn registry_fault(result: Result<Decoded, DecodeError>) -> String {
+fn registry_fault(result: Result<Decoded, CodecError>) -> String {
     match result {
-        Err(DecodeError::Registry(what)) => what,
+        Err(CodecError::Registry(what)) => what,
         other => panic!("not the registry's fault: {other:?}"),
     }
 }

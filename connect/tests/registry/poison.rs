@@ -2,10 +2,10 @@
 //! memory.
 
 use crate::server::RegistryServer;
-use crate::{allocation, client, decode, record_fault};
+use crate::{allocation, client, decode, record_fault, registry_fault};
 use prost::encoding::encode_varint;
-use tessaridb_connect::decode::Part;
-use tessaridb_connect::registry::{Frame, Schema, SchemaId, SchemaSource};
+use tessaridb_registry::Part;
+use tessaridb_registry::{Frame, Schema, SchemaId, SchemaSource};
 
 pub(crate) fn compile(kind: &str, text: &str) -> Schema {
     let source = SchemaSource {
@@ -32,7 +32,7 @@ pub(crate) fn long(value: i64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn records_that_name_no_usable_schema_are_at_fault() {
+async fn records_that_name_no_schema_are_at_fault() {
     let server = RegistryServer::start().await;
     let registry = client(&server);
     for (bytes, part) in [
@@ -42,19 +42,8 @@ async fn records_that_name_no_usable_schema_are_at_fault() {
         (&[1; 20], "does not know it"),
         (&[3, 0, 1, 2, 3, 4], "AWS Glue"),
     ] {
-        let error = record_fault(registry.decode(Part::Value, bytes, &[]).await);
+        let error = record_fault(registry.decode("t", Part::Value, bytes, &[]).await);
         assert!(error.contains(part), "{bytes:?}: {error}");
-    }
-    for (kind, text, part) in [
-        ("AVRO", "{", "not valid JSON"),
-        ("AVRO", "\"Missing\"", "type Missing is not defined"),
-        ("PROTOBUF", "message", "cannot be used"),
-        ("JSON", "{\"type\": 7}", "cannot be used"),
-        ("THRIFT", "", "type THRIFT"),
-    ] {
-        let id = server.register("s", kind, text, &[]);
-        let error = record_fault(decode(&registry, id, &[0]).await);
-        assert!(error.contains(part), "{kind} {text}: {error}");
     }
     let id = server.register("s", "PROTOBUF", "syntax = \"proto3\"; message M {}", &[]);
     let error = record_fault(decode(&registry, id, &[2, 2]).await);
@@ -78,7 +67,7 @@ async fn references_to_hosts_and_files_are_not_followed() {
             format!(r#"{{"properties": {{"a": {{"$ref": "{target}#/x"}}}}}}"#),
         ] {
             let id = server.register("s", "JSON", &text, &[]);
-            let error = record_fault(decode(&registry, id, b"{}").await);
+            let error = registry_fault(decode(&registry, id, b"{}").await);
             assert!(error.contains("not fetched"), "{text}: {error}");
         }
     }
@@ -87,7 +76,7 @@ async fn references_to_hosts_and_files_are_not_followed() {
         folder.path().display()
     );
     let id = server.register("s", "PROTOBUF", &import, &[]);
-    record_fault(decode(&registry, id, &[0]).await);
+    registry_fault(decode(&registry, id, &[0]).await);
     assert!(inside.requests().is_empty());
 }
 
@@ -135,7 +124,7 @@ fn recursion_ends_before_the_stack_does() {
     assert!(
         json.decode(&payload(&[b'['; 1 << 20]))
             .unwrap_err()
-            .contains("recursion")
+            .contains("127 levels")
     );
     let deep = [vec![b'['; 120], vec![b']'; 120]].concat();
     json.decode(&payload(&deep)).unwrap();

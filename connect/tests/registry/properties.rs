@@ -1,12 +1,13 @@
 //! What holds for any schema and any bytes.
 
 use crate::poison::{compile, long, payload};
+use crate::tree;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
-use tessaridb_connect::decode::Part;
-use tessaridb_connect::registry::{Frame, Schema};
+use tessaridb_registry::Part;
+use tessaridb_registry::{Frame, Schema};
 
 /// A value with its Avro schema, its binary form and the JSON it stands for.
 #[derive(Debug, Clone)]
@@ -60,20 +61,25 @@ fn record(fields: Vec<Sample>) -> Sample {
     }
 }
 
-/// Each item as its own branch of a union, so that one array holds any types.
-fn branches(items: &[Sample]) -> (Value, Vec<Vec<u8>>) {
-    let encoded = items
-        .iter()
-        .enumerate()
-        .map(|(i, item)| [long(i as i64), item.bytes.clone()].concat());
-    (
-        items.iter().map(|item| item.schema.clone()).collect(),
-        encoded.collect(),
-    )
+/// Each item as its own branch of a union, so that one array holds any types. Returns the union, and the binary form
+/// and JSON of each item.
+fn branches(items: Vec<Sample>) -> (Value, Vec<Vec<u8>>, Vec<Value>) {
+    let is_choice = items.iter().filter(|item| item.schema != "null").count() > 1;
+    let (mut union, mut encoded, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    for (i, Sample { schema, bytes, json }) in items.into_iter().enumerate() {
+        let name = [&schema["name"], &schema["type"], &schema]
+            .into_iter()
+            .find_map(Value::as_str);
+        let name = name.filter(|name| is_choice && *name != "null");
+        values.push(name.map_or_else(|| json.clone(), |name| json!({name: json})));
+        encoded.push([long(i as i64), bytes].concat());
+        union.push(schema);
+    }
+    (union.into(), encoded, values)
 }
 
 fn array(items: Vec<Sample>, sized: bool) -> Sample {
-    let (union, encoded) = branches(&items);
+    let (union, encoded, items) = branches(items);
     let content = encoded.concat();
     let count = items.len() as i64;
     let bytes = match (count, sized) {
@@ -84,12 +90,12 @@ fn array(items: Vec<Sample>, sized: bool) -> Sample {
     Sample {
         schema: json!({"type": "array", "items": union}),
         bytes,
-        json: items.into_iter().map(|item| item.json).collect(),
+        json: items.into(),
     }
 }
 
 fn map(values: Vec<Sample>) -> Sample {
-    let (union, encoded) = branches(&values);
+    let (union, encoded, values) = branches(values);
     let key = |i: usize| format!("k{i}");
     // A block for each entry.
     let blocks = encoded
@@ -102,7 +108,7 @@ fn map(values: Vec<Sample>) -> Sample {
         json: values
             .into_iter()
             .enumerate()
-            .map(|(i, v)| (key(i), v.json))
+            .map(|(i, v)| (key(i), v))
             .collect::<Map<_, _>>()
             .into(),
     }
@@ -128,7 +134,7 @@ proptest! {
     fn any_avro_value_decodes_whole_or_not_at_all(sample in samples()) {
         let schema = compile("AVRO", &sample.schema.to_string());
         let decoded = schema.decode(&payload(&sample.bytes)).unwrap();
-        prop_assert_eq!(decoded.json, sample.json);
+        prop_assert_eq!(tree(&decoded), sample.json);
         for end in 0..sample.bytes.len() {
             prop_assert!(schema.decode(&payload(&sample.bytes[..end])).is_err(), "cut at {}", end);
         }

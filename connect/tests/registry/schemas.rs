@@ -1,9 +1,9 @@
 //! What schemas may look like, beyond what Confluent's clients register.
 
 use crate::server::RegistryServer;
-use crate::{client, decode, record_fault};
+use crate::{client, decode, registry_fault, tree};
 use serde_json::json;
-use tessaridb_connect::decode::Part;
+use tessaridb_registry::Part;
 
 #[tokio::test]
 async fn events_can_name_the_schema_of_their_record() {
@@ -20,7 +20,7 @@ async fn events_can_name_the_schema_of_their_record() {
     ] {
         let id = server.register("s", kind, text, &[]);
         let schema = decode(&registry, id, payload).await.unwrap().schema.unwrap();
-        assert_eq!(schema.url, format!("{}/schemas/ids/{id}", server.url()));
+        assert_eq!(schema.url, format!("{}/schemas/ids/{id}?subject=t-value", server.url()));
         let mut shown = serde_json::to_value(&*schema).unwrap();
         let shown_name = shown.as_object_mut().unwrap().remove("name").unwrap_or_default();
         assert_eq!((shown, shown_name), (json!({"id": id, "type": kind}), name));
@@ -44,7 +44,7 @@ async fn avro_schemas_that_java_reads_are_read() {
     let id = server.register("s", "AVRO", schema, &[("Bare", "bare")]);
     let decoded = decode(&registry, id, &[2, 0, 1, 1, 0, 0, 2, 9, 2, 7]).await.unwrap();
     let expected = json!({"at-time": 1, "kind": "not a name", "kinds": ["not a name"], "other": {"bare": "CQ=="}, "scale": "Bw=="});
-    assert_eq!(decoded.json, expected);
+    assert_eq!(tree(&decoded), expected);
 }
 
 #[tokio::test]
@@ -72,13 +72,13 @@ async fn references_are_followed_within_limits() {
         &[("left.proto", "left"), ("right.proto", "right")],
     );
     let decoded = decode(&registry, id, &[0, 10, 5, 10, 3, 10, 1, b'x']).await.unwrap();
-    assert_eq!(decoded.json, json!({"l": {"s": {"name": "x"}}}));
+    assert_eq!(tree(&decoded), json!({"l": {"s": {"name": "x"}}}));
     assert_eq!(server.requests().len(), 4);
 
     // One that leads back to itself.
     server.register("a", "PROTOBUF", &message("import \"b\";"), &[("b", "b")]);
     let id = server.register("b", "PROTOBUF", &message("import \"a\"; "), &[("a", "a")]);
-    let error = record_fault(decode(&registry, id, &[0]).await);
+    let error = registry_fault(decode(&registry, id, &[0]).await);
     assert!(error.contains("leads back to itself"), "{error}");
 
     // A long chain, and a schema with many.
@@ -92,7 +92,7 @@ async fn references_are_followed_within_limits() {
     }
     let id = server.register("s", "JSON", "{}", &[("next-0", "chain-0")]);
     let names: Vec<_> = (0..30).map(|i| format!("many-{i}")).collect();
-    assert!(record_fault(decode(&registry, id, b"1").await).contains("levels"));
+    assert!(registry_fault(decode(&registry, id, b"1").await).contains("levels"));
     for (i, name) in names.iter().enumerate() {
         server.register(name, "JSON", &format!("{{\"title\": \"many {i}\"}}"), &[]);
     }
@@ -101,7 +101,7 @@ async fn references_are_followed_within_limits() {
         .collect();
     let many: Vec<_> = many.iter().map(|(name, subject)| (name.as_str(), *subject)).collect();
     let id = server.register("s", "JSON", "{}", &many);
-    assert!(record_fault(decode(&registry, id, b"1").await).contains("more than 200 references"));
+    assert!(registry_fault(decode(&registry, id, b"1").await).contains("more than 200 references"));
 }
 
 #[tokio::test]
@@ -110,7 +110,54 @@ async fn a_schema_can_be_named_by_its_guid() {
     let id = server.register("s", "AVRO", "\"long\"", &[]);
     let guid = server.guid(id);
     let bytes = [&[1], &guid.as_bytes()[..], &[2]].concat();
-    let decoded = client(&server).decode(Part::Key, &bytes, &[]).await.unwrap();
-    assert_eq!(decoded.json, 1);
+    let decoded = client(&server).decode("t", Part::Key, &bytes, &[]).await.unwrap();
+    assert_eq!(tree(&decoded), 1);
     assert_eq!(decoded.schema.unwrap().id, json!(guid.to_string()));
+}
+
+#[tokio::test]
+async fn references_stay_in_the_context_of_their_schema() {
+    let server = RegistryServer::start().await;
+    let color = |symbol| format!(r#"{{"type": "enum", "name": "Color", "symbols": ["{symbol}"]}}"#);
+    server.register("color", "AVRO", &color("RED"), &[]);
+    server.register(":.staging:color", "AVRO", &color("GREEN"), &[]);
+    let id = server.register(
+        ":.staging:t-value",
+        "AVRO",
+        r#"["null", "Color"]"#,
+        &[("Color", "color")],
+    );
+    assert_eq!(tree(&decode(&client(&server), id, &[2, 0]).await.unwrap()), "GREEN");
+}
+
+#[tokio::test]
+async fn a_json_reference_is_found_by_its_name_whatever_the_base_address_is() {
+    let server = RegistryServer::start().await;
+    let registry = client(&server);
+    server.register("cents", "JSON", r#"{"definitions": {"n": {"type": "integer"}}}"#, &[]);
+    server.register("text", "JSON", r#"{"type": "string"}"#, &[]);
+    for head in [
+        r#""$id": "https://acme.example/a/b.json""#,
+        r#""$id": "urn:acme:b""#,
+        r#""$schema": "https://acme.example/meta""#,
+    ] {
+        let items = r##"[{"$ref": "./money.json#/definitions/n"}, {"$ref": "../money.json"}]"##;
+        let references = [("./money.json", "cents"), ("../money.json", "text")];
+        let id = server.register("s", "JSON", &format!(r#"{{{head}, "items": {items}}}"#), &references);
+        decode(&registry, id, br#"[1, "a"]"#).await.unwrap();
+        assert!(decode(&registry, id, br#"["a", 1]"#).await.is_err(), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn types_of_kafka_connect_are_typed_under_a_json_schema() {
+    let server = RegistryServer::start().await;
+    let schema = json!({"type": "object", "properties": {
+        "price": {"type": "number", "title": "org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}},
+        "due": {"oneOf": [{"type": "null"}, {"type": "integer", "title": "io.debezium.time.Date"}]}}});
+    let id = server.register("s", "JSON", &schema.to_string(), &[]);
+    let decoded = decode(&client(&server), id, br#"{"price": "B88=", "due": 20000}"#)
+        .await
+        .unwrap();
+    assert_eq!(tree(&decoded), json!({"price": "19.99", "due": "2024-10-04"}));
 }

@@ -1,5 +1,5 @@
-//! A Schema Registry in memory that Confluent's own clients accept: subjects, versions, ids, GUIDs, references and soft
-//! deletion, and faults on demand. It checks neither schemas nor their compatibility.
+//! A Schema Registry in memory that Confluent's own clients accept: subjects, versions, ids, GUIDs, references, soft
+//! deletion, contexts, and faults on demand. It checks neither schemas nor their compatibility.
 
 use axum::body::Body;
 use axum::extract::{Path, Query, Request, State};
@@ -21,6 +21,7 @@ use uuid::Uuid;
 pub struct RegistryServer {
     pub address: SocketAddr,
     state: Shared,
+    app: Router,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -70,8 +71,8 @@ type Shared = Arc<Mutex<Registered>>;
 
 #[derive(Default)]
 struct Registered {
-    /// The id is the position, from 1.
-    schemas: Vec<Schema>,
+    /// By context. The id is the position, from 1.
+    schemas: BTreeMap<String, Vec<Schema>>,
     /// The version is the position, from 1.
     subjects: BTreeMap<String, Vec<Version>>,
     fault: Option<Fault>,
@@ -99,8 +100,21 @@ impl RegistryServer {
             .with_state(state.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("its address");
-        let task = tokio::spawn(async move { axum::serve(listener, app).await.expect("served") });
-        Self { address, state, task }
+        let serving = axum::serve(listener, app.clone());
+        let task = tokio::spawn(async move { serving.await.expect("served") });
+        Self {
+            address,
+            state,
+            app,
+            task,
+        }
+    }
+
+    /// Also answers at a Unix socket, which other network namespaces can reach, until the runtime ends.
+    #[allow(dead_code, reason = "only the tests of the examples need it")]
+    pub async fn serve_at(&self, socket: &std::path::Path) {
+        let listener = tokio::net::UnixListener::bind(socket).expect("a socket");
+        tokio::spawn(axum::serve(listener, self.app.clone()).into_future());
     }
 
     pub fn url(&self) -> String {
@@ -124,7 +138,7 @@ impl RegistryServer {
 
     /// The GUID of the schema with this id.
     pub fn guid(&self, id: u32) -> Uuid {
-        guid(&self.state.lock().schemas[id as usize - 1])
+        guid(&self.state.lock().schemas[""][id as usize - 1])
     }
 
     /// Deletes the subject as `DELETE /subjects/{subject}` does: softly.
@@ -156,10 +170,11 @@ impl Drop for RegistryServer {
 
 impl Registered {
     fn register(&mut self, subject: &str, schema: Schema) -> usize {
-        let known = self.schemas.iter().position(|s| *s == schema);
+        let schemas = self.schemas.entry(context(subject).to_owned()).or_default();
+        let known = schemas.iter().position(|s| *s == schema);
         let id = known.unwrap_or_else(|| {
-            self.schemas.push(schema);
-            self.schemas.len() - 1
+            schemas.push(schema);
+            schemas.len() - 1
         }) + 1;
         let versions = self.subjects.entry(subject.to_owned()).or_default();
         if !versions.iter().any(|v| v.id == id && !v.deleted) {
@@ -180,7 +195,7 @@ impl Registered {
 
     /// The schema as a version of a subject, or alone.
     fn describe(&self, id: usize, version: Option<(&str, usize)>) -> Value {
-        let schema = &self.schemas[id - 1];
+        let schema = &self.schemas[version.map_or("", |(subject, _)| context(subject))][id - 1];
         let mut json = serde_json::to_value(schema).expect("JSON");
         json["guid"] = guid(schema).to_string().into();
         if let Some((subject, version)) = version {
@@ -190,6 +205,11 @@ impl Registered {
         }
         json
     }
+}
+
+/// `:.staging:` of `:.staging:payments-value`. Empty in the default context.
+fn context(subject: &str) -> &str {
+    subject.rfind(':').map_or("", |end| &subject[..=end])
 }
 
 fn guid(schema: &Schema) -> Uuid {
@@ -205,6 +225,8 @@ fn guid(schema: &Schema) -> Uuid {
 struct Options {
     #[serde(default)]
     deleted: String,
+    #[serde(default)]
+    subject: String,
 }
 
 impl Options {
@@ -244,18 +266,30 @@ async fn guard(State(state): State<Shared>, request: Request, next: Next) -> Res
     }
 }
 
+/// As in Confluent's registry: the context in which the subject has this id, else the default one.
 async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options): Query<Options>) -> Answer {
     let state = state.lock();
-    let mut versions = state.subjects.values().flatten();
-    match versions.any(|v| v.id == id && (options.deleted() || !v.deleted)) {
-        true => Ok(Json(state.describe(id, None))),
-        false => Err(not_found(40403, "Schema")),
-    }
+    let owners = state.subjects.iter().filter_map(|(subject, versions)| {
+        let at = versions
+            .iter()
+            .position(|v| v.id == id && (options.deleted() || !v.deleted))?;
+        Some((subject.as_str(), at + 1))
+    });
+    let named = (owners.clone()).find(|(subject, _)| subject[context(subject).len()..] == options.subject);
+    let owner = named.or_else(|| owners.clone().find(|(subject, _)| context(subject).is_empty()));
+    let owner = owner.ok_or_else(|| not_found(40403, "Schema"))?;
+    Ok(Json(state.describe(id, Some(owner))))
 }
 
 async fn by_guid(State(state): State<Shared>, Path(wanted): Path<Uuid>) -> Answer {
     let state = state.lock();
-    match state.schemas.iter().position(|schema| guid(schema) == wanted) {
+    match state
+        .schemas
+        .get("")
+        .into_iter()
+        .flatten()
+        .position(|schema| guid(schema) == wanted)
+    {
         Some(i) => Ok(Json(state.describe(i + 1, None))),
         None => Err(not_found(40403, "Schema")),
     }
@@ -320,7 +354,7 @@ async fn look_up(State(state): State<Shared>, Path(subject): Path<String>, Json(
         .ok_or_else(|| not_found(40401, "Subject"))?;
     let found = versions
         .iter()
-        .position(|v| !v.deleted && state.schemas[v.id - 1] == schema);
+        .position(|v| !v.deleted && state.schemas[context(&subject)][v.id - 1] == schema);
     let found = found.ok_or_else(|| not_found(40403, "Schema"))?;
     Ok(Json(state.describe(versions[found].id, Some((&subject, found + 1)))))
 }

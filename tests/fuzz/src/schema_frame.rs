@@ -2,8 +2,8 @@
 //! rest is a complete frame or only the part after the schema id.
 
 use std::sync::LazyLock;
-use tessaridb_connect::decode::Part;
-use tessaridb_connect::registry::{Frame, Schema, SchemaId, SchemaSource};
+use tessaridb_registry::Part;
+use tessaridb_registry::{Frame, Schema, SchemaId, SchemaSource};
 
 macro_rules! data {
     ($name:literal) => {
@@ -47,7 +47,7 @@ fn compile(kind: &str, text: &str, reference: Option<(&str, &str)>) -> Schema {
     Schema::compile(SchemaId::Number(1), "", &source).expect("a valid schema")
 }
 
-/// Decoded data can be written as JSON, which parses to the same value.
+/// Decoded data is JSON that others can parse.
 pub(crate) fn run(data: &[u8]) {
     let Some((choice, bytes)) = data.split_first() else {
         return;
@@ -65,8 +65,6 @@ pub(crate) fn run(data: &[u8]) {
     };
     let schema = &SCHEMAS[usize::from(choice & 0x7f) % SCHEMAS.len()];
     if let Ok(decoded) = schema.decode(&frame) {
-        let text = serde_json::to_vec(&decoded.json).expect("JSON");
-        let again: serde_json::Value = serde_json::from_slice(&text).expect("readable by others");
-        assert_eq!(again, decoded.json);
+        serde_json::from_str::<serde_json::Value>(decoded.json.get()).expect("readable by others");
     }
 }

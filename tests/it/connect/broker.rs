@@ -3,7 +3,7 @@
 use crate::support::cluster::Cluster;
 use crate::support::process::{Process, TIMEOUT};
 use futures::executor::block_on;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::{OwnedHeaders, OwnedMessage};
@@ -128,8 +128,16 @@ impl Broker {
         assert_eq!(results, [Ok(topic.to_owned())]);
     }
 
+    /// Raises the number of a topic's partitions to `count`.
+    pub fn add_partitions(&self, topic: &str, count: i32) {
+        let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
+        let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
+        let results = block_on(admin.create_partitions([&NewPartitions::new(topic, count as usize)], &options));
+        assert_eq!(results.expect("an answer"), [Ok(topic.to_owned())]);
+    }
+
     /// Writes records with keys and values, and waits until they are durable.
-    pub fn produce<V: AsRef<[u8]>>(&self, topic: &str, records: impl IntoIterator<Item = (String, V)>) {
+    pub fn produce(&self, topic: &str, records: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) {
         let mut client = self.client();
         client
             .set("enable.idempotence", "true")
@@ -138,7 +146,7 @@ impl Broker {
             .set("message.max.bytes", "10000000");
         let producer: BaseProducer = client.create().expect("a producer");
         for (key, value) in records {
-            let mut record = BaseRecord::to(topic).key(&key).payload(value.as_ref());
+            let mut record = BaseRecord::to(topic).key(key.as_ref()).payload(value.as_ref());
             while let Err((e, back)) = producer.send(record) {
                 assert_eq!(e.rdkafka_error_code(), Some(RDKafkaErrorCode::QueueFull), "{e}");
                 producer.poll(Duration::from_millis(10));

@@ -1,6 +1,7 @@
 //! A connector process.
 
 use super::Broker;
+use super::file::until;
 use crate::support::paths;
 use crate::support::process::{TIMEOUT, free_port, http_get, peak_memory_kib};
 use serde_json::Value;
@@ -17,12 +18,13 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Starts a connector for `group`. `rest` is the connector file from `[source]` on.
+    /// Starts a connector for `group`. `rest` is the connector file from `[source]` on. It may end with `[observe]`.
     pub fn start(broker: &Broker, group: &str, rest: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let observe = free_port();
+        let observe_section = if rest.contains("[observe]") { "" } else { "[observe]" };
         let file = format!(
-            "{}group.id = \"{group}\"\nsession.timeout.ms = 6000\n{rest}\n[observe]\nlisten = \"127.0.0.1:{observe}\"\n",
+            "{}group.id = \"{group}\"\nsession.timeout.ms = 6000\n{rest}\n{observe_section}\nlisten = \"127.0.0.1:{observe}\"\n",
             broker.section()
         );
         std::fs::write(dir.path().join("connector.toml"), file).expect("a file");
@@ -56,6 +58,15 @@ impl Connector {
 
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+
+    /// The first `count` lines of the trace, if the connector file says `trace = "trace"`.
+    pub fn trace(&self, count: usize) -> Vec<Value> {
+        until("the trace has its lines", || {
+            let text = std::fs::read_to_string(self.dir.path().join("trace")).ok()?;
+            let lines: Vec<Value> = text.lines().take(count).flat_map(serde_json::from_str).collect();
+            (lines.len() == count).then_some(lines)
+        })
     }
 
     pub fn state(&self) -> Option<Value> {

@@ -15,6 +15,8 @@ use tempfile::TempDir;
 /// A connector file in a folder. Commands run in that folder.
 pub struct ConnectorFile {
     pub dir: TempDir,
+    /// A shell script that runs the commands, and ends with `exec "$0" "$@"`.
+    pub by: String,
 }
 
 pub struct Output {
@@ -26,16 +28,36 @@ pub struct Output {
 impl ConnectorFile {
     /// A connector file for `node`, with `settings` after the brokers' address.
     pub fn new(node: &Process, settings: &str) -> Self {
+        Self::with_text(&format!(
+            "[kafka]\nbootstrap.servers = \"{}\"\n{settings}",
+            node.bootstrap()
+        ))
+    }
+
+    pub fn with_text(text: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let file = format!("[kafka]\nbootstrap.servers = \"{}\"\n{settings}", node.bootstrap());
-        std::fs::write(dir.path().join("connector.toml"), file).expect("the connector file");
-        Self { dir }
+        std::fs::write(dir.path().join("connector.toml"), text).expect("the connector file");
+        let by = r#"exec "$0" "$@""#.to_owned();
+        Self { dir, by }
+    }
+
+    /// Lets the commands see a system whose only certificate authority is in this file. Needs user namespaces.
+    pub fn with_system_authority(mut self, authority: &str) -> Self {
+        let store = self.dir.path().join("certs");
+        std::fs::create_dir(&store).expect("a folder");
+        std::fs::copy(authority, store.join("ca-certificates.crt")).expect("the authority");
+        self.by = r#"unset SSL_CERT_FILE SSL_CERT_DIR
+            exec unshare --map-root-user --mount sh -c 'mount --bind certs /etc/ssl/certs && exec "$0" "$@"' "$0" "$@""#
+            .to_owned();
+        self
     }
 
     /// Starts `tessaridb connect COMMAND FILE ARGUMENTS`. Its log goes to a file.
     pub fn start(&self, command: &str, arguments: &[&str]) -> Running {
         let log = File::create(self.dir.path().join("log")).expect("log file");
-        let child = Command::new(paths::broker())
+        let child = Command::new("sh")
+            .args(["-c", &self.by])
+            .arg(paths::broker())
             .args(["connect", command, "connector.toml"])
             .args(arguments)
             .current_dir(self.dir.path())

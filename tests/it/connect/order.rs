@@ -1,6 +1,7 @@
 //! No record is lost, and records of a key stay in order, even if connectors fail.
 
 use super::file::until;
+use super::topics::FAST_METADATA;
 use super::{Broker, Connector, Reply, Run};
 use crate::support::cluster::Cluster;
 use crate::support::process::TIMEOUT;
@@ -52,7 +53,7 @@ fn number(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |n| n.parse().expect("a number"))
 }
 
-/// `CONNECT_RECORDS`, `CONNECT_KEYS` and `CONNECT_KILLS` scale the test.
+/// `CONNECT_RECORDS`, `CONNECT_KEYS` and `CONNECT_KILLS` scale the test. Every third kill comes with a new partition.
 #[test]
 #[ignore = "slow"]
 fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() {
@@ -65,21 +66,39 @@ fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() 
         3 | 4 => Reply::Reset,
         _ => Reply::Status(202),
     });
-    let file = file(&topic, &run);
+    let file = file(&topic, &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
+    let file = format!("{FAST_METADATA}\n{file}");
     let mut connectors: Vec<Connector> = (0..3).map(|_| Connector::start(&broker, "killed", &file)).collect();
-    broker.produce(&topic, records(count, keys));
-    // The group needs some seconds to notice a killed member. Kill the next one only after records flow again.
+    let mut partitions = 6;
+    until("the group has begun", || {
+        let commits = broker.commits("killed", &topic, partitions);
+        commits
+            .elements()
+            .iter()
+            .all(|commit| commit.offset() == Offset::Offset(0))
+            .then_some(())
+    });
     let kills = number("CONNECT_KILLS", 5);
+    let share = |part: usize| count * part / (kills + 1);
+    let produce = |part: usize| broker.produce(&topic, records(share(part + 1), keys).skip(share(part)));
+    produce(0);
     let mut at_kills = Vec::new();
     for kill in 1..=kills {
-        run.accepted(count * kill / (kills + 1));
+        if kill % 3 == 1 {
+            partitions += 1;
+            broker.add_partitions(&topic, partitions);
+        }
+        produce(kill);
+        // The group needs some seconds to notice a killed member. Kill the next one only after records flow again.
+        run.accepted(share(kill));
         let victim = &mut connectors[kill % 3];
         victim.kill();
-        at_kills.push((broker.commits("killed", &topic, 6), run.book().repeated.len()));
+        at_kills.push((broker.commits("killed", &topic, partitions), run.book().repeated.len()));
         victim.restart();
     }
     run.accepted(count);
-    check(&run, count, keys);
+    // A new partition takes over keys, so their order holds within each partition.
+    assert_eq!(run.book().reordered, 0);
     // Only what was in flight, or accepted since the last commit, may come again.
     for (commits, before) in at_kills {
         let book = run.book();
@@ -88,7 +107,10 @@ fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() 
             .find(|event| is_committed(event, &commits));
         assert_eq!(needless, None);
     }
-    println!("{count} records, {kills} kills, {} duplicates", run.book().duplicates());
+    println!(
+        "{count} records, {kills} kills, {partitions} partitions, {} duplicates",
+        run.book().duplicates()
+    );
 }
 
 #[test]

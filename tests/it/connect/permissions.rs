@@ -7,9 +7,13 @@ const PASSWORD: &str = "correct horse";
 
 /// A store with the topics `payments` and `dead`. The user `tessel` may read only another topic.
 fn node() -> Process {
-    let node = Process::start(&[]);
+    node_with(&[])
+}
+
+fn node_with(arguments: &[&str]) -> Process {
+    let node = Process::start(arguments);
     node.script(
-        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders;
+        "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; USE DATABASE orders;
          DEFINE TOPIC payments; DEFINE TOPIC dead; DEFINE TOPIC others;",
     );
     node.script(&format!("DEFINE USER owner ROLE owner PASSWORD '{PASSWORD}'"));
@@ -69,6 +73,35 @@ fn check_names_the_commands_that_grant_what_is_missing() {
     let output = connector.run("check", &[], "");
     assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);
     assert!(output.out.contains("ok      topic shop.orders.payments: READ allowed"));
+}
+
+#[test]
+fn a_grant_keeps_the_dots_of_a_plain_name() {
+    let node = node_with(&["--kafka-plain-names", "--kafka-database", "shop.orders"]);
+    let own_in_database = |script: &str| own(&node, &format!("USE NAMESPACE shop DATABASE orders; {script}"));
+    own_in_database("DEFINE TOPIC `shop.orders.payments`; DEFINE TOPIC `shop.orders.dead`");
+    let connector = connector(&node);
+    grants(&connector.run("check", &[], "").out)
+        .into_iter()
+        .for_each(own_in_database);
+    let output = connector.run("check", &[], "");
+    assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);
+}
+
+#[test]
+fn check_finds_a_missing_script() {
+    let node = Process::with_database();
+    node.script("USE NAMESPACE shop DATABASE orders; DEFINE TOPIC payments");
+    let settings = "group.id = \"g\"\n[source]\ntopics = [\"payments\"]\n[deliver]\nexec = [\"sh\", \"run.sh\"]";
+    let connector = ConnectorFile::new(&node, settings);
+    let output = connector.run("check", &[], "");
+    assert!(
+        output.out.contains("failed  run sh: its script run.sh"),
+        "{}",
+        output.out
+    );
+    std::fs::write(connector.dir.path().join("run.sh"), "").expect("a file");
+    assert_eq!(connector.run("check", &[], "").status, Some(0));
 }
 
 #[test]

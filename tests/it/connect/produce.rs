@@ -1,6 +1,8 @@
 //! Publishing over HTTP and from standard input.
 
 use super::file::{ConnectorFile, read, until};
+use super::poison::framed;
+use super::registry::{Fault, RegistryServer};
 use crate::support::process::{Process, free_port};
 use std::io::{BufRead, BufReader, Write};
 use ureq::Agent;
@@ -243,4 +245,30 @@ fn an_interrupted_input_ends_after_its_last_whole_line() {
     answers.read_line(&mut answer).expect("the end");
     assert_eq!(answer, "");
     drop(input);
+}
+
+#[test]
+fn records_are_encoded_by_the_latest_schemas_of_their_topic() {
+    let (node, runtime) = (node(), tokio::runtime::Runtime::new().expect("a runtime"));
+    let registry = runtime.block_on(RegistryServer::start());
+    let key = registry.register("payments-key", "AVRO", "\"long\"", &[]);
+    registry.register("payments-value", "AVRO", "\"long\"", &[]);
+    let value = registry.register("payments-value", "AVRO", "\"string\"", &[]);
+    let settings = "[produce]\ntopics = [\"payments\"]\nkey = \"registry\"\nvalue = \"registry\"";
+    let connector = ConnectorFile::new(&node, &format!("{settings}\n[registry]\nurl = \"{}\"", registry.url()));
+    let publish = |input| connector.run("produce", &["--topic", "payments", "--quiet"], input).out;
+    let answers = publish("{\"key\": 1, \"value\": \"a\"}\n{\"key\": 1, \"value\": 2}\n{\"key\": 1, \"value\": null}");
+    assert!(
+        answers.starts_with("{\"line\":2,\"status\":422") && answers.lines().count() == 1,
+        "{answers}"
+    );
+    registry.fail(Some(Fault::Status(500)));
+    assert!(publish("{\"value\": \"a\"}").contains("\"status\":503"));
+
+    let text = |id, payload| String::from_utf8(framed(id, payload)).ok();
+    let stored: Vec<_> = read(&node, "payments").into_iter().map(|r| (r.key, r.value)).collect();
+    assert_eq!(
+        stored,
+        [(text(key, b"\x02"), text(value, b"\x02a")), (text(key, b"\x02"), None)]
+    );
 }

@@ -4,7 +4,7 @@ use crate::support::process::TIMEOUT;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use serde_json::Value;
@@ -49,6 +49,11 @@ pub struct Book {
     pub deliveries: usize,
     /// Number of events that arrived while another one of the same key was in progress.
     pub overlaps: usize,
+    /// The first deliveries: the text of each event, and the number of its attempt.
+    pub first: Vec<(String, u32)>,
+    /// Number of events that were first accepted after a later one of their key and partition.
+    pub reordered: usize,
+    last_offsets: HashMap<(String, String), u64>,
     busy: HashMap<String, usize>,
 }
 
@@ -112,13 +117,21 @@ impl Run {
     }
 }
 
-async fn take(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
+async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes) -> Response {
     let event: Value = serde_json::from_slice(&body).expect("JSON");
     let key = event["data"]["key"].to_string();
     let judge = shared.judge.lock().expect("no panic").clone();
     {
         let mut book = shared.book.lock().expect("no panic");
         book.deliveries += 1;
+        if book.first.len() < 10_000 {
+            let attempt = headers["tessari-attempt"]
+                .to_str()
+                .expect("text")
+                .parse()
+                .expect("a number");
+            book.first.push((String::from_utf8_lossy(&body).into_owned(), attempt));
+        }
         if book.accepted.contains_key(event["id"].as_str().expect("an id")) {
             book.repeated.push(event.clone());
         }
@@ -144,6 +157,12 @@ async fn take(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
         let times = book.accepted.entry(id).or_default();
         *times += 1;
         if *times == 1 {
+            let offset = event["kafkaoffset"]
+                .as_str()
+                .and_then(|text| text.parse().ok())
+                .expect("an offset");
+            let last = (book.last_offsets).insert((key.clone(), event["kafkapartition"].to_string()), offset);
+            book.reordered += usize::from(last > Some(offset));
             let value = event["data"]["value"].clone();
             book.by_key.entry(key).or_default().push(value);
         }

@@ -4,8 +4,12 @@ use super::file::until;
 use super::{Broker, Connector, Reply, Run};
 use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::message::OwnedHeaders;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
+
+/// Client properties that find new partitions within a second.
+pub const FAST_METADATA: &str = "topic.metadata.refresh.interval.ms = 1000";
 
 fn file(topic: &str, run: &Run) -> String {
     format!("[source]\ntopics = [\"{topic}\"]\n[deliver]\nurl = \"{}\"", run.url)
@@ -120,6 +124,45 @@ fn a_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
     consumer.commit(&old, CommitMode::Sync).expect("a commit");
     reader.connector.restart();
     reader.expect_all_new_records();
+}
+
+#[test]
+fn a_partition_that_is_added_later_begins_at_its_start() {
+    let (broker, run) = (Broker::start(), Run::start());
+    let topic = broker.topic("added", 1);
+    let produce = |partition, value: &str| broker.produce_to(&topic, partition, value.as_bytes(), OwnedHeaders::new());
+    produce(0, "0");
+    let file = file(&topic, &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
+    let mut connector = Connector::start(&broker, "added", &format!("{FAST_METADATA}\n{file}"));
+    connector.wait("it has joined", |state| state["partitions"][0]["committed"] == 1);
+
+    // The record must be there before the connector finds the partition.
+    connector.signal(libc::SIGSTOP);
+    broker.add_partitions(&topic, 2);
+    produce(1, "1");
+    connector.signal(libc::SIGCONT);
+    run.accepted(1);
+
+    // The same holds for a partition that is added while no connector runs.
+    assert!(connector.terminate().success());
+    broker.add_partitions(&topic, 3);
+    produce(2, "2");
+    connector.restart();
+    run.accepted(2);
+    assert_eq!(run.book().by_key["null"], [1, 2]);
+}
+
+#[test]
+fn a_topic_that_is_created_later_begins_at_its_start() {
+    let (broker, run) = (Broker::own(), Run::start());
+    broker.topic("early", 1);
+    let file = file("early\", \"late", &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
+    let connector = Connector::start(&broker, "late", &format!("{FAST_METADATA}\n{file}"));
+    connector.wait("it has joined", |state| state["assigned"] == true);
+    connector.signal(libc::SIGSTOP);
+    broker.produce(&broker.topic("late", 1), records(1, "1"));
+    connector.signal(libc::SIGCONT);
+    run.accepted(1);
 }
 
 #[test]

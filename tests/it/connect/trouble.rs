@@ -6,6 +6,7 @@ use super::registry::{Fault, RegistryServer};
 use super::{Broker, Connector, Reply, Run};
 use rdkafka::Message;
 use rdkafka::message::{Header, Headers, OwnedHeaders};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -50,6 +51,98 @@ fn a_run_that_refuses_the_credentials_costs_no_record() {
         0.0
     );
     assert_eq!(run.book().duplicates(), 0);
+}
+
+#[test]
+fn a_run_that_does_not_take_the_media_type_costs_no_record() {
+    refuse_everything(415, 1);
+}
+
+#[test]
+fn a_run_that_refuses_every_record_costs_none_and_fails_readiness() {
+    refuse_everything(400, 200);
+}
+
+/// Lets a run answer `status` to each of `count` records, more often than `retry.attempts`. Then repairs it.
+fn refuse_everything(status: u16, count: usize) {
+    let broker = Broker::start();
+    let (topic, dead) = (broker.topic("refusing", 1), broker.topic("refusing_dead", 1));
+    let run = Run::judging(move |_| Reply::Status(status));
+    broker.produce(&topic, records(count));
+    let mut connector = Connector::start(&broker, "refusing", &file(&topic, &run.url, &dead));
+    until("the records are tried again", || {
+        (run.book().deliveries >= 4 * count).then_some(())
+    });
+    until("/ready names the answer", || {
+        (connector.ready()).filter(|(ready, why)| *ready == 503 && why.contains(&status.to_string()))
+    });
+    // A refusal that is under way during the repair would count against its record.
+    assert!(connector.terminate().success());
+    run.judge(|_| Reply::Status(202));
+    connector.restart();
+    run.accepted(count);
+}
+
+#[test]
+fn a_run_that_is_busy_with_every_record_costs_none() {
+    let broker = Broker::start();
+    let (topic, dead) = (broker.topic("busy", 1), broker.topic("busy_dead", 1));
+    let run = Run::judging(|_| Reply::Status(409));
+    broker.produce(&topic, records(1));
+    let _connector = Connector::start(&broker, "busy", &file(&topic, &run.url, &dead));
+    until("it is tried more often than retry.attempts", || {
+        (run.book().deliveries > 3).then_some(())
+    });
+}
+
+#[test]
+fn refused_records_in_a_row_become_dead_letters_once_the_run_accepts_another() {
+    let broker = Broker::start();
+    let (topic, dead) = (broker.topic("burst", 1), broker.topic("burst_dead", 1));
+    let run = Run::judging(|event| Reply::Status(if event["data"]["value"] == 20 { 202 } else { 422 }));
+    broker.produce(&topic, records(20));
+    let connector = Connector::start(&broker, "burst", &file(&topic, &run.url, &dead));
+    connector.wait("the run counts as broken", |state| state["run"].is_object());
+    broker.produce(&topic, records(21).skip(20));
+    broker.read(&dead, 20);
+    until("it is ready", || connector.ready().filter(|(status, _)| *status == 200));
+}
+
+#[test]
+fn every_attempt_has_its_number() {
+    let broker = Broker::start();
+    let topic = broker.topic("counted", 1);
+    let seen = AtomicU32::new(0);
+    let run = Run::judging(move |_| {
+        Reply::Status(if seen.fetch_add(1, Ordering::Relaxed) < 3 {
+            500
+        } else {
+            202
+        })
+    });
+    broker.produce(&topic, records(1));
+    let file = file(&topic, &run.url, "none") + "\n[observe]\ntrace = \"trace\"";
+    let trace = Connector::start(&broker, "counted", &file).trace(4);
+    let traced: Vec<_> = trace.iter().map(|line| &line["attempt"]).collect();
+    let sent: Vec<u32> = run.book().first.iter().map(|(_, attempt)| *attempt).collect();
+    assert_eq!(sent, [1, 2, 3, 4]);
+    assert_eq!(serde_json::json!(traced), serde_json::json!(sent));
+}
+
+#[test]
+fn the_warning_about_a_crashing_command_names_the_record() {
+    let broker = Broker::start();
+    let topic = broker.topic("crashing", 1);
+    broker.produce(&topic, records(1));
+    let file = format!("[source]\ntopics = [\"{topic}\"]\n[deliver]\nexec = [\"sh\", \"-c\", \"read event; exit 7\"]");
+    let connector = Connector::start(&broker, "crashing", &file);
+    let log = until("a warning", || {
+        Some(connector.log()).filter(|log| log.contains("started again"))
+    });
+    assert!(
+        log.contains(&format!("exit status: 7 with {topic}-0-0 unanswered")),
+        "{log}"
+    );
 }
 
 #[test]
@@ -206,9 +299,17 @@ fn refused_and_undecodable_records_become_unchanged_dead_letters() {
         })
         .collect();
     found.sort();
+    // Attempts that did not count are attempts, too.
+    let failed = run
+        .book()
+        .first
+        .iter()
+        .filter(|(event, _)| event.contains("\"k2\""))
+        .count()
+        .to_string();
     let expected = [
         ("1", "deliver", "1"),
-        ("2", "deliver", "3"),
+        ("2", "deliver", &failed),
         ("{ no JSON", "decode", "1"),
     ];
     assert_eq!(

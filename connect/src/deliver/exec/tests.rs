@@ -8,7 +8,6 @@ fn event(id: &str) -> Event {
         source: "/kafka/c/t".into(),
         traceparent: String::new(),
         body: format!("{{\"id\":\"{id}\"}}").into(),
-        key: None,
         schema: None,
     }
 }

@@ -61,11 +61,21 @@ impl Unanswered {
         if (!hangs || self.events.len() == 1)
             && let Some(oldest) = self.events.pop_front()
         {
+            tracing::warn!("the command did not answer {} within {timeout:?}", oldest.id);
             let _ = oldest
                 .reply
                 .send(Ok(Verdict::no_answer(format!("no answer within {timeout:?}"))));
         }
         hangs
+    }
+
+    /// The events for a log line, such as ` with payments-0-7 and 3 more unanswered`. Empty if there are none.
+    pub fn names(&self) -> String {
+        match (self.events.front(), self.events.len()) {
+            (None, _) => String::new(),
+            (Some(only), 1) => format!(" with {} unanswered", only.id),
+            (Some(oldest), count) => format!(" with {} and {} more unanswered", oldest.id, count - 1),
+        }
     }
 
     /// Whether the delivery of an event was cancelled.

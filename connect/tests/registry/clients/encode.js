@@ -79,7 +79,7 @@ async function avro() {
 async function protobuf() {
   const files = createFileRegistry(fromBinary(FileDescriptorSetSchema, fs.readFileSync(descriptors)));
   const types = files.getMessage("com.acme.Types");
-  const canonical = JSON.parse(text("protobuf.json"));
+  const canonical = { ...JSON.parse(text("protobuf.json")), decimal: { value: "BM4=", precision: 10, scale: 2 } };
   const registered = createRegistry(...files);
   const expected = { file: "protobuf.json" };
   for (const [topic, conf] of [["protobuf-js", {}], ["protobuf-js-header", HEADER]]) {

@@ -96,7 +96,7 @@ def protobuf():
         pool.Add(file)
     message = lambda name: message_factory.GetMessageClass(pool.FindMessageTypeByName(f"com.acme.{name}"))
     types, second = message("Types"), message("Outer.Second")
-    canonical = json.loads(text("protobuf.json"))
+    canonical = json.loads(text("protobuf.json")) | {"decimal": {"value": "BM4=", "precision": 10, "scale": 2}}
     value = json_format.ParseDict(canonical, types(), descriptor_pool=pool)
     assert json_format.MessageToDict(value, descriptor_pool=pool) == canonical, json_format.MessageToJson(value, descriptor_pool=pool)
     expected = {"file": "protobuf.json"}

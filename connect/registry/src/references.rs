@@ -1,7 +1,6 @@
 //! Reads a schema with everything that it refers to.
 
-use super::client::{MAX_ANSWER, Reference, RegistryClient, SchemaFailure};
-use super::frame::SchemaId;
+use super::client::{MAX_ANSWER, Reference, Registered, RegistryClient, SchemaFailure};
 use super::schema::SchemaSource;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -12,31 +11,32 @@ const MAX_DEPTH: usize = 20;
 /// Schemas that one schema may refer to, through others or itself.
 const MAX_COUNT: usize = 200;
 
-/// The path of a schema in the registry's API.
-pub(super) fn path(id: SchemaId) -> [String; 3] {
-    let kind = match id {
-        SchemaId::Number(_) => "ids",
-        SchemaId::Guid(_) => "guids",
-    };
-    ["schemas".into(), kind.into(), id.to_string()]
-}
-
-/// Reads the schema `id` and its references.
-pub(super) async fn read(client: &RegistryClient, id: SchemaId) -> Result<SchemaSource, SchemaFailure> {
-    let path = path(id);
-    let root = client.schema(&path.each_ref().map(String::as_str)).await?;
+/// Reads the references of `root`.
+pub(crate) async fn resolve(client: &RegistryClient, root: Registered) -> Result<SchemaSource, SchemaFailure> {
     let mut resolver = Resolver {
         client,
         open: Vec::new(),
         found: Vec::new(),
         bytes: root.schema.len(),
     };
-    resolver.resolve(root.references.unwrap_or_default()).await?;
+    resolver.resolve(qualified(&root)).await?;
     Ok(SchemaSource {
         kind: root.kind.unwrap_or_else(|| "AVRO".into()),
         text: root.schema,
         references: resolver.found,
     })
+}
+
+/// The references of a schema. A subject without a context belongs to the context of the schema that refers to it.
+fn qualified(schema: &Registered) -> Vec<Reference> {
+    let context = (schema.subject.as_deref()).and_then(|subject| subject.strip_prefix(":.")?.split_once(':'));
+    let mut references = schema.references.clone().unwrap_or_default();
+    for reference in references.iter_mut().filter(|r| !r.subject.starts_with(":.")) {
+        if let Some((context, _)) = context {
+            reference.subject = format!(":.{context}:{}", reference.subject);
+        }
+    }
+    references
 }
 
 struct Resolver<'a> {
@@ -66,8 +66,13 @@ impl Resolver<'_> {
                         "it has more than {MAX_COUNT} references, or more than {MAX_DEPTH} levels of them"
                     )));
                 }
-                let path = ["subjects", &schema.0, "versions", &schema.1.to_string()];
-                let read = self.client.schema(&path).await?;
+                let read = match self.client.version(&schema.0, schema.1).await {
+                    Err(SchemaFailure::Unknown) => {
+                        let missing = format!("the registry does not know its reference {name}");
+                        return Err(SchemaFailure::Unusable(missing));
+                    }
+                    read => read?,
+                };
                 self.bytes += read.schema.len();
                 if self.bytes > MAX_ANSWER {
                     let limit = MAX_ANSWER >> 20;
@@ -76,7 +81,7 @@ impl Resolver<'_> {
                     )));
                 }
                 self.open.push(schema);
-                self.resolve(read.references.unwrap_or_default()).await?;
+                self.resolve(qualified(&read)).await?;
                 self.open.pop();
                 self.found.push((name, read.schema));
             }

@@ -1,9 +1,11 @@
 //! Protobuf: schemas compiled to descriptors, and messages decoded along them into canonical JSON.
 
+mod editions;
+mod encode;
 mod json;
 mod known;
 
-use super::frame::message_indexes;
+use super::frame::{message_indexes, put_varint};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message as _;
@@ -12,6 +14,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use std::collections::HashMap;
 
 /// Brackets within brackets in a schema's text. The parser calls itself for each.
@@ -22,7 +25,7 @@ const ROOT: &str = "the schema";
 
 /// A compiled schema. `I` is what its user wants to know of each message type.
 #[derive(Debug)]
-pub(super) struct ProtobufSchema<I> {
+pub(crate) struct ProtobufSchema<I> {
     messages: Vec<Declared<I>>,
 }
 
@@ -37,7 +40,7 @@ struct Declared<I> {
 impl<I> ProtobufSchema<I> {
     /// Compiles `text`: a `.proto` file, or a serialized descriptor in base64, as Confluent's clients register it.
     /// `references` are the files it imports, by name. `info` is called with the full name of each message type.
-    pub(super) fn parse<'a>(
+    pub(crate) fn parse<'a>(
         text: &'a str,
         references: impl Iterator<Item = (&'a str, &'a str)>,
         info: &impl Fn(&str) -> I,
@@ -48,8 +51,8 @@ impl<I> ProtobufSchema<I> {
         }
         let mut resolver = ChainFileResolver::new();
         resolver.add(files);
-        resolver.add(GoogleFileResolver::new());
         resolver.add(known::Files);
+        resolver.add(GoogleFileResolver::new());
         let mut compiler = Compiler::with_file_resolver(resolver);
         compiler.open_file(ROOT).map_err(|e| e.to_string())?;
         let root = compiler
@@ -62,7 +65,7 @@ impl<I> ProtobufSchema<I> {
     }
 
     /// Decodes a message. `header_rest` holds the message indexes, or else `bytes` begins with them.
-    pub(super) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
+    pub(crate) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
         let (path, payload) = match header_rest {
             Some(rest) => (message_indexes(rest)?.0, bytes),
             None => message_indexes(bytes)?,
@@ -75,11 +78,36 @@ impl<I> ProtobufSchema<I> {
         Ok((json::canonical(&decoded, payload.len())?, &message.info))
     }
 
+    /// Appends the message indexes and the message that decodes to `value`. Its type is `name`, or the file's first.
+    pub(crate) fn encode(&self, value: &RawValue, name: Option<&str>, out: &mut Vec<u8>) -> Result<(), String> {
+        let path = name.map_or_else(|| Some(vec![0]), |name| path_of(&self.messages, name));
+        let found = path.and_then(|path| Some((self.find(&path)?, path)));
+        let (message, path) = found.ok_or_else(|| format!("it has no message {}", name.unwrap_or("at all")))?;
+        // An empty path stands for the first message.
+        let path = if path == [0] { &[] } else { &path[..] };
+        put_varint(path.len() as i64, out);
+        path.iter().for_each(|index| put_varint(*index as i64, out));
+        encode::encode(&message.descriptor, value, out)
+    }
+
     fn find(&self, path: &[usize]) -> Option<&Declared<I>> {
         let (first, rest) = path.split_first()?;
         rest.iter()
             .try_fold(self.messages.get(*first)?, |message, i| message.children.get(*i))
     }
+}
+
+/// The position of the message with this full name, and those of the messages around it, from the outside in.
+fn path_of<I>(messages: &[Declared<I>], name: &str) -> Option<Vec<usize>> {
+    messages.iter().enumerate().find_map(|(index, message)| {
+        let is_it = message.descriptor.full_name() == name;
+        let within = if is_it {
+            Vec::new()
+        } else {
+            path_of(&message.children, name)?
+        };
+        Some([vec![index], within].concat())
+    })
 }
 
 impl<I> Declared<I> {
@@ -110,6 +138,9 @@ fn file(name: &str, text: &str) -> Result<File, String> {
     if let Ok(bytes) = STANDARD.decode(text.trim()) {
         let mut descriptor = FileDescriptorProto::decode(bytes.as_slice()).map_err(|e| format!("{name}: {e}"))?;
         descriptor.name = Some(name.to_owned());
+        if descriptor.syntax() == "editions" {
+            editions::lower(&mut descriptor, &bytes).map_err(|e| format!("{name}: {e}"))?;
+        }
         return Ok(File::from_file_descriptor_proto(descriptor));
     }
     let mut open = 0usize;
@@ -123,5 +154,11 @@ fn file(name: &str, text: &str) -> Result<File, String> {
             return Err(format!("{name}: brackets are nested deeper than {MAX_BRACKETS} levels"));
         }
     }
-    File::from_source(name, text).map_err(|e| e.to_string())
+    let Some(proto2) = editions::proto2_text(text) else {
+        return File::from_source(name, text).map_err(|e| e.to_string());
+    };
+    let file = File::from_source(name, &proto2).map_err(|e| e.to_string())?;
+    let mut descriptor = file.file_descriptor_proto().clone();
+    editions::lower(&mut descriptor, &[]).map_err(|e| format!("{name}: {e}"))?;
+    Ok(File::from_file_descriptor_proto(descriptor))
 }

@@ -1,5 +1,8 @@
 //! Schema text -> nodes.
 
+use crate::connect_json;
+use crate::temporal::Temporal;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
@@ -11,8 +14,8 @@ pub(super) type SchemaNodeId = usize;
 pub(super) enum SchemaNode {
     Null,
     Boolean,
-    Int,
-    Long,
+    Int(Option<Temporal>),
+    Long(Option<Temporal>),
     Float,
     Double,
     Bytes,
@@ -22,36 +25,45 @@ pub(super) enum SchemaNode {
     Enum(Vec<String>),
     Array(SchemaNodeId),
     Map(SchemaNodeId),
-    Union(Vec<SchemaNodeId>),
-    Record(Vec<(String, SchemaNodeId)>),
-    /// Digits behind the point, and the length of the fixed that holds it, if it is no `bytes`.
-    Decimal(i64, Option<usize>),
+    /// Its branches, each with the name that JSON gives it. Null has none, nor has the only other branch.
+    Union(Vec<(Option<String>, SchemaNodeId)>),
+    Record(Vec<Field>),
+    Decimal {
+        /// Digits behind the point.
+        scale: i64,
+        /// Most digits in all.
+        precision: Option<usize>,
+        /// The length of the fixed that holds it, if it is no `bytes`.
+        size: Option<usize>,
+    },
+    /// Debezium's record of a scale and an unscaled value.
+    VariableDecimal,
     BigDecimal,
     /// In a fixed of 16 bytes. One in a string is like any other string.
     Uuid,
-    Date,
-    TimeMillis,
-    TimeMicros,
-    /// Units per second, and whether it is a local time without an offset.
-    Timestamp(i64, bool),
     Duration,
+}
+
+/// A field of a record.
+#[derive(Debug)]
+pub(super) struct Field {
+    pub name: String,
+    pub node: SchemaNodeId,
+    pub default: Option<Box<RawValue>>,
 }
 
 /// A compiled schema.
 #[derive(Debug)]
-pub(in crate::registry) struct AvroSchema {
+pub(crate) struct AvroSchema {
     pub(super) nodes: Vec<SchemaNode>,
     pub(super) root: SchemaNodeId,
     /// Full name of the record, enum or fixed, if it is one.
-    pub(in crate::registry) name: Option<String>,
+    pub(crate) name: Option<String>,
 }
 
 impl AvroSchema {
     /// Compiles `text`. `references` define types that it uses; each stands behind those that it uses itself.
-    pub(in crate::registry) fn parse<'a>(
-        text: &str,
-        references: impl Iterator<Item = &'a str>,
-    ) -> Result<Self, String> {
+    pub(crate) fn parse<'a>(text: &str, references: impl Iterator<Item = &'a str>) -> Result<Self, String> {
         let mut parser = Parser::default();
         for reference in references {
             parser.parse(&json(reference)?, "")?;
@@ -79,8 +91,8 @@ fn primitive(name: &str) -> Option<SchemaNode> {
     Some(match name {
         "null" => SchemaNode::Null,
         "boolean" => SchemaNode::Boolean,
-        "int" => SchemaNode::Int,
-        "long" => SchemaNode::Long,
+        "int" => SchemaNode::Int(None),
+        "long" => SchemaNode::Long(None),
         "float" => SchemaNode::Float,
         "double" => SchemaNode::Double,
         "bytes" => SchemaNode::Bytes,
@@ -92,12 +104,15 @@ fn primitive(name: &str) -> Option<SchemaNode> {
 #[derive(Default)]
 struct Parser {
     nodes: Vec<SchemaNode>,
+    /// For each node, the full name of a named type, or else the name of the type below any logical type.
+    type_names: Vec<String>,
     /// Named types by their full names.
     names: HashMap<String, SchemaNodeId>,
 }
 
 impl Parser {
-    fn add(&mut self, node: SchemaNode) -> SchemaNodeId {
+    fn add(&mut self, type_name: &str, node: SchemaNode) -> SchemaNodeId {
+        self.type_names.push(type_name.to_owned());
         self.nodes.push(node);
         self.nodes.len() - 1
     }
@@ -106,12 +121,22 @@ impl Parser {
     fn parse(&mut self, schema: &Value, namespace: &str) -> Result<SchemaNodeId, String> {
         match schema {
             Value::String(name) => match primitive(name) {
-                Some(node) => Ok(self.add(node)),
+                Some(node) => Ok(self.add(name, node)),
                 None => self.named(name, namespace),
             },
             Value::Array(branches) => {
-                let branches: Result<_, _> = branches.iter().map(|b| self.parse(b, namespace)).collect();
-                Ok(self.add(SchemaNode::Union(branches?)))
+                let nodes = branches.iter().map(|branch| self.parse(branch, namespace));
+                let nodes: Vec<_> = nodes.collect::<Result<_, _>>()?;
+                let has_value = |node: &SchemaNodeId| self.type_names[*node] != "null";
+                let is_choice = nodes.iter().copied().filter(has_value).count() > 1;
+                let named = |node| {
+                    (
+                        (is_choice && has_value(&node)).then(|| self.type_names[node].clone()),
+                        node,
+                    )
+                };
+                let union = SchemaNode::Union(nodes.into_iter().map(named).collect());
+                Ok(self.add("union", union))
             }
             Value::Object(object) => self.object(object, namespace),
             other => Err(format!("{other} is no Avro schema")),
@@ -149,7 +174,7 @@ impl Parser {
                     .and_then(|s| usize::try_from(s).ok());
                 let size = size.ok_or("a fixed type without a size")?;
                 let node = match logical {
-                    Some("decimal") => scale(object).map(|scale| SchemaNode::Decimal(scale, Some(size))),
+                    Some("decimal") => decimal(object, Some(size)),
                     Some("uuid") if size == 16 => Some(SchemaNode::Uuid),
                     Some("duration") if size == 12 => Some(SchemaNode::Duration),
                     _ => None,
@@ -159,11 +184,11 @@ impl Parser {
             "array" => SchemaNode::Array(self.parse(field(object, "items")?, namespace)?),
             "map" => SchemaNode::Map(self.parse(field(object, "values")?, namespace)?),
             name => match primitive(name) {
-                Some(node) => logical.and_then(|l| logical_type(&node, l, object)).unwrap_or(node),
+                Some(node) => logical_type(name, object).unwrap_or(node),
                 None => return self.named(name, namespace),
             },
         };
-        Ok(self.add(node))
+        Ok(self.add(kind, node))
     }
 
     fn record(&mut self, object: &Map<String, Value>, namespace: &str) -> Result<SchemaNodeId, String> {
@@ -173,12 +198,19 @@ impl Parser {
         let mut fields = Vec::new();
         for member in list(object, "fields")? {
             let member = member.as_object().ok_or("a record field that is no object")?;
-            fields.push((
-                text(member, "name")?.to_owned(),
-                self.parse(field(member, "type")?, namespace)?,
-            ));
+            fields.push(Field {
+                name: text(member, "name")?.to_owned(),
+                node: self.parse(field(member, "type")?, namespace)?,
+                default: member.get("default").and_then(|default| to_raw_value(default).ok()),
+            });
         }
-        self.nodes[id] = SchemaNode::Record(fields);
+        let types = fields.iter().map(|field| (&*field.name, &*self.type_names[field.node]));
+        let is_decimal = name == connect_json::VARIABLE_DECIMAL && types.eq([("scale", "int"), ("value", "bytes")]);
+        self.nodes[id] = if is_decimal {
+            SchemaNode::VariableDecimal
+        } else {
+            SchemaNode::Record(fields)
+        };
         Ok(id)
     }
 
@@ -190,7 +222,7 @@ impl Parser {
     ) -> Result<(SchemaNodeId, String), String> {
         let namespace = object.get("namespace").and_then(Value::as_str).unwrap_or(around);
         let name = full_name(text(object, "name")?, namespace);
-        let id = self.add(node);
+        let id = self.add(&name, node);
         self.names.insert(name.clone(), id);
         Ok((id, name))
     }
@@ -204,28 +236,36 @@ fn full_name(name: &str, namespace: &str) -> String {
     }
 }
 
-/// The logical type, or nothing if it is unknown or does not fit: then the underlying type counts.
-fn logical_type(node: &SchemaNode, logical: &str, object: &Map<String, Value>) -> Option<SchemaNode> {
-    Some(match (node, logical) {
-        (SchemaNode::Int, "date") => SchemaNode::Date,
-        (SchemaNode::Int, "time-millis") => SchemaNode::TimeMillis,
-        (SchemaNode::Long, "time-micros") => SchemaNode::TimeMicros,
-        (SchemaNode::Long, "timestamp-millis") => SchemaNode::Timestamp(1_000, false),
-        (SchemaNode::Long, "timestamp-micros") => SchemaNode::Timestamp(1_000_000, false),
-        (SchemaNode::Long, "timestamp-nanos") => SchemaNode::Timestamp(1_000_000_000, false),
-        (SchemaNode::Long, "local-timestamp-millis") => SchemaNode::Timestamp(1_000, true),
-        (SchemaNode::Long, "local-timestamp-micros") => SchemaNode::Timestamp(1_000_000, true),
-        (SchemaNode::Long, "local-timestamp-nanos") => SchemaNode::Timestamp(1_000_000_000, true),
-        (SchemaNode::Bytes, "decimal") => SchemaNode::Decimal(scale(object)?, None),
-        (SchemaNode::Bytes, "big-decimal") => SchemaNode::BigDecimal,
-        _ => return None,
-    })
+/// The logical type of a primitive one, or else its type in Kafka Connect. Nothing if that is unknown or does not fit:
+/// then the primitive type counts.
+fn logical_type(primitive: &str, object: &Map<String, Value>) -> Option<SchemaNode> {
+    let attribute = |name| object.get(name).and_then(Value::as_str).unwrap_or_default();
+    let (logical, connect) = (attribute("logicalType"), attribute("connect.name"));
+    let temporal = Temporal::of_avro(primitive, logical).or_else(|| Temporal::of_connect(connect));
+    match (primitive, logical, connect) {
+        ("int", ..) => Some(SchemaNode::Int(temporal)),
+        ("long", ..) => Some(SchemaNode::Long(temporal)),
+        ("bytes", "big-decimal", _) => Some(SchemaNode::BigDecimal),
+        ("bytes", _, connect_json::DECIMAL) => decimal(object, None).or_else(|| {
+            Some(SchemaNode::Decimal {
+                scale: connect_json::scale(object.get("connect.parameters")?)?,
+                precision: None,
+                size: None,
+            })
+        }),
+        ("bytes", "decimal", _) => decimal(object, None),
+        _ => None,
+    }
 }
 
-fn scale(object: &Map<String, Value>) -> Option<i64> {
+fn decimal(object: &Map<String, Value>, size: Option<usize>) -> Option<SchemaNode> {
     let precision = object.get("precision")?.as_i64()?;
     let scale = object.get("scale").map_or(Some(0), Value::as_i64)?;
-    (0..=precision).contains(&scale).then_some(scale)
+    (0..=precision).contains(&scale).then(|| SchemaNode::Decimal {
+        scale,
+        precision: usize::try_from(precision).ok(),
+        size,
+    })
 }
 
 fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Result<&'a Value, String> {

@@ -1,53 +1,22 @@
 //! Binary data -> JSON.
 
-use super::decimal;
-use super::schema::{AvroSchema, SchemaNode, SchemaNodeId};
-use crate::registry::frame::varint;
-use crate::registry::json::{self, Budget};
+use super::Fault;
+use super::schema::{AvroSchema, Field, SchemaNode, SchemaNodeId};
+use crate::decimal;
+use crate::frame::varint;
+use crate::json::{self, Budget};
+use crate::temporal::Temporal;
 use serde_json::{Map, Value};
-
-/// What is wrong with the data, and in which field.
-#[derive(Debug)]
-struct Fault {
-    path: String,
-    what: String,
-}
-
-impl From<String> for Fault {
-    fn from(what: String) -> Self {
-        Self {
-            path: String::new(),
-            what,
-        }
-    }
-}
-
-impl From<&str> for Fault {
-    fn from(what: &str) -> Self {
-        what.to_owned().into()
-    }
-}
-
-impl Fault {
-    fn within(mut self, field: &str) -> Self {
-        let dot = if self.path.is_empty() { "" } else { "." };
-        self.path = format!("{field}{dot}{}", self.path);
-        self
-    }
-}
 
 impl AvroSchema {
     /// Decodes one datum that fills `bytes`.
-    pub(in crate::registry) fn decode(&self, bytes: &[u8]) -> Result<Value, String> {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Value, String> {
         let mut reader = Reader {
             nodes: &self.nodes,
             rest: bytes,
             budget: Budget::new(bytes.len()),
         };
-        let value = reader.datum(self.root).map_err(|fault| match fault.path.as_str() {
-            "" => fault.what,
-            path => format!("field {path}: {}", fault.what),
-        })?;
+        let value = reader.datum(self.root).map_err(|fault| fault.to_string())?;
         match reader.rest.len() {
             0 => Ok(value),
             left => Err(format!("{left} bytes are left behind the value")),
@@ -67,7 +36,7 @@ impl<'a> Reader<'a> {
         let whole = self.rest;
         let value = match &self.nodes[root] {
             SchemaNode::Bytes => self.encoded(whole)?,
-            SchemaNode::Decimal(scale, None) => self.decimal(whole, *scale)?,
+            SchemaNode::Decimal { scale, size: None, .. } => self.decimal(whole, *scale)?,
             SchemaNode::BigDecimal => self.big_decimal(whole)?,
             _ => return self.value(root),
         };
@@ -84,8 +53,8 @@ impl<'a> Reader<'a> {
                 [1] => true.into(),
                 other => return Err(format!("{:#04x} is no boolean", other[0]).into()),
             },
-            SchemaNode::Int => self.int()?.into(),
-            SchemaNode::Long => self.long()?.into(),
+            SchemaNode::Int(temporal) => integer(self.int()?.into(), *temporal),
+            SchemaNode::Long(temporal) => integer(self.long()?, *temporal),
             SchemaNode::Float => json::float(f32::from_le_bytes(self.array()?)),
             SchemaNode::Double => json::double(f64::from_le_bytes(self.array()?)),
             SchemaNode::Bytes => {
@@ -110,10 +79,20 @@ impl<'a> Reader<'a> {
             SchemaNode::Union(branches) => {
                 let index = self.long()?;
                 let branch = usize::try_from(index).ok().and_then(|i| branches.get(i));
-                let branch = *branch.ok_or_else(|| format!("{index} is no branch of the union"))?;
-                self.value(branch)?
+                match branch.ok_or_else(|| format!("{index} is no branch of the union"))? {
+                    (None, node) => self.value(*node)?,
+                    (Some(name), node) => {
+                        self.budget.take(name.len())?;
+                        let value = self.nested(|reader| reader.value(*node))?;
+                        Map::from_iter([(name.clone(), value)]).into()
+                    }
+                }
             }
-            SchemaNode::Decimal(scale, size) => {
+            SchemaNode::VariableDecimal => {
+                let (scale, unscaled) = (self.int()?, self.bytes()?);
+                self.decimal(unscaled, scale.into())?
+            }
+            SchemaNode::Decimal { scale, size, .. } => {
                 let unscaled = match size {
                     Some(size) => self.take(*size)?,
                     None => self.bytes()?,
@@ -125,29 +104,6 @@ impl<'a> Reader<'a> {
                 self.big_decimal(bytes)?
             }
             SchemaNode::Uuid => uuid::Uuid::from_bytes(self.array()?).to_string().into(),
-            SchemaNode::Date => {
-                let days = self.int()?;
-                json::day(days).map_or_else(|| days.into(), Value::String)
-            }
-            SchemaNode::TimeMillis => {
-                let time = self.int()?;
-                let (seconds, nanoseconds) = split(time.into(), 1_000);
-                json::time_of_day(seconds, nanoseconds).map_or_else(|| time.into(), Value::String)
-            }
-            SchemaNode::TimeMicros => {
-                let time = self.long()?;
-                let (seconds, nanoseconds) = split(time, 1_000_000);
-                json::time_of_day(seconds, nanoseconds).map_or_else(|| time.into(), Value::String)
-            }
-            SchemaNode::Timestamp(per_second, local) => {
-                let time = self.long()?;
-                let (seconds, nanoseconds) = split(time, *per_second);
-                match json::date_time(seconds, nanoseconds) {
-                    Some(text) if *local => text.into(),
-                    Some(text) => (text + "Z").into(),
-                    None => time.into(),
-                }
-            }
             SchemaNode::Duration => {
                 let bytes: [u8; 12] = self.array()?;
                 let part = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
@@ -165,9 +121,9 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    fn record(&mut self, fields: &[(String, SchemaNodeId)]) -> Result<Value, Fault> {
+    fn record(&mut self, fields: &[Field]) -> Result<Value, Fault> {
         let mut object = Map::new();
-        for (name, node) in fields {
+        for Field { name, node, .. } in fields {
             self.budget.take(name.len())?;
             let value = self.value(*node).map_err(|fault| fault.within(name))?;
             object.insert(name.clone(), value);
@@ -270,8 +226,6 @@ fn cut_off(len: usize, left: usize) -> String {
     format!("{len} bytes are announced, {left} are left")
 }
 
-/// A time as seconds and nanoseconds.
-fn split(time: i64, per_second: i64) -> (i64, u32) {
-    let nanoseconds = time.rem_euclid(per_second) * (1_000_000_000 / per_second);
-    (time.div_euclid(per_second), nanoseconds as u32)
+fn integer(number: i64, temporal: Option<Temporal>) -> Value {
+    temporal.map_or_else(|| number.into(), |temporal| temporal.json(number))
 }

@@ -10,7 +10,7 @@ const MAX_SCALE: i64 = 10_000;
 
 /// `unscaled` (two's complement, big-endian) / 10^`scale`, without an exponent and with all digits of the scale:
 /// `12.30`.
-pub(super) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
+pub(crate) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
     if unscaled.len() > MAX_LEN || !(-MAX_SCALE..=MAX_SCALE).contains(&scale) {
         return Err(format!(
             "a decimal of {} bytes and scale {scale} is too large",
@@ -31,6 +31,38 @@ pub(super) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
         digits.insert(0, '-');
     }
     Ok(digits)
+}
+
+/// The unscaled value and the scale of text such as `-12.30`.
+pub(crate) fn parse(text: &str) -> Result<(BigInt, i64), String> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let mut digits = whole.strip_prefix('-').unwrap_or(whole).bytes().chain(fraction.bytes());
+    let is_plain = text.len() <= 2 * MAX_LEN && digits.all(|digit| digit.is_ascii_digit());
+    let unscaled = is_plain.then(|| [whole, fraction].concat().parse().ok()).flatten();
+    let unscaled = unscaled.ok_or("expected a decimal such as \"12.30\", without an exponent")?;
+    Ok((unscaled, fraction.len() as i64))
+}
+
+/// The unscaled value of `text` in a type with `scale` and at most `precision` digits. Nothing is rounded.
+pub(crate) fn unscaled(text: &str, scale: i64, precision: Option<usize>) -> Result<Vec<u8>, String> {
+    let (given, given_scale) = parse(text)?;
+    if !(-MAX_SCALE..=MAX_SCALE).contains(&scale) {
+        return Err(format!("the scale {scale} is too large"));
+    }
+    let factor = BigInt::from(10).pow(scale.abs_diff(given_scale) as u32);
+    let unscaled = if scale >= given_scale {
+        given * factor
+    } else if (&given % &factor).sign() == Sign::NoSign {
+        given / factor
+    } else {
+        return Err(format!("the decimal has more than {scale} digits behind the point"));
+    };
+    match precision {
+        Some(most) if unscaled.magnitude().to_string().len() > most => {
+            Err(format!("the decimal has more than {most} digits"))
+        }
+        _ => Ok(unscaled.to_signed_bytes_be()),
+    }
 }
 
 #[cfg(test)]

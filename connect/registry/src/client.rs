@@ -1,47 +1,67 @@
 //! HTTP requests to a registry, and whose fault it is if one fails.
 
-use crate::config::{ConfigError, RegistryConfig, Secret};
-use crate::http_client;
+use crate::frame::SchemaId;
+use crate::http_client::{self, SettingError};
+use crate::secret::Secret;
 use reqwest::header::ACCEPT;
 use reqwest::{Response, StatusCode, Url};
 use serde::Deserialize;
+use std::path::PathBuf;
 use std::time::Duration;
 
+/// How to reach a Confluent-compatible Schema Registry.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RegistryConfig {
+    /// Base address, such as `https://registry.internal:8081`.
+    pub url: String,
+    /// `user:password` for basic authentication, or a bearer token.
+    pub auth: Option<Secret>,
+    /// Certificate authorities in PEM form, instead of the system's.
+    pub ca: Option<PathBuf>,
+}
+
 /// Largest answer, in bytes. A schema and its references may take that much together, too.
-pub(super) const MAX_ANSWER: usize = 4 << 20;
+pub(crate) const MAX_ANSWER: usize = 4 << 20;
 
 /// A schema as the registry describes it.
 #[derive(Debug, Deserialize)]
-pub(super) struct Registered {
-    pub(super) schema: String,
+pub(crate) struct Registered {
+    pub(crate) schema: String,
+    id: Option<u32>,
+    /// Outside the default context, it begins with the context: `:.staging:payments-value`.
+    pub(crate) subject: Option<String>,
     /// Absent for Avro.
     #[serde(rename = "schemaType")]
-    pub(super) kind: Option<String>,
-    pub(super) references: Option<Vec<Reference>>,
+    pub(crate) kind: Option<String>,
+    pub(crate) references: Option<Vec<Reference>>,
 }
 
 /// A reference of one schema to another.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Reference {
+pub(crate) struct Reference {
     /// What the schema calls it: an imported file, a `$ref` or an Avro type.
-    pub(super) name: String,
-    pub(super) subject: String,
-    pub(super) version: i32,
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    pub(crate) version: i32,
 }
 
 /// Why there is no schema.
-#[derive(Debug)]
-pub(super) enum SchemaFailure {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SchemaFailure {
     /// The registry answers, and does not know the schema.
+    #[error("the registry does not know it")]
     Unknown,
-    /// The schema is there, and cannot be used.
+    /// The schema is there, and cannot be compiled.
+    #[error("it cannot be used: {0}")]
     Unusable(String),
     /// The registry does not answer as it should. Nothing is known of the schema.
+    #[error("{0}")]
     Registry(String),
 }
 
 #[derive(Debug)]
-pub(super) struct RegistryClient {
+pub(crate) struct RegistryClient {
     http: reqwest::Client,
     /// For one request.
     timeout: Duration,
@@ -50,8 +70,8 @@ pub(super) struct RegistryClient {
 }
 
 impl RegistryClient {
-    pub(super) fn new(config: &RegistryConfig, timeout: Duration) -> Result<Self, ConfigError> {
-        let invalid = |what: String| ConfigError::Invalid(format!("registry.{what}"));
+    pub(crate) fn new(config: &RegistryConfig, timeout: Duration) -> Result<Self, SettingError> {
+        let invalid = |what: String| SettingError(format!("registry.{what}"));
         let base = Url::parse(&config.url).map_err(|e| invalid(format!("url: {e}")))?;
         if !matches!(base.scheme(), "http" | "https") {
             return Err(invalid("url: use http:// or https://".into()));
@@ -60,15 +80,14 @@ impl RegistryClient {
             return Err(invalid("url holds a user name or password: use registry.auth".into()));
         }
         Ok(Self {
-            http: http_client::build(config.ca.as_deref(), "registry.ca", 4)?,
+            http: http_client::build(&base, config.ca.as_deref(), "registry.ca", 4)?,
             timeout,
             base,
             auth: config.auth.clone(),
         })
     }
 
-    /// The address of `path` in the registry. Deleted schemas are included: records written with them are still there.
-    pub(super) fn url(&self, path: &[&str]) -> Url {
+    fn url(&self, path: &[&str]) -> Url {
         let mut url = self.base.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
@@ -76,10 +95,41 @@ impl RegistryClient {
         url
     }
 
-    /// Reads the schema at `path`.
-    pub(super) async fn schema(&self, path: &[&str]) -> Result<Registered, SchemaFailure> {
-        let mut url = self.url(path);
-        url.set_query(Some("deleted=true"));
+    /// Reads the schema that `id` stands for in records of `subject`, and returns it with its address.
+    pub(crate) async fn by_id(&self, subject: &str, id: SchemaId) -> Result<(String, Registered), SchemaFailure> {
+        let url = match id {
+            SchemaId::Guid(guid) => self.url(&["schemas", "guids", &guid.to_string()]),
+            SchemaId::Number(number) => {
+                let url = self.url(&["schemas", "ids", &number.to_string()]);
+                let mut in_context = url.clone();
+                in_context.query_pairs_mut().append_pair("subject", subject);
+                match self.schema(with_deleted(in_context.clone())).await {
+                    // The producer may name subjects after records. Confluent's registry then falls back to the default
+                    // context by itself; others may not.
+                    Err(SchemaFailure::Unknown) => url,
+                    found => return Ok((in_context.into(), found?)),
+                }
+            }
+        };
+        Ok((url.to_string(), self.schema(with_deleted(url)).await?))
+    }
+
+    /// Reads a version of a subject.
+    pub(crate) async fn version(&self, subject: &str, version: i32) -> Result<Registered, SchemaFailure> {
+        let url = self.url(&["subjects", subject, "versions", &version.to_string()]);
+        self.schema(with_deleted(url)).await
+    }
+
+    /// Reads the latest version of a subject that is not deleted.
+    pub(crate) async fn latest(&self, subject: &str) -> Result<(SchemaId, Registered), SchemaFailure> {
+        let latest = self
+            .schema(self.url(&["subjects", subject, "versions", "latest"]))
+            .await?;
+        let id = latest.id.ok_or_else(|| not_a_registry("the answer has no id"))?;
+        Ok((SchemaId::Number(id), latest))
+    }
+
+    async fn schema(&self, url: Url) -> Result<Registered, SchemaFailure> {
         let response = self.get(url).await?;
         if response.status() == StatusCode::NOT_FOUND {
             return Err(self.not_found(response).await);
@@ -89,7 +139,7 @@ impl RegistryClient {
     }
 
     /// Asks for the supported schema types: the registry must answer, and accept the credentials.
-    pub(super) async fn types(&self) -> Result<Vec<String>, SchemaFailure> {
+    pub(crate) async fn types(&self) -> Result<Vec<String>, SchemaFailure> {
         let response = self.get(self.url(&["schemas", "types"])).await?;
         let body = body(expect_ok(response)?).await?;
         serde_json::from_slice(&body).map_err(|_| not_a_registry("the answer is no list of schema types"))
@@ -137,6 +187,12 @@ impl RegistryClient {
             .await
             .map_err(|e| SchemaFailure::Registry(chain(&e.without_url())))
     }
+}
+
+/// Includes deleted schemas: records that were written with them are still there.
+fn with_deleted(mut url: Url) -> Url {
+    url.query_pairs_mut().append_pair("deleted", "true");
+    url
 }
 
 fn expect_ok(response: Response) -> Result<Response, SchemaFailure> {

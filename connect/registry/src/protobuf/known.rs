@@ -1,6 +1,6 @@
 //! Files that schemas may import without a reference to them: Confluent's registry and clients have them built in.
 //!
-//! Those of `google/protobuf` come with the compiler. The others are here, reduced to what decoding needs.
+//! Most of `google/protobuf` come with the compiler. The others are here, reduced to what decoding needs.
 
 use protox::file::{File, FileResolver};
 
@@ -15,6 +15,7 @@ const FILES: &[(&str, &str)] = files![
     "confluent/type/decimal.proto",
     "confluent/type/variant.proto",
     "confluent/types/decimal.proto",
+    "google/protobuf/api.proto",
     "google/type/calendar_period.proto",
     "google/type/color.proto",
     "google/type/date.proto",
@@ -40,6 +41,10 @@ impl FileResolver for Files {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         match FILES.iter().find(|(known, _)| *known == name) {
             Some((_, text)) => File::from_source(name, text),
+            // Features of code generators, which editions::lower removes.
+            None if name.starts_with("google/protobuf/") && name.ends_with("_features.proto") => {
+                File::from_source(name, "")
+            }
             None => Err(protox::Error::file_not_found(name)),
         }
     }

@@ -8,8 +8,31 @@
 //! Either stands before the payload, or is the value of the header `__key_schema_id` or `__value_schema_id`. For
 //! Protobuf, [`message_indexes`] follow it. Source: Confluent's "Wire format" and its Python and JavaScript clients.
 
-use crate::decode::Part;
 use uuid::Uuid;
+
+/// Whether bytes are a record's key or its value. The two have schemas of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Part {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+impl Part {
+    /// `key` or `value`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    /// Its subject in a topic, as Confluent's serializers name it by default.
+    pub(crate) fn subject(self, topic: &str) -> String {
+        [topic, "-", self.name()].concat()
+    }
+}
 
 /// Identifies a schema in a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -18,6 +41,16 @@ pub enum SchemaId {
     Number(u32),
     /// A fingerprint of the schema and its references.
     Guid(Uuid),
+}
+
+impl SchemaId {
+    /// The bytes before a payload of this schema.
+    pub(crate) fn prefix(self) -> Vec<u8> {
+        match self {
+            Self::Number(id) => [&[0x00], &id.to_be_bytes()[..]].concat(),
+            Self::Guid(guid) => [&[0x01], &guid.as_bytes()[..]].concat(),
+        }
+    }
 }
 
 impl std::fmt::Display for SchemaId {
@@ -100,7 +133,7 @@ fn identifier(bytes: &[u8]) -> Result<(SchemaId, &[u8]), String> {
 
 /// Reads the path of a Protobuf message in its file, and returns the bytes behind it: a count, then the position of
 /// each message in its parent, all as zigzag varints. Count 0 stands for the file's first message.
-pub(super) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), String> {
+pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), String> {
     let malformed = || "the Protobuf message indexes behind the schema id are cut off or malformed".to_owned();
     let (count, mut rest) = varint(bytes).ok_or_else(malformed)?;
     if count == 0 {
@@ -121,7 +154,7 @@ pub(super) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), Strin
 }
 
 /// A zigzag varint of up to 64 bits, as Avro and Confluent's frames have them, and the bytes behind it.
-pub(super) fn varint(bytes: &[u8]) -> Option<(i64, &[u8])> {
+pub(crate) fn varint(bytes: &[u8]) -> Option<(i64, &[u8])> {
     let mut value = 0u64;
     for (i, byte) in bytes.iter().enumerate().take(10) {
         let bits = u64::from(byte & 0x7f);
@@ -134,6 +167,11 @@ pub(super) fn varint(bytes: &[u8]) -> Option<(i64, &[u8])> {
         }
     }
     None
+}
+
+/// Appends a zigzag varint.
+pub(crate) fn put_varint(number: i64, out: &mut Vec<u8>) {
+    prost::encoding::encode_varint(((number << 1) ^ (number >> 63)).cast_unsigned(), out);
 }
 
 #[cfg(test)]

@@ -4,8 +4,35 @@ use super::avro::AvroSchema;
 use super::frame::{Frame, SchemaId};
 use super::json_schema::JsonSchema;
 use super::protobuf::ProtobufSchema;
-use crate::decode::{Decoded, SchemaInfo};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
+
+/// A decoded key or value.
+#[derive(Debug, Clone)]
+pub struct Decoded {
+    /// The typed JSON, on one line.
+    pub json: Box<RawValue>,
+    /// The schema that the bytes were written with, if the registry decoded them.
+    pub schema: Option<Arc<SchemaInfo>>,
+}
+
+/// What an event says of the schema of its record.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct SchemaInfo {
+    /// Identifier in the registry: a number, or a GUID as text.
+    pub id: Value,
+    /// `AVRO`, `PROTOBUF` or `JSON`.
+    #[serde(rename = "type")]
+    pub kind: &'static str,
+    /// Full name of the record or message type. JSON schemas have their title, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Address of the schema.
+    #[serde(skip)]
+    pub url: String,
+}
 
 /// What a registry holds of a schema.
 #[derive(Debug, Clone, Default)]
@@ -19,9 +46,19 @@ pub struct SchemaSource {
     pub references: Vec<(String, String)>,
 }
 
+impl SchemaSource {
+    /// Length of all its texts.
+    pub(crate) fn bytes(&self) -> usize {
+        self.text.len() + self.references.iter().map(|(_, text)| text.len()).sum::<usize>()
+    }
+}
+
 /// A compiled schema.
 #[derive(Debug)]
-pub struct Schema(Compiled);
+pub struct Schema {
+    id: SchemaId,
+    compiled: Compiled,
+}
 
 #[derive(Debug)]
 enum Compiled {
@@ -51,7 +88,7 @@ impl Schema {
             .references
             .iter()
             .map(|(name, text)| (name.as_str(), text.as_str()));
-        Ok(Self(match source.kind.as_str() {
+        let compiled = match source.kind.as_str() {
             "AVRO" => {
                 let schema = AvroSchema::parse(&source.text, references.map(|(_, text)| text))?;
                 let info = info("AVRO", schema.name.as_deref());
@@ -67,7 +104,8 @@ impl Schema {
                 Compiled::Json(schema, info)
             }
             other => return Err(format!("schemas of type {other} are not supported")),
-        }))
+        };
+        Ok(Self { id, compiled })
     }
 
     /// Decodes the payload of a frame that names this schema.
@@ -75,14 +113,36 @@ impl Schema {
     /// # Errors
     /// A sentence that says what is wrong with the payload.
     pub fn decode(&self, frame: &Frame<'_>) -> Result<Decoded, String> {
-        let (json, info) = match &self.0 {
-            Compiled::Avro(schema, info) => (schema.decode(frame.payload)?, info),
-            Compiled::Protobuf(schema) => schema.decode(frame.header_rest, frame.payload)?,
+        let text = |value: Value| to_raw_value(&value).map_err(|e| e.to_string());
+        let (json, info) = match &self.compiled {
+            Compiled::Avro(schema, info) => (text(schema.decode(frame.payload)?)?, info),
+            Compiled::Protobuf(schema) => {
+                let (value, info) = schema.decode(frame.header_rest, frame.payload)?;
+                (text(value)?, info)
+            }
             Compiled::Json(schema, info) => (schema.decode(frame.payload)?, info),
         };
         Ok(Decoded {
             json,
             schema: Some(info.clone()),
         })
+    }
+
+    /// The frame that decodes to `json`. `message` names a Protobuf message other than the schema's first.
+    ///
+    /// # Errors
+    /// A sentence that says what is wrong with the JSON.
+    pub fn encode(&self, json: &RawValue, message: Option<&str>) -> Result<Vec<u8>, String> {
+        let mut frame = self.id.prefix();
+        match &self.compiled {
+            Compiled::Protobuf(schema) => schema.encode(json, message, &mut frame)?,
+            _ if message.is_some() => return Err("only a Protobuf schema has messages".into()),
+            Compiled::Avro(schema, _) => schema.encode(json, &mut frame)?,
+            Compiled::Json(schema, _) => {
+                schema.validate(json)?;
+                frame.extend(json.get().bytes());
+            }
+        }
+        Ok(frame)
     }
 }

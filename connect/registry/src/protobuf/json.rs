@@ -3,8 +3,9 @@
 //! Not the serializer of `prost-reflect`: that one follows an `Any` in an `Any` without a limit, which ends in a stack
 //! overflow, and fails for an `Any` of a type that the schema does not import.
 
-use crate::registry::json::{self, Budget};
-use prost_reflect::{DynamicMessage, Kind, MapKey, ReflectMessage, Value as Field};
+use crate::decimal;
+use crate::json::{self, Budget};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value as Field};
 use serde_json::{Map, Value};
 
 /// The JSON of `message`, which was decoded from `len` bytes.
@@ -26,6 +27,7 @@ impl Writer {
         let descriptor = message.descriptor();
         let special = match descriptor.full_name().strip_prefix("google.protobuf.") {
             Some(name) => self.special(name, message)?,
+            None if is_decimal(&descriptor) => self.decimal(message)?,
             None => None,
         };
         // What the special form cannot express is written like any other message.
@@ -39,10 +41,12 @@ impl Writer {
 
     fn fields(&mut self, message: &DynamicMessage) -> Result<Map<String, Value>, String> {
         let mut object = Map::new();
-        for (field, value) in message.fields() {
-            let name = field.json_name();
-            self.budget.take(name.len())?;
-            object.insert(name.to_owned(), self.value(value, &field.kind())?);
+        for field in message.descriptor().fields() {
+            if message.has_field(&field) || is_negative_zero(message, &field) {
+                let name = field.json_name();
+                self.budget.take(name.len())?;
+                object.insert(name.to_owned(), self.value(&message.get_field(&field), &field.kind())?);
+            }
         }
         for (extension, value) in message.extensions() {
             let name = extension.json_name();
@@ -138,6 +142,14 @@ impl Writer {
         })
     }
 
+    fn decimal(&mut self, message: &DynamicMessage) -> Result<Option<Value>, String> {
+        let field = |name| message.get_field_by_name(name);
+        let text = || decimal::text(field("value")?.as_bytes()?, field("scale")?.as_i32()?.into()).ok();
+        let Some(text) = text() else { return Ok(None) };
+        self.budget.take(text.len())?;
+        Ok(Some(text.into()))
+    }
+
     fn any(&mut self, message: &DynamicMessage) -> Result<Option<Value>, String> {
         let (Some(url), Some(content)) = (message.get_field_by_number(1), message.get_field_by_number(2)) else {
             return Ok(None);
@@ -168,6 +180,23 @@ impl Writer {
         object.insert("@type".into(), url.into());
         Ok(Some(object.into()))
     }
+}
+
+/// Whether converters of Kafka Connect write decimals as this message: an unscaled `value` and its `scale`.
+pub(super) fn is_decimal(message: &MessageDescriptor) -> bool {
+    message.full_name() == "confluent.type.Decimal"
+        || message.name() == "VariableScaleDecimal" && message.fields().len() == 2
+}
+
+/// `prost-reflect` takes -0.0 for the default of a field without presence, and reports the field as absent.
+fn is_negative_zero(message: &DynamicMessage, field: &FieldDescriptor) -> bool {
+    let is_number = matches!(field.kind(), Kind::Float | Kind::Double) && !field.supports_presence();
+    is_number
+        && match *message.get_field(field) {
+            Field::F32(number) => number.is_sign_negative(),
+            Field::F64(number) => number.is_sign_negative(),
+            _ => false,
+        }
 }
 
 fn has_special_form(name: &str) -> bool {

@@ -1,0 +1,50 @@
+//! Avro: schemas compiled to a list of nodes, and binary data decoded along them into JSON.
+//!
+//! The schema is read here and not by a library. Registries hold schemas that Java's client reads and that break rules
+//! of names and default values, and a reader of data needs neither. Decoding goes straight from the record's bytes to
+//! JSON, so that each length is checked against the bytes that are there before anything is allocated.
+
+mod decode;
+mod encode;
+mod schema;
+
+pub(crate) use schema::AvroSchema;
+
+/// What is wrong with the data, and in which field.
+#[derive(Debug)]
+struct Fault {
+    path: String,
+    what: String,
+}
+
+impl From<String> for Fault {
+    fn from(what: String) -> Self {
+        Self {
+            path: String::new(),
+            what,
+        }
+    }
+}
+
+impl From<&str> for Fault {
+    fn from(what: &str) -> Self {
+        what.to_owned().into()
+    }
+}
+
+impl Fault {
+    fn within(mut self, field: &str) -> Self {
+        let dot = if self.path.is_empty() { "" } else { "." };
+        self.path = format!("{field}{dot}{}", self.path);
+        self
+    }
+}
+
+impl std::fmt::Display for Fault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.path.as_str() {
+            "" => f.write_str(&self.what),
+            path => write!(f, "field {path}: {}", self.what),
+        }
+    }
+}

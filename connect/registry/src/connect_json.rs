@@ -1,0 +1,173 @@
+//! JSON that converters of Kafka Connect write. It holds decimals as bytes, and dates and times as numbers. Only the
+//! names in its schema tell what they mean.
+
+use crate::temporal::Temporal;
+use crate::{decimal, json};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
+
+/// Kafka Connect's decimal: bytes, with the scale among the parameters of the schema.
+pub(crate) const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+/// Debezium's decimal for columns without a scale: a record of `scale` and `value`.
+pub(crate) const VARIABLE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
+
+/// Decodes `{"schema": .., "payload": ..}`, as `JsonConverter` writes it, to the typed payload.
+///
+/// # Errors
+/// A sentence that says what is wrong with the bytes.
+pub fn decode(bytes: &[u8]) -> Result<Box<RawValue>, String> {
+    #[derive(Deserialize)]
+    struct Envelope<'a> {
+        schema: Value,
+        #[serde(borrow)]
+        payload: &'a RawValue,
+    }
+    let text = json::verbatim(bytes)?;
+    let envelope: Envelope<'_> = serde_json::from_str(text.get())
+        .map_err(|_| "no object of schema and payload, as JsonConverter writes it with schemas.enable=true")?;
+    let conversion = Conversion::of_connect_schema(&envelope.schema);
+    Ok(convert(conversion.as_ref(), envelope.payload))
+}
+
+/// How a value becomes typed JSON. Values that stay as they are have none.
+#[derive(Debug)]
+pub(crate) enum Conversion {
+    Temporal(Temporal),
+    /// With its scale.
+    Decimal(i64),
+    VariableDecimal,
+    /// By field name.
+    Fields(BTreeMap<String, Self>),
+    /// For each item of an array, or each value of a map.
+    Each(Box<Self>),
+}
+
+impl Conversion {
+    fn of_connect_schema(schema: &Value) -> Option<Self> {
+        Self::named(&schema["name"], &schema["parameters"]).or_else(|| match schema["type"].as_str()? {
+            "struct" => Self::fields(
+                (schema["fields"].as_array()?.iter())
+                    .filter_map(|field| Some((field["field"].as_str()?, Self::of_connect_schema(field)?))),
+            ),
+            "array" => Self::each(Self::of_connect_schema(&schema["items"])),
+            // A map with other keys is a list of pairs.
+            "map" if schema["keys"]["type"] == "string" => Self::each(Self::of_connect_schema(&schema["values"])),
+            _ => None,
+        })
+    }
+
+    /// For a JSON Schema of Confluent's `JsonSchemaConverter`, which has the names as titles.
+    pub(crate) fn of_json_schema(schema: &Value) -> Option<Self> {
+        if let Some([null, optional]) = schema
+            .as_object()?
+            .get("oneOf")
+            .and_then(Value::as_array)
+            .map(Vec::as_slice)
+            && null["type"] == "null"
+        {
+            return Self::of_json_schema(optional);
+        }
+        Self::named(&schema["title"], &schema["connect.parameters"]).or_else(|| {
+            match schema["properties"].as_object() {
+                Some(properties) => Self::fields(
+                    (properties.iter()).filter_map(|(name, field)| Some((name.as_str(), Self::of_json_schema(field)?))),
+                ),
+                None => Self::each(Self::of_json_schema(
+                    schema.get("items").unwrap_or(&schema["additionalProperties"]),
+                )),
+            }
+        })
+    }
+
+    fn named(name: &Value, parameters: &Value) -> Option<Self> {
+        match name.as_str()? {
+            DECIMAL => scale(parameters).map(Self::Decimal),
+            VARIABLE_DECIMAL => Some(Self::VariableDecimal),
+            name => Temporal::of_connect(name).map(Self::Temporal),
+        }
+    }
+
+    fn fields<'a>(fields: impl Iterator<Item = (&'a str, Self)>) -> Option<Self> {
+        let fields: BTreeMap<_, _> = fields.map(|(name, field)| (name.to_owned(), field)).collect();
+        (!fields.is_empty()).then_some(Self::Fields(fields))
+    }
+
+    fn each(item: Option<Self>) -> Option<Self> {
+        item.map(|item| Self::Each(Box::new(item)))
+    }
+
+    /// `None` if the value has another form than its schema says, such as `null`.
+    fn apply(&self, value: &RawValue) -> Option<Box<RawValue>> {
+        let text = value.get();
+        let decimal = |base64: &str, scale| decimal::text(&STANDARD.decode(base64).ok()?, scale).ok();
+        let converted = match self {
+            Self::Temporal(temporal) => to_raw_value(&temporal.json(text.parse().ok()?)),
+            // With `decimal.format=NUMERIC`.
+            Self::Decimal(_) if text.parse::<f64>().is_ok() => to_raw_value(text),
+            Self::Decimal(scale) => to_raw_value(&decimal(&json::string(value).ok()?, *scale)?),
+            Self::VariableDecimal => {
+                let parts: Value = serde_json::from_str(text).ok()?;
+                to_raw_value(&decimal(parts["value"].as_str()?, parts["scale"].as_i64()?)?)
+            }
+            Self::Each(item) if text.starts_with('[') => {
+                let items = json::items(value).ok()?.into_iter();
+                to_raw_value(&items.map(|one| convert(Some(item), one)).collect::<Vec<_>>())
+            }
+            Self::Each(_) | Self::Fields(_) => {
+                let members = json::members(value).ok()?.into_iter().map(|(name, member)| {
+                    let member = convert(self.of_member(&name), member);
+                    (name, member)
+                });
+                to_raw_value(&members.collect::<BTreeMap<_, _>>())
+            }
+        };
+        converted.ok()
+    }
+
+    fn of_member(&self, name: &str) -> Option<&Self> {
+        match self {
+            Self::Fields(fields) => fields.get(name),
+            Self::Each(value) => Some(value),
+            _ => None,
+        }
+    }
+}
+
+/// The typed JSON of `value`.
+pub(crate) fn convert(conversion: Option<&Conversion>, value: &RawValue) -> Box<RawValue> {
+    let converted = conversion.and_then(|conversion| conversion.apply(value));
+    converted.unwrap_or_else(|| value.to_owned())
+}
+
+/// The scale among the parameters of a [`DECIMAL`].
+pub(crate) fn scale(parameters: &Value) -> Option<i64> {
+    parameters["scale"].as_str()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn named_types_are_converted_at_any_depth_and_other_numbers_keep_their_digits() {
+        let date = json!({"type": "int32", "name": "io.debezium.time.Date"});
+        let price = |field| json!({"field": field, "type": "bytes", "name": DECIMAL, "parameters": {"scale": "2"}});
+        let schema = json!({"type": "struct", "fields": [
+            price("a"), price("b"), price("c"),
+            {"field": "days", "type": "array", "items": date},
+            {"field": "due", "type": "map", "keys": {"type": "string"}, "values": date},
+        ]});
+        let payload = r#"{"a":"B88=","b":19.90,"c":null,"days":[20000,null],"due":{"x":0},"n":123456789012345678901}"#;
+        let typed = decode(format!(r#"{{"schema":{schema},"payload":{payload}}}"#).as_bytes()).unwrap();
+        assert_eq!(
+            typed.get(),
+            r#"{"a":"19.99","b":"19.90","c":null,"days":["2024-10-04",null],"due":{"x":"1970-01-01"},"n":123456789012345678901}"#
+        );
+        assert!(decode(payload.as_bytes()).unwrap_err().contains("schemas.enable"));
+    }
+}

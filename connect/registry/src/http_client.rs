@@ -1,0 +1,52 @@
+//! The HTTP client of the registry. The connector also uses it for deliveries and tokens.
+
+use reqwest::{Certificate, Client, Url, redirect};
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+/// An address or a file of certificate authorities cannot be used. The text begins with the setting's name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SettingError(pub(crate) String);
+
+/// The innermost reason of an error, such as "connection refused". The outer ones only repeat the address.
+pub fn root_cause(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    causes.last().map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+/// Scheme, host and port of an address, for messages. Its other parts may hold secrets.
+pub fn origin(url: &str) -> String {
+    Url::parse(url).map_or_else(|_| "(invalid URL)".into(), |url| url.origin().ascii_serialization())
+}
+
+/// A client for `url` that follows no redirects. `ca` replaces the system's certificate authorities; `setting` names it
+/// in errors. At most `connections` idle connections are kept.
+pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) -> Result<Client, SettingError> {
+    // Fails if a provider is installed already, which is then the one to use.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let invalid = |e: &dyn std::fmt::Display| SettingError(format!("{setting}: {e}"));
+    let mut builder = Client::builder()
+        .user_agent(concat!("tessaridb-connect/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .retry(reqwest::retry::never())
+        .connect_timeout(Duration::from_secs(10))
+        .pool_max_idle_per_host(connections)
+        .tcp_nodelay(true);
+    if let Some(path) = ca {
+        let pem = std::fs::read(path).map_err(|e| invalid(&format!("cannot read {}: {e}", path.display())))?;
+        let authorities = Certificate::from_pem_bundle(&pem).map_err(|e| invalid(&e))?;
+        if authorities.is_empty() {
+            return Err(invalid(&format!("{} holds no certificate in PEM form", path.display())));
+        }
+        builder = builder.tls_certs_only(authorities);
+    } else if url.scheme() == "http" {
+        // The system may have no authorities, and none are needed.
+        builder = builder.tls_certs_only([]);
+    }
+    let advice = "name a file of certificate authorities, or install the system's";
+    builder
+        .build()
+        .map_err(|e| invalid(&format!("{}: {advice}", root_cause(&e))))
+}

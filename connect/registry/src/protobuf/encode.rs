@@ -1,0 +1,54 @@
+//! Typed JSON -> messages.
+
+use super::json::is_decimal;
+use crate::{decimal, json};
+use prost::Message;
+use prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+/// Appends the message that decodes to `value`.
+pub(super) fn encode(descriptor: &MessageDescriptor, value: &RawValue, out: &mut Vec<u8>) -> Result<(), String> {
+    let mut value = serde_json::from_str(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
+    make_canonical(descriptor, &mut value)?;
+    let message = DynamicMessage::deserialize(descriptor.clone(), value).map_err(|e| e.to_string())?;
+    message.encode(out).map_err(|e| e.to_string())
+}
+
+/// Turns decimals into their messages. Also checks required fields, which `prost-reflect` does not.
+fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(), String> {
+    if let Some(text) = value.as_str().filter(|_| is_decimal(descriptor)) {
+        let (unscaled, scale) = decimal::parse(text)?;
+        *value = json!({"value": json::bytes(&unscaled.to_signed_bytes_be()), "scale": scale});
+    }
+    let Some(members) = value
+        .as_object_mut()
+        .filter(|_| descriptor.package_name() != "google.protobuf")
+    else {
+        return Ok(());
+    };
+    for field in descriptor.fields() {
+        let name = [field.json_name(), field.name()]
+            .into_iter()
+            .find(|name| members.contains_key(*name));
+        let member = name
+            .and_then(|name| members.get_mut(name))
+            .filter(|member| !member.is_null());
+        match (member, field.kind().as_message()) {
+            (None, _) if field.cardinality() == Cardinality::Required => {
+                return Err(format!("the required field {} is missing", field.full_name()));
+            }
+            (Some(Value::Object(entries)), Some(entry)) if field.is_map() => {
+                if let Some(inner) = entry.map_entry_value_field().kind().as_message() {
+                    entries.values_mut().try_for_each(|one| make_canonical(inner, one))?;
+                }
+            }
+            (Some(Value::Array(items)), Some(inner)) => {
+                items.iter_mut().try_for_each(|one| make_canonical(inner, one))?
+            }
+            (Some(member), Some(inner)) => make_canonical(inner, member)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,202 @@
+//! Finds the schema of a record, and keeps it compiled.
+
+use crate::client::{RegistryClient, RegistryConfig, SchemaFailure};
+use crate::frame::{Frame, Part, SchemaId};
+use crate::http_client::SettingError;
+use crate::references;
+use crate::schema::{Decoded, Schema, SchemaSource};
+use moka::Expiry;
+use moka::future::Cache;
+use moka::policy::EvictionPolicy;
+use serde_json::value::RawValue;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Text of the schemas that are kept, in bytes. Compiled they take several times as much.
+const CACHE_BYTES: u64 = 8 << 20;
+/// Subjects whose latest schema is kept.
+const LATEST_SUBJECTS: u64 = 1000;
+/// Time after which the latest schema of a subject is read again.
+const LATEST_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Why a key or value was not decoded or encoded.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum CodecError {
+    /// The record is at fault. No later attempt can succeed.
+    #[error("{0}")]
+    Record(String),
+    /// The registry did not answer, refused the credentials, or has a schema that cannot be compiled.
+    #[error("schema registry: {0}")]
+    Registry(String),
+}
+
+/// How long a registry may take, and when what it says is believed.
+#[derive(Debug, Clone)]
+pub struct Timing {
+    /// For one request.
+    pub request: Duration,
+    /// Attempts to find a schema that the registry does not know. A follower of the registry may not have it yet.
+    pub attempts: u32,
+    /// Between these attempts.
+    pub pause: Duration,
+    /// How long a schema that is unknown or cannot be used counts as such before it is read again.
+    pub refusal: Duration,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self {
+            request: Duration::from_secs(10),
+            attempts: 3,
+            pause: Duration::from_secs(15),
+            refusal: Duration::from_secs(300),
+        }
+    }
+}
+
+/// A Schema Registry and the schemas that were read from it.
+#[derive(Debug)]
+pub struct Registry {
+    client: RegistryClient,
+    timing: Timing,
+    /// By subject and id. An id is unique only within a context of the registry, and the subject selects the context.
+    schemas: Cache<(String, SchemaId), Entry>,
+    /// By subject.
+    latest: Cache<String, Arc<Schema>>,
+}
+
+/// What is known of a schema.
+#[derive(Debug, Clone)]
+struct Entry {
+    schema: Result<Arc<Schema>, CodecError>,
+    /// Length of its text.
+    bytes: u32,
+}
+
+/// Schemas never change, so they stay until there is no room. Refusals end.
+struct Refusals(Duration);
+
+impl<K> Expiry<K, Entry> for Refusals {
+    fn expire_after_create(&self, _: &K, entry: &Entry, _: Instant) -> Option<Duration> {
+        entry.schema.is_err().then_some(self.0)
+    }
+}
+
+impl Registry {
+    /// A client that connects at the first record that needs it.
+    pub fn new(config: &RegistryConfig) -> Result<Self, SettingError> {
+        Self::with_timing(config, Timing::default())
+    }
+
+    /// [`Registry::new`] with other times.
+    pub fn with_timing(config: &RegistryConfig, timing: Timing) -> Result<Self, SettingError> {
+        let schemas = Cache::builder()
+            .max_capacity(CACHE_BYTES)
+            .weigher(|_, entry: &Entry| entry.bytes.saturating_add(1024))
+            .eviction_policy(EvictionPolicy::lru())
+            .expire_after(Refusals(timing.refusal));
+        let latest = Cache::builder()
+            .max_capacity(LATEST_SUBJECTS)
+            .time_to_live(LATEST_LIFETIME);
+        Ok(Self {
+            client: RegistryClient::new(config, timing.request)?,
+            timing,
+            schemas: schemas.build(),
+            latest: latest.build(),
+        })
+    }
+
+    /// Decodes a key or value of `topic` by the schema that its frame or the headers name.
+    ///
+    /// The first record of a schema waits for the registry; others of that schema wait with it. The future may be
+    /// dropped at any time.
+    pub async fn decode(
+        &self,
+        topic: &str,
+        part: Part,
+        bytes: &[u8],
+        headers: &[(String, Option<Vec<u8>>)],
+    ) -> Result<Decoded, CodecError> {
+        let frame = Frame::parse(part, bytes, headers).map_err(CodecError::Record)?;
+        let id = frame.schema;
+        let key = (part.subject(topic), id);
+        let entry = match self.schemas.get(&key).await {
+            Some(entry) => entry,
+            None => Box::pin(self.schemas.try_get_with_by_ref(&key, self.load(&key.0, id)))
+                .await
+                .map_err(|what| CodecError::Registry(format!("schema {id}: {what}")))?,
+        };
+        let decoded = entry.schema?.decode(&frame);
+        decoded.map_err(|what| CodecError::Record(format!("schema {id}: {what}")))
+    }
+
+    /// Encodes a key or value for `topic` by the latest schema of its subject. `message` names a Protobuf message other
+    /// than the schema's first.
+    pub async fn encode(
+        &self,
+        topic: &str,
+        part: Part,
+        json: &RawValue,
+        message: Option<&str>,
+    ) -> Result<Vec<u8>, CodecError> {
+        let subject = part.subject(topic);
+        let schema = Box::pin(self.latest.try_get_with_by_ref(&subject, self.load_latest(&subject)))
+            .await
+            .map_err(|what| CodecError::Registry(format!("subject {subject}: {what}")))?;
+        let encoded = schema.encode(json, message);
+        encoded.map_err(|what| CodecError::Record(format!("it does not fit the schema of {subject}: {what}")))
+    }
+
+    /// Whether the registry answers and accepts the credentials.
+    pub async fn check(&self) -> Result<(), CodecError> {
+        let types = self.client.types().await;
+        types.map(drop).map_err(|e| CodecError::Registry(e.to_string()))
+    }
+
+    /// Reads and compiles a schema. An error may pass at any time, and is not kept.
+    async fn load(&self, subject: &str, id: SchemaId) -> Result<Entry, SchemaFailure> {
+        let mut attempt = 1;
+        let found = loop {
+            match self.client.by_id(subject, id).await {
+                Err(SchemaFailure::Unknown) if attempt < self.timing.attempts => {
+                    tracing::warn!(%id, attempt, "the schema registry does not know a schema: trying again");
+                    attempt += 1;
+                    tokio::time::sleep(self.timing.pause).await;
+                }
+                found => break found,
+            }
+        };
+        let compiled = async {
+            let (url, registered) = found?;
+            let source = references::resolve(&self.client, registered).await?;
+            let bytes = u32::try_from(source.bytes()).unwrap_or(u32::MAX);
+            let schema = Ok(compile(id, url, source).await?);
+            Ok(Entry { schema, bytes })
+        };
+        let refusal = match compiled.await {
+            Err(e @ SchemaFailure::Unknown) => CodecError::Record(format!("schema {id}: {e}")),
+            Err(e @ SchemaFailure::Unusable(_)) => {
+                tracing::warn!("schema {id} of {subject}: {e}");
+                CodecError::Registry(format!("schema {id}: {e}"))
+            }
+            loaded => return loaded,
+        };
+        Ok(Entry {
+            schema: Err(refusal),
+            bytes: 0,
+        })
+    }
+
+    async fn load_latest(&self, subject: &str) -> Result<Arc<Schema>, SchemaFailure> {
+        let (id, registered) = self.client.latest(subject).await?;
+        compile(id, String::new(), references::resolve(&self.client, registered).await?).await
+    }
+}
+
+async fn compile(id: SchemaId, url: String, source: SchemaSource) -> Result<Arc<Schema>, SchemaFailure> {
+    // Compiling may take milliseconds.
+    match tokio::task::spawn_blocking(move || Schema::compile(id, &url, &source)).await {
+        Ok(compiled) => compiled.map(Arc::new).map_err(SchemaFailure::Unusable),
+        Err(_) => Err(SchemaFailure::Unusable("compiling it failed".into())),
+    }
+}

@@ -1,0 +1,125 @@
+//! Dates and times that are stored as integers: Avro's logical types, and those of Kafka Connect and Debezium.
+
+use crate::json;
+use jiff::civil::{Date, DateTime, Time};
+use serde_json::Value;
+
+const MILLIS: i64 = 1_000;
+const MICROS: i64 = 1_000_000;
+const NANOS: i64 = 1_000_000_000;
+
+/// What an integer counts. The variants hold its units per second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Temporal {
+    /// Days since 1970.
+    Date,
+    /// Since midnight.
+    Time(i64),
+    /// Since 1970 in UTC.
+    Timestamp(i64),
+    /// Since 1970, without a time zone.
+    LocalTimestamp(i64),
+}
+
+impl Temporal {
+    /// The logical type of Avro with this name, if it fits the type below it.
+    pub(crate) fn of_avro(below: &str, logical: &str) -> Option<Self> {
+        Some(match (below, logical) {
+            ("int", "date") => Self::Date,
+            ("int", "time-millis") => Self::Time(MILLIS),
+            ("long", "time-micros") => Self::Time(MICROS),
+            ("long", "timestamp-millis") => Self::Timestamp(MILLIS),
+            ("long", "timestamp-micros") => Self::Timestamp(MICROS),
+            ("long", "timestamp-nanos") => Self::Timestamp(NANOS),
+            ("long", "local-timestamp-millis") => Self::LocalTimestamp(MILLIS),
+            ("long", "local-timestamp-micros") => Self::LocalTimestamp(MICROS),
+            ("long", "local-timestamp-nanos") => Self::LocalTimestamp(NANOS),
+            _ => return None,
+        })
+    }
+
+    /// The type of Kafka Connect or Debezium with this name.
+    pub(crate) fn of_connect(name: &str) -> Option<Self> {
+        Some(match name {
+            "org.apache.kafka.connect.data.Date" | "io.debezium.time.Date" => Self::Date,
+            "org.apache.kafka.connect.data.Time" | "io.debezium.time.Time" => Self::Time(MILLIS),
+            "org.apache.kafka.connect.data.Timestamp" => Self::Timestamp(MILLIS),
+            "io.debezium.time.MicroTime" => Self::Time(MICROS),
+            "io.debezium.time.NanoTime" => Self::Time(NANOS),
+            "io.debezium.time.Timestamp" => Self::LocalTimestamp(MILLIS),
+            "io.debezium.time.MicroTimestamp" => Self::LocalTimestamp(MICROS),
+            "io.debezium.time.NanoTimestamp" => Self::LocalTimestamp(NANOS),
+            _ => return None,
+        })
+    }
+
+    /// RFC 3339 text, or the number itself if RFC 3339 cannot express it.
+    pub(crate) fn json(self, number: i64) -> Value {
+        let split = |units: i64| {
+            (
+                number.div_euclid(units),
+                (number.rem_euclid(units) * (NANOS / units)) as u32,
+            )
+        };
+        let date_time = |(seconds, nanoseconds)| json::date_time(seconds, nanoseconds);
+        let text = match self {
+            Self::Date => i32::try_from(number).ok().and_then(json::day),
+            Self::Time(units) => json::time_of_day(split(units).0, split(units).1),
+            Self::Timestamp(units) => date_time(split(units)).map(|text| text + "Z"),
+            Self::LocalTimestamp(units) => date_time(split(units)),
+        };
+        text.map_or_else(|| number.into(), Value::String)
+    }
+
+    /// The number that `text` stands for. `None` if the text has another form, or holds more than the number can.
+    pub(crate) fn parse(self, text: &str) -> Option<i64> {
+        let local = |text: &str| {
+            let has_offset = text.get(10..)?.contains(['+', '-']);
+            let time = text.parse::<DateTime>().ok().filter(|_| !has_offset)?;
+            Some(time.duration_since(json::EPOCH).as_nanos())
+        };
+        let (nanoseconds, units) = match self {
+            Self::Date => {
+                let date = text.parse::<Date>().ok().filter(|_| text.len() == 10)?;
+                return Some(date.duration_since(json::EPOCH.date()).as_hours() / 24);
+            }
+            Self::Time(units) => {
+                let time = text.parse::<Time>().ok().filter(|_| !text.contains(['+', '-']))?;
+                (time.duration_since(Time::midnight()).as_nanos(), units)
+            }
+            Self::Timestamp(units) => match text.strip_suffix('Z') {
+                // The range of `jiff::Timestamp` ends before the last day of 9999.
+                Some(text) => (local(text)?, units),
+                None => (text.parse::<jiff::Timestamp>().ok()?.as_nanosecond(), units),
+            },
+            Self::LocalTimestamp(units) => (local(text)?, units),
+        };
+        let unit = i128::from(NANOS / units);
+        i64::try_from(nanoseconds / unit)
+            .ok()
+            .filter(|_| nanoseconds % unit == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_that_the_number_cannot_hold_is_refused() {
+        for (temporal, text, number) in [
+            (Temporal::Date, "2024-10-04", Some(20_000)),
+            (Temporal::Date, "2024-10-04T12:00:00", None),
+            (Temporal::Time(MILLIS), "00:00:01.5", Some(1_500)),
+            (Temporal::Time(MILLIS), "00:00:01.0005", None),
+            (Temporal::Time(MILLIS), "00:00:01+02:00", None),
+            (Temporal::Timestamp(MICROS), "1970-01-01T01:00:00+01:00", Some(0)),
+            (Temporal::Timestamp(MICROS), "1970-01-01T01:00:00", None),
+            (Temporal::Timestamp(NANOS), "9999-01-01T00:00:00Z", None),
+            (Temporal::LocalTimestamp(MILLIS), "1969-12-31T23:59:59.999", Some(-1)),
+            (Temporal::LocalTimestamp(MILLIS), "1970-01-01T01:00:00+01:00", None),
+        ] {
+            assert_eq!(temporal.parse(text), number, "{text}");
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Tokens for SASL OAUTHBEARER: from an OpenID Connect provider, or signed for Amazon MSK.
+//!
+//! librdkafka's own token client needs libcurl. The callback of `rdkafka` blocks the thread that polls, and sends no
+//! extensions. So one task fetches the tokens, and hands them to all Kafka clients of the process.
+
+mod msk;
+mod oidc;
+
+use crate::config::{ConfigError, Secret};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use rdkafka::bindings::{rd_kafka_oauthbearer_set_token, rd_kafka_oauthbearer_set_token_failure, rd_kafka_t};
+use rdkafka::types::RDKafkaRespErr;
+use reqwest::RequestBuilder;
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString, c_char};
+use std::sync::Arc;
+use std::time::Duration;
+use tessaridb_registry::http_client::root_cause;
+
+/// Pause after a failed request. It doubles up to [`MAX_RETRY_PAUSE`].
+const MIN_RETRY_PAUSE: Duration = Duration::from_millis(500);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// Time limit for a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Largest answer, in bytes.
+const MAX_ANSWER: usize = 1 << 20;
+
+/// The properties of `[kafka]`.
+type Properties = BTreeMap<String, Secret>;
+
+/// Hands a token or a refusal to one client. Returns whether the client still exists.
+type Subscriber = Box<dyn Fn(&Result<Token, String>) -> bool + Send>;
+
+/// Keeps the Kafka clients of a process supplied with a valid token.
+pub(crate) struct Tokens {
+    provider: Provider,
+    /// SASL extensions: names and values in turn.
+    extensions: Vec<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    is_started: bool,
+    /// The last token, or why the provider refused one.
+    latest: Option<Result<Token, String>>,
+    subscribers: Vec<Subscriber>,
+}
+
+enum Provider {
+    Oidc(oidc::OidcProvider),
+    Msk(msk::MskSigner),
+}
+
+struct Token {
+    value: String,
+    /// Names the user in librdkafka's log. The broker does not get it.
+    principal: String,
+    expires: Timestamp,
+}
+
+/// Why there is no new token.
+#[derive(Debug, thiserror::Error)]
+enum TokenError {
+    /// The credentials are wrong or missing.
+    #[error("{0}")]
+    Refused(String),
+    /// The provider does not answer as it should.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl std::fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tokens").finish_non_exhaustive()
+    }
+}
+
+impl Tokens {
+    /// Removes the properties that describe tokens, which librdkafka would refuse. `None` if there is no such method.
+    pub fn take_from(properties: &mut Properties) -> Result<Option<Self>, ConfigError> {
+        let provider = match take(properties, "sasl.oauthbearer.method")?.as_deref() {
+            None | Some("default") => return Ok(None),
+            Some("oidc") => Provider::Oidc(oidc::OidcProvider::take_from(properties)?),
+            Some("aws-msk-iam") => Provider::Msk(msk::MskSigner::take_from(properties)?),
+            Some(other) => {
+                return Err(invalid(format!(
+                    "sasl.oauthbearer.method is {other}: use oidc or aws-msk-iam"
+                )));
+            }
+        };
+        let mechanism = properties
+            .get("sasl.mechanism")
+            .or_else(|| properties.get("sasl.mechanisms"));
+        if mechanism.map(Secret::read).transpose()?.as_deref() != Some("OAUTHBEARER") {
+            return Err(invalid(
+                "sasl.oauthbearer.method needs sasl.mechanism = \"OAUTHBEARER\"".into(),
+            ));
+        }
+        let mut extensions = Vec::new();
+        let pairs = take(properties, "sasl.oauthbearer.extensions")?.unwrap_or_default();
+        for pair in pairs.split_terminator(',') {
+            let wrong = || invalid("sasl.oauthbearer.extensions: write NAME=VALUE,NAME=VALUE".into());
+            let (name, value) = pair.split_once('=').ok_or_else(wrong)?;
+            extensions.extend([name, value].map(|text| text.trim().to_owned()));
+        }
+        Ok(Some(Self {
+            provider,
+            extensions,
+            state: Mutex::default(),
+        }))
+    }
+
+    /// Supplies `client` for as long as it lives. `handle` returns its librdkafka instance. The first call must be made
+    /// within an async runtime.
+    pub fn supply<C: Send + Sync + 'static>(self: &Arc<Self>, client: &Arc<C>, handle: fn(&C) -> *mut rd_kafka_t) {
+        let (client, extensions) = (Arc::downgrade(client), self.extensions.clone());
+        let subscriber: Subscriber = Box::new(move |token| {
+            // SAFETY: the instance lives as long as the client, which is held during the call.
+            let set = |client: Arc<C>| unsafe { set_token(handle(&client), token, &extensions) };
+            client.upgrade().map(set).is_some()
+        });
+        let mut state = self.state.lock();
+        if let Some(latest) = &state.latest {
+            subscriber(latest);
+        }
+        state.subscribers.push(subscriber);
+        if !std::mem::replace(&mut state.is_started, true) {
+            tokio::spawn(self.clone().refresh());
+        }
+    }
+
+    /// Fetches a token whenever half of the last one's lifetime is over. The other half bridges outages of the provider.
+    async fn refresh(self: Arc<Self>) {
+        let mut retry_pause = MIN_RETRY_PAUSE;
+        loop {
+            let fetched = match &self.provider {
+                Provider::Oidc(provider) => provider.token().await,
+                Provider::Msk(signer) => signer.token().await,
+            };
+            let pause = match fetched {
+                Ok(token) => {
+                    let lifetime = Duration::try_from(token.expires.duration_since(Timestamp::now()));
+                    self.publish(Ok(token));
+                    retry_pause = MIN_RETRY_PAUSE;
+                    lifetime.unwrap_or_default() / 2
+                }
+                Err(e) => {
+                    tracing::warn!("no new token for the cluster: {e}; trying again");
+                    if let TokenError::Refused(reason) = e {
+                        self.publish(Err(reason));
+                    }
+                    retry_pause = (retry_pause * 2).min(MAX_RETRY_PAUSE);
+                    retry_pause
+                }
+            };
+            tokio::time::sleep(pause.max(MIN_RETRY_PAUSE)).await;
+        }
+    }
+
+    fn publish(&self, token: Result<Token, String>) {
+        let mut state = self.state.lock();
+        state.subscribers.retain(|subscriber| subscriber(&token));
+        // A refusal does not end a token that is still valid.
+        if token.is_ok() || !matches!(&state.latest, Some(Ok(old)) if old.expires > Timestamp::now()) {
+            state.latest = Some(token);
+        }
+    }
+}
+
+/// # Safety
+/// `client` is a live instance of librdkafka.
+unsafe fn set_token(client: *mut rd_kafka_t, token: &Result<Token, String>, extensions: &[String]) {
+    let c_text = |text: &String| CString::new(text.as_bytes()).unwrap_or_default();
+    let mut error = [0 as c_char; 512];
+    // SAFETY: librdkafka copies the texts, which outlive the calls. It ends its error with NUL.
+    unsafe {
+        let token = match token {
+            Ok(token) => token,
+            Err(reason) => {
+                rd_kafka_oauthbearer_set_token_failure(client, c_text(reason).as_ptr());
+                return;
+            }
+        };
+        let extensions: Vec<CString> = extensions.iter().map(c_text).collect();
+        let mut pointers: Vec<*const c_char> = extensions.iter().map(|text| text.as_ptr()).collect();
+        let code = rd_kafka_oauthbearer_set_token(
+            client,
+            c_text(&token.value).as_ptr(),
+            token.expires.as_millisecond(),
+            c_text(&token.principal).as_ptr(),
+            pointers.as_mut_ptr(),
+            pointers.len(),
+            error.as_mut_ptr(),
+            error.len(),
+        );
+        if code != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
+            let reason = CStr::from_ptr(error.as_ptr()).to_string_lossy();
+            tracing::warn!("the Kafka client does not take the token: {reason}");
+        }
+    }
+}
+
+/// Sends a request, and returns the body of a successful answer. `whom` names the server in errors.
+async fn fetch(request: RequestBuilder, whom: &str) -> Result<Vec<u8>, TokenError> {
+    let unavailable = |e: reqwest::Error| TokenError::Unavailable(format!("{whom}: {}", root_cause(&e.without_url())));
+    let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(unavailable)?;
+    let answered = format!("{whom} answered {}", response.status());
+    match response.status().as_u16() {
+        200 => {}
+        400 | 401 | 403 => return Err(TokenError::Refused(format!("{answered}: check the credentials"))),
+        _ => return Err(TokenError::Unavailable(answered)),
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
+        if body.len() + chunk.len() > MAX_ANSWER {
+            return Err(TokenError::Unavailable(format!(
+                "{answered}, with more than {MAX_ANSWER} bytes"
+            )));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+fn take(properties: &mut Properties, name: &str) -> Result<Option<String>, ConfigError> {
+    Ok(properties.remove(name).map(|value| value.read()).transpose()?)
+}
+
+fn invalid(message: String) -> ConfigError {
+    ConfigError::Invalid(format!("kafka.{message}"))
+}

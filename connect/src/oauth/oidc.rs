@@ -1,0 +1,87 @@
+//! Tokens by the client credentials grant (RFC 6749, section 4.4), with librdkafka's names for its settings.
+
+use super::{Properties, Token, TokenError, fetch, invalid, take};
+use crate::config::{ConfigError, Secret};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jiff::{SignedDuration, Timestamp};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::{Client, Url};
+use serde_json::Value;
+use std::path::Path;
+use tessaridb_registry::http_client;
+
+const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
+const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
+
+/// The token endpoint of an identity provider.
+pub(super) struct OidcProvider {
+    http: Client,
+    url: Url,
+    client_id: String,
+    /// Read for each request, so that it can be rotated.
+    secret: Secret,
+    scope: Option<String>,
+}
+
+impl OidcProvider {
+    pub fn take_from(properties: &mut Properties) -> Result<Self, ConfigError> {
+        let missing = |name| invalid(format!("{name} is missing: the method oidc needs it"));
+        let url = take(properties, URL)?.ok_or_else(|| missing(URL))?;
+        let url: Url = url.parse().map_err(|e| invalid(format!("{URL}: {e}")))?;
+        let secret = properties.remove(CLIENT_SECRET).ok_or_else(|| missing(CLIENT_SECRET))?;
+        secret.read()?;
+        let ca = take(properties, "https.ca.location")?.filter(|location| location != "probe");
+        Ok(Self {
+            http: http_client::build(&url, ca.as_deref().map(Path::new), "kafka.https.ca.location", 0)?,
+            url,
+            client_id: take(properties, CLIENT_ID)?.ok_or_else(|| missing(CLIENT_ID))?,
+            secret,
+            scope: take(properties, "sasl.oauthbearer.scope")?,
+        })
+    }
+
+    pub async fn token(&self) -> Result<Token, TokenError> {
+        let secret = self.secret.clone();
+        let secret = tokio::task::spawn_blocking(move || secret.read().map_err(|e| e.to_string())).await;
+        let secret = secret
+            .unwrap_or_else(|e| Err(e.to_string()))
+            .map_err(TokenError::Unavailable)?;
+        let mut form = "grant_type=client_credentials".to_owned();
+        if let Some(scope) = &self.scope {
+            form += &format!("&scope={}", utf8_percent_encode(scope, NON_ALPHANUMERIC));
+        }
+        let request = (self.http.post(self.url.clone()))
+            .basic_auth(&self.client_id, Some(secret))
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .header(ACCEPT, "application/json");
+        let (whom, requested) = (http_client::origin(self.url.as_str()), Timestamp::now());
+        let answer = fetch(request.body(form), &whom).await?;
+        let (value, expires) = parse(&answer, requested).ok_or_else(|| {
+            TokenError::Unavailable(format!("the answer of {whom} has no access_token with a lifetime"))
+        })?;
+        Ok(Token {
+            value,
+            principal: self.client_id.clone(),
+            expires,
+        })
+    }
+}
+
+/// The token of an answer, and when it expires: by `expires_in` or by the claim `exp` of a JWT, whichever is earlier.
+fn parse(answer: &[u8], requested: Timestamp) -> Option<(String, Timestamp)> {
+    let answer: Value = serde_json::from_slice(answer).ok()?;
+    let token = answer["access_token"].as_str()?;
+    let announced = || {
+        requested
+            .checked_add(SignedDuration::from_secs(answer["expires_in"].as_i64()?))
+            .ok()
+    };
+    let claimed = || {
+        let claims: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+        Timestamp::from_second(claims["exp"].as_f64()? as i64).ok()
+    };
+    Some((token.to_owned(), announced().into_iter().chain(claimed()).min()?))
+}

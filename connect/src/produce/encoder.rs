@@ -1,0 +1,64 @@
+//! Records as JSON -> records whose key and value are encoded as `[produce]` says.
+
+use super::input::Input;
+use super::{OutgoingRecord, PublishError};
+use crate::config::{ConfigError, ConnectorConfig, Encoding};
+use bytes::Bytes;
+use tessaridb_registry::{CodecError, Part, Registry};
+
+/// Encodes the records of one connector file.
+#[derive(Debug, Default)]
+pub(super) struct Encoder {
+    /// The registry, and the parts that it encodes. `None` if it encodes none.
+    by_schema: Option<(Registry, Vec<Part>)>,
+}
+
+impl Encoder {
+    pub fn new(config: &ConnectorConfig) -> Result<Self, ConfigError> {
+        let (Some(produce), Some(registry)) = (&config.produce, &config.registry) else {
+            return Ok(Self::default());
+        };
+        let parts = [(Part::Key, produce.key), (Part::Value, produce.value)].into_iter();
+        let parts: Vec<Part> = parts
+            .filter_map(|(part, by)| (by == Encoding::Registry).then_some(part))
+            .collect();
+        let registry = (!parts.is_empty()).then(|| Registry::new(registry)).transpose()?;
+        Ok(Self {
+            by_schema: registry.map(|registry| (registry, parts)),
+        })
+    }
+
+    /// Whether a key or value is encoded by a schema.
+    pub fn uses_schemas(&self) -> bool {
+        self.by_schema.is_some()
+    }
+
+    /// Reads a record for `topic` in its JSON form. Tombstones and members in base64 are written as they are.
+    pub async fn record(&self, topic: &str, json: &[u8]) -> Result<OutgoingRecord, PublishError> {
+        let input = Input::parse(json)?;
+        let mut record = input.record()?;
+        let Some((registry, parts)) = &self.by_schema else {
+            return match input.message {
+                Some(_) => Err(PublishError::Invalid(
+                    "message needs produce.value = \"registry\"".into(),
+                )),
+                None => Ok(record),
+            };
+        };
+        for part in parts {
+            let (json, bytes, message) = match part {
+                Part::Key => (input.key, &mut record.key, None),
+                Part::Value => (input.value, &mut record.value, input.message.as_deref()),
+            };
+            let (Some(json), Some(bytes)) = (json, bytes) else {
+                continue;
+            };
+            *bytes = match registry.encode(topic, *part, json, message).await {
+                Ok(frame) => Bytes::from(frame),
+                Err(CodecError::Record(why)) => return Err(PublishError::Invalid(format!("{}: {why}", part.name()))),
+                Err(e @ CodecError::Registry(_)) => return Err(PublishError::Unavailable(e.to_string())),
+            };
+        }
+        Ok(record)
+    }
+}
