@@ -7,6 +7,7 @@ pub mod group_member;
 pub mod install;
 pub mod load;
 pub mod paths;
+pub mod postgres;
 pub mod process;
 pub mod program;
 pub mod requests;

@@ -1,17 +1,13 @@
 //! Debezium publishes the rows and the changes of a table in a real PostgreSQL.
 
+use super::run;
 use super::store::TestStore;
 use super::worker::{Worker, documented};
-use super::{run, until};
+use crate::connect::Run;
+use crate::connect::file::ConnectorFile;
 use crate::support::install;
-use crate::support::process::free_port;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use tempfile::TempDir;
-
-/// The user `nobody`. PostgreSQL refuses to run as root.
-const NOBODY: u32 = 65_534;
+use crate::support::postgres::Postgres;
+use serde_json::json;
 
 #[test]
 #[ignore = "needs Java, PostgreSQL"]
@@ -28,8 +24,9 @@ fn changes_of_a_table_arrive_on_three_nodes() {
 fn scenario(members: usize) {
     let (store, database) = (TestStore::start(members), Postgres::start());
     install::run(&mut database.psql(
-        "CREATE SCHEMA inventory; CREATE TABLE inventory.customers (id int PRIMARY KEY, name text);
-         INSERT INTO inventory.customers VALUES (1, 'Ada')",
+        "CREATE SCHEMA inventory; CREATE TABLE inventory.customers (id int PRIMARY KEY, name text,
+         debt numeric, credit numeric(8, 2), born date, seen timestamp);
+         INSERT INTO inventory.customers VALUES (1, 'Ada', 19.99, -5, '2024-10-04', '2024-10-04 12:00:00.5')",
     ));
     let connector = format!(
         "{}database.port={}",
@@ -43,86 +40,19 @@ fn scenario(members: usize) {
         "INSERT INTO inventory.customers VALUES (2, 'Grace'); UPDATE inventory.customers SET name = 'Edsger' WHERE id = 1",
     ));
     customers.until_values(&["Ada", "Grace", "Edsger"]);
+    expect_typed_events(&store);
 }
 
-struct Postgres {
-    port: u16,
-    server: Child,
-    _dir: TempDir,
-}
-
-impl Postgres {
-    fn start() -> Self {
-        let (dir, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
-        // SAFETY: the call has no arguments, and can't fail.
-        let user = (unsafe { libc::geteuid() } == 0).then_some(NOBODY);
-        std::os::unix::fs::chown(&dir, user, user).expect("the folder's owner");
-        let command = |name| {
-            let mut command = Command::new(program(name));
-            command.current_dir(&dir).args(["-D", "."]);
-            if let Some(user) = user {
-                command.uid(user).gid(user);
-            }
-            command
-        };
-        install::run(command("initdb").args([
-            "--username=postgres",
-            "--auth=trust",
-            "--no-sync",
-            "--no-locale",
-            "-E",
-            "UTF8",
-        ]));
-        let server = command("postgres")
-            .args([
-                "-p",
-                &port.to_string(),
-                "-h",
-                "127.0.0.1",
-                "-k",
-                "",
-                "--wal_level=logical",
-            ])
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("PostgreSQL starts");
-        let database = Self {
-            port,
-            server,
-            _dir: dir,
-        };
-        let ask = || database.psql("SELECT 1").output().expect("psql starts");
-        until("PostgreSQL answers", ask, |output| output.status.success());
-        database
-    }
-
-    fn psql(&self, script: &str) -> Command {
-        let mut command = Command::new(program("psql"));
-        command.args([
-            "-h",
-            "127.0.0.1",
-            "-p",
-            &self.port.to_string(),
-            "-U",
-            "postgres",
-            "-c",
-            script,
-        ]);
-        command
-    }
-}
-
-impl Drop for Postgres {
-    fn drop(&mut self) {
-        // SAFETY: the process is our child. At this signal it ends its own children, too.
-        unsafe { libc::kill(self.server.id() as i32, libc::SIGQUIT) };
-        let _ = self.server.wait();
-    }
-}
-
-/// A program of the newest PostgreSQL, where Debian keeps it.
-fn program(name: &str) -> PathBuf {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is installed");
-    let programs = versions.map(|version| version.expect("a folder").path().join("bin").join(name));
-    programs.filter(|program| program.exists()).max().expect("the program")
+fn expect_typed_events(store: &TestStore) {
+    let run = Run::start();
+    let connector = ConnectorFile::with_text(&format!(
+        "[kafka]\nbootstrap.servers = \"{}\"\ngroup.id = \"typed\"\n[deliver]\nurl = \"{}\"\n\
+         [source]\ntopics = [\"dbserver1.inventory.customers\"]\nkey = \"connect\"\nvalue = \"connect\"",
+        store.bootstrap(),
+        run.url
+    ));
+    let _running = connector.start("run", &[]);
+    run.accepted(3);
+    let row = json!({"id": 1, "name": "Ada", "debt": "19.99", "credit": "-5.00", "born": "2024-10-04", "seen": "2024-10-04T12:00:00.500"});
+    assert_eq!(run.book().by_key[r#"{"id":1}"#][0]["after"], row);
 }

@@ -1,0 +1,104 @@
+//! Runs a real PostgreSQL for a test.
+
+use crate::support::install;
+use crate::support::process::{TIMEOUT, free_port};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// The user `nobody`. PostgreSQL refuses to run as root.
+const NOBODY: u32 = 65_534;
+
+/// A running server. Dropping it ends it.
+pub struct Postgres {
+    pub port: u16,
+    /// The folder of its Unix socket, which every user may open.
+    pub sockets: TempDir,
+    server: Child,
+    _dir: TempDir,
+}
+
+impl Postgres {
+    pub fn start() -> Self {
+        let (dir, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+        // SAFETY: the call has no arguments, and can't fail.
+        let user = (unsafe { libc::geteuid() } == 0).then_some(NOBODY);
+        std::os::unix::fs::chown(&dir, user, user).expect("the folder's owner");
+        let command = |name| {
+            let mut command = Command::new(program(name));
+            command.current_dir(&dir).args(["-D", "."]);
+            if let Some(user) = user {
+                command.uid(user).gid(user);
+            }
+            command
+        };
+        install::run(command("initdb").args([
+            "--username=postgres",
+            "--auth=trust",
+            "--no-sync",
+            "--no-locale",
+            "-E",
+            "UTF8",
+        ]));
+        let sockets = tempfile::tempdir().expect("a temporary folder");
+        std::fs::set_permissions(&sockets, Permissions::from_mode(0o777)).expect("the folder's mode");
+        let server = command("postgres")
+            .args(["-p", &port.to_string(), "-h", "127.0.0.1", "--wal_level=logical", "-k"])
+            .arg(sockets.path())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("PostgreSQL starts");
+        let database = Self {
+            port,
+            sockets,
+            server,
+            _dir: dir,
+        };
+        let start = Instant::now();
+        while !database
+            .psql("SELECT 1")
+            .output()
+            .expect("psql starts")
+            .status
+            .success()
+        {
+            assert!(start.elapsed() < TIMEOUT, "PostgreSQL does not answer");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        database
+    }
+
+    pub fn psql(&self, script: &str) -> Command {
+        let mut command = Command::new(program("psql"));
+        command.args([
+            "-h",
+            "127.0.0.1",
+            "-p",
+            &self.port.to_string(),
+            "-U",
+            "postgres",
+            "-c",
+            script,
+        ]);
+        command
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        // SAFETY: the process is our child. At this signal it ends its own children, too.
+        unsafe { libc::kill(self.server.id() as i32, libc::SIGQUIT) };
+        let _ = self.server.wait();
+    }
+}
+
+/// A program of the newest PostgreSQL, where Debian keeps it.
+pub fn program(name: &str) -> PathBuf {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is installed");
+    let programs = versions.map(|version| version.expect("a folder").path().join("bin").join(name));
+    programs.filter(|program| program.exists()).max().expect("the program")
+}
