@@ -28,13 +28,18 @@ pub fn free_port() -> Result<u16> {
 impl Kafka {
     /// Downloads Kafka's jars if they are missing, starts a node, and waits until it can answer all requests.
     pub fn start(setup: Setup) -> Result<Self> {
+        Self::start_with(setup, |properties| properties, &[])
+    }
+
+    /// The same with the properties that `configure` makes of the usual ones, and more arguments of `kafka-storage format`.
+    pub fn start_with(setup: Setup, configure: impl FnOnce(String) -> String, format: &[&str]) -> Result<Self> {
         let libs = jars()?;
         let folder = tempfile::tempdir()?;
         let (port, controller) = (free_port()?, free_port()?);
         let properties = folder.path().join("server.properties");
         fs::write(
             &properties,
-            server_properties(setup, port, controller, &folder.path().join("data")),
+            configure(server_properties(setup, port, controller, &folder.path().join("data"))),
         )?;
         let logging = folder.path().join("log4j2.xml");
         fs::write(&logging, LOGGING)?;
@@ -50,6 +55,7 @@ impl Kafka {
                 "-c",
             ])
             .arg(&properties)
+            .args(format)
             .output()
             .context("java is needed to run Apache Kafka")?;
         ensure!(
