@@ -42,6 +42,9 @@ pub struct Config {
     pub kafka: Kafka,
 
     #[command(flatten)]
+    pub registry: SchemaRegistry,
+
+    #[command(flatten)]
     pub tls: Tls,
 
     #[command(flatten)]
@@ -222,6 +225,33 @@ pub struct Listen {
     /// Serve the Redis protocol (RESP2 and RESP3) here: topics as streams.
     #[arg(long = "resp", value_name = "HOST:PORT", env = "TESSARIDB_RESP", value_parser = address)]
     pub resp: Option<String>,
+}
+
+/// The Schema Registry of the web console.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Web console")]
+pub struct SchemaRegistry {
+    /// Show Avro, Protobuf and JSON Schema records as JSON, by the schemas of this Schema Registry.
+    #[arg(long, value_name = "URL", env = "TESSARIDB_REGISTRY")]
+    pub registry: Option<String>,
+
+    /// File with USER:PASSWORD or a bearer token for the registry.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TESSARIDB_REGISTRY_AUTH_FILE",
+        requires = "registry"
+    )]
+    pub registry_auth_file: Option<PathBuf>,
+
+    /// Certificate authorities of the registry, instead of the system's.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TESSARIDB_REGISTRY_AUTHORITY",
+        requires = "registry"
+    )]
+    pub registry_authority: Option<PathBuf>,
 }
 
 /// Settings of the Kafka port.

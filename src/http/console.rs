@@ -1,5 +1,5 @@
 //! The web console: the files in `src/http/console/`, embedded in the binary. They hold nothing about the store, so
-//! everybody may load them. The page then talks to this node through `/script` and `/session`.
+//! everybody may load them. The page then talks to this node through `/script`, `/decode` and `/session`.
 
 use super::response;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
@@ -21,7 +21,7 @@ pub(super) const FILES: &[(&str, &[u8])] = files!(
     "api.js" "app.js" "chart.js" "client-code.js" "connectors.js" "dialog.js" "dom.js" "editor.js" "format.js"
     "group.js" "groups.js" "keys.js" "messages.js" "overview.js" "parts.js" "placement.js" "produce.js" "query.js"
     "record.js" "reset.js" "rights.js" "search.js" "series.js" "sign-in.js" "snippets.js" "tessariql.js"
-    "topic-forms.js" "topic.js" "topics.js" "users.js" "view.js"
+    "topic-forms.js" "topic.js" "topics.js" "typed.js" "users.js" "view.js"
 );
 
 /// The page runs only its own scripts, loads nothing from other hosts and talks to this node only. The hash is that of the

@@ -4,10 +4,11 @@
 //!   POST /script   runs a script: answers in JSON, or in TessariQL with `Accept: text/plain`
 //!   GET  /health   the process runs            GET /ready    it takes requests, or why not; fails first when the node stops
 //!   GET  /metrics  Prometheus text             GET /         the web console, with its files in /console/
+//!   POST /decode   keys and values as typed JSON, for the console
 //!   POST /session  a token for 12 hours        DELETE /session   ends the session
 //! ```
 //!
-//! If the store has users, `/script` and `/metrics` need a signed-in user. `/health`, `/ready` and the console's
+//! If the store has users, `/script`, `/decode` and `/metrics` need a signed-in user. `/health`, `/ready` and the console's
 //! files reveal nothing about the store and stay open.
 //!
 //! While the node starts, `/health` and the console answer, and everything else says why the node is not ready
@@ -16,6 +17,7 @@
 //! Entry points: [`Server::start`] when the node starts, then [`Server::set_ready`].
 
 mod console;
+mod decode;
 mod rebinding;
 mod response;
 mod script;
@@ -32,6 +34,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use connections::{Port, PortLimits, TrafficMeter};
+pub use decode::RecordDecoder;
 use metrics::{Collector, HttpMetrics};
 use ql::exec::Scripts;
 pub use server::NotReadyReason;
@@ -50,11 +53,22 @@ pub struct Server {
     port: Port<server::HttpPort>,
 }
 
+/// What the web console needs of its node.
+#[derive(Default)]
+pub struct ConsoleSettings {
+    /// The host names under which browsers reach the node.
+    pub names: Vec<String>,
+    /// `None` without `--registry`.
+    pub decoder: Option<RecordDecoder>,
+}
+
 struct HttpContext {
     scripts: Arc<dyn Scripts>,
     auth: Arc<Auth>,
     /// Host names of this node.
     names: Vec<String>,
+    /// `None` without `--registry`.
+    decoder: Option<Arc<RecordDecoder>>,
     ready: ReadinessCheck,
     metrics: HttpMetrics,
     collectors: Vec<Collector>,
@@ -82,12 +96,12 @@ impl Server {
 
     /// The node is ready: runs scripts with `scripts`, signs users in with `auth`, answers `/ready` with `ready`, and
     /// adds the metrics of `collectors`. Those of `named_collectors` show names of topics and groups, so only users who
-    /// may read the whole store get them. `names`: the host names under which browsers reach the node.
+    /// may read the whole store get them.
     pub fn set_ready(
         &self,
         scripts: Arc<dyn Scripts>,
         auth: Arc<Auth>,
-        names: Vec<String>,
+        console: ConsoleSettings,
         ready: ReadinessCheck,
         mut collectors: Vec<Collector>,
         named_collectors: Vec<Collector>,
@@ -98,7 +112,8 @@ impl Server {
         let context = HttpContext {
             scripts,
             auth,
-            names,
+            names: console.names,
+            decoder: console.decoder.map(Arc::new),
             ready,
             metrics,
             collectors,
@@ -108,6 +123,7 @@ impl Server {
             .route("/", get(console::file))
             .route("/console/{file}", get(console::file))
             .route("/script", post(script::script))
+            .route("/decode", post(decode::decode))
             .route("/session", post(sign_in::open).delete(sign_in::end))
             .route("/health", get(health))
             .route("/ready", get(ready_state))

@@ -6,6 +6,7 @@ use auth::Caller;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
@@ -33,38 +34,45 @@ pub(super) async fn script(
     request: Request,
 ) -> Response {
     let started = Instant::now();
-    let count = |response: &Response| {
-        let status = [("status", response.status().as_u16())];
-        shared.metrics.scripts.get_or_create(&status).inc();
-        shared.metrics.script_seconds.observe(started.elapsed());
+    let (parts, body) = request.into_parts();
+    let response = match receive(&shared, &client, &parts, body).await {
+        Ok((caller, script, held)) => run(&shared, caller, &parts.headers, script, held).await,
+        Err(refusal) => refusal,
     };
-    let (parts, mut body) = request.into_parts();
+    let status = [("status", response.status().as_u16())];
+    shared.metrics.scripts.get_or_create(&status).inc();
+    shared.metrics.script_seconds.observe(started.elapsed());
+    charge(&client, response).await
+}
+
+/// Signs the caller in, and reads the body of its request.
+pub(super) async fn receive(
+    shared: &HttpContext,
+    client: &HttpClient,
+    parts: &Parts,
+    mut body: Body,
+) -> Result<(Caller, Bytes, BytePermit), Response> {
     // Before the body: an unauthorized client must not use memory.
-    let caller = match sign_in::caller(&shared, &parts).await {
+    let caller = match sign_in::caller(shared, parts).await {
         Ok(caller) => caller,
         Err(refusal) => {
-            count(&refusal);
             if !parts.headers.contains_key(header::EXPECT) {
                 discard(body).await;
             }
-            return refusal;
+            return Err(refusal);
         }
     };
-    let read = read_body(&client, &mut body).await;
+    let read = read_body(client, &mut body).await;
     client.activity.set_frame_length(0);
     client.activity.frame_paused();
-    let response = match read {
-        Ok((script, held)) => run(&shared, caller, &parts.headers, script, held).await,
-        Err(refusal) => {
-            // The rest of a late body is not waited for.
-            if refusal.status() != StatusCode::REQUEST_TIMEOUT {
-                discard(body).await;
-            }
-            refusal
-        }
-    };
-    count(&response);
-    charge(&client, response).await
+    // The rest of a late body is not waited for.
+    if read
+        .as_ref()
+        .is_err_and(|refusal| refusal.status() != StatusCode::REQUEST_TIMEOUT)
+    {
+        discard(body).await;
+    }
+    read.map(|(bytes, held)| (caller, bytes, held))
 }
 
 /// Reserves memory for a response until it is written. Waits while too much is in use.

@@ -97,7 +97,7 @@ async fn start_within(budget: &MemoryBudget) -> Running {
     server.set_ready(
         fake.clone(),
         auth.clone(),
-        Vec::new(),
+        Default::default(),
         is_ready,
         vec![collector],
         vec![named],

@@ -249,14 +249,8 @@ impl ClientPorts {
             node.load.add_port(server.traffic());
             let readiness = node.readiness(ready.subscribe());
             let named = vec![node.named_collector(config.metrics_partitions)];
-            let names = config
-                .listen
-                .serve_names
-                .iter()
-                .chain(&config.listen.serve)
-                .cloned()
-                .collect();
-            server.set_ready(engine.clone(), auth.clone(), names, readiness, collectors, named);
+            let console = settings::console(config)?;
+            server.set_ready(engine.clone(), auth.clone(), console, readiness, collectors, named);
         }
         let [http, kafka, resp] = self
             .addresses

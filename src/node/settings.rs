@@ -8,11 +8,13 @@ use cluster::raft::HostConfig;
 use cluster::wal::WalConfig;
 use connections::{MemoryBudget, PortLimits};
 use consumer_groups::GroupConfig;
+use http_api::{ConsoleSettings, RecordDecoder};
 use kafka::KafkaConfig;
 use partition_log::LogConfig;
 use resp::{CommandLimits, RespConfig};
 use std::path::Path;
 use std::time::Duration;
+use tessaridb_registry::{RegistryConfig, Secret};
 
 pub fn storage(config: &Config, dir: &Path) -> (HostConfig, LogConfig) {
     (host(config, dir), log(config, dir))
@@ -78,6 +80,23 @@ pub fn groups(config: &Config) -> GroupConfig {
         offsets_retention: unless_zero(60 * u64::from(config.kafka.offsets_retention_minutes)),
         ..GroupConfig::default()
     }
+}
+
+/// The settings of the web console.
+pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
+    let (listen, flags) = (&config.listen, &config.registry);
+    let registry = flags.registry.clone().map(|url| RegistryConfig {
+        url,
+        auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
+        ca: flags.registry_authority.clone(),
+    });
+    let decoder = registry.map(|registry| RecordDecoder::new(&registry, names(config)));
+    Ok(ConsoleSettings {
+        names: listen.serve_names.iter().chain(&listen.serve).cloned().collect(),
+        decoder: decoder
+            .transpose()
+            .map_err(|error| anyhow::anyhow!("--registry: {error}"))?,
+    })
 }
 
 /// The topic names of Kafka clients.

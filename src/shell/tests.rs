@@ -71,7 +71,7 @@ fn stores(runtime: &Runtime, fake: &Arc<Fake>, stop: &CancellationToken) -> [Scr
     server.set_ready(
         fake.clone(),
         auth,
-        Vec::new(),
+        Default::default(),
         Arc::new(|| Ok(None)),
         Vec::new(),
         Vec::new(),

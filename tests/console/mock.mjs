@@ -343,6 +343,7 @@ export class Mock {
       if (request.method === "POST") this.sessions.set(token, caller);
       return { token, user: caller?.name, expires: iso(Date.now() + 43_200_000) };
     }
+    if (request.url === "/decode") throw new Refusal(404, "invalid", "this node has no --registry");
     const results = [];
     for (const statement of body.split(/;(?=(?:[^']*'[^']*')*[^']*$)/).map((one) => one.trim())
       .filter(Boolean)) results.push(await this.run(statement, caller));

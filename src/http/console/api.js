@@ -160,3 +160,10 @@ export async function read(from, options, signal) {
     ({ ...value, id, partition: value.partition ?? options.partition ?? 0 }));
   return { messages, next, unfinished: notes.some((note) => note.kind === "unfinished") };
 }
+
+/** The typed JSON of keys and values of a topic, or an `error` for each. */
+export async function decode({ namespace, database, name: topic }, parts, signal) {
+  const body = JSON.stringify({ namespace, database, topic, parts });
+  const patience = AbortSignal.any([signal, AbortSignal.timeout(PATIENCE)]);
+  return (await request("decode", "POST", session.token && `Bearer ${session.token}`, body, patience)).parts;
+}

@@ -6,8 +6,9 @@ import { h } from "./dom.js";
 import { bytes, clock, exact, plural } from "./format.js";
 import { button, copy } from "./parts.js";
 import { produce } from "./produce.js";
-import { brief, record, whole, withKey } from "./record.js";
+import { brief, kindOf, record, whole, withKey } from "./record.js";
 import { mayTopic } from "./rights.js";
+import { addTypes } from "./typed.js";
 import { rest, visible } from "./view.js";
 
 /** Messages of one request, the most that stay on the page, and the most of the newest that can be requested. */
@@ -61,6 +62,7 @@ export function messages(view, topic, state) {
         seen.problem = null;
         const messages = answer.messages.map((one) =>
           ({ ...one, ...record(one), id: `${one.partition}:${one.position}` }));
+        await addTypes(topic, messages, signal);
         return { ...answer, messages };
       } catch (error) {
         if (signal.aborted || !api.isTemporary(error)) throw error;
@@ -235,14 +237,14 @@ function details(topic, one, partitions) {
     // A short one can be read in the row.
     (key.kind === "bytes" || key.text.length > 24) && [h("h3", null, "Key"), whole(key, "Key")],
     h("h3", null, "Value ",
-      h("small", null, `${value.kind === "null" ? "" : `${value.kind}, `}${bytes(value.bytes?.length ?? 0)}`)),
+      h("small", null, `${value.kind === "null" ? "" : `${kindOf(value)}, `}${bytes(value.bytes?.length ?? 0)}`)),
         whole(value, "Value"),
     headers.length > 0 && [h("h3", null, "Headers"), h("dl", { class: "headers" }, headers.map((header) =>
       h("div", null, h("dt", null, header.name), h("dd", null, brief(header.value)))))],
     h("p", { class: "dim" },
       `Partition ${one.partition}, offset ${exact(Number(one.position) - 1)}. Stored ${clock(one.appended)}`,
       timestamp && timestamp !== one.appended && `, the producer's time is ${clock(timestamp)}`, "."),
-    h("p", { class: "actions" }, button("Copy value", () => copy(value.text)),
+    h("p", { class: "actions" }, button("Copy value", () => copy((value.typed ?? value).text)),
       button("Copy as client code", () => clientCode(topic, one)),
       mayTopic("write", topic) && button("Produce again", () => produce(topic, partitions, one))));
 }

@@ -35,19 +35,19 @@ function isJson(text) {
   }
 }
 
-/** What a key, a value or a header holds: `{ kind, text, bytes }`. `hex`: its bytes as the store answers them. */
+/** What a key, a value or a header holds: `{ kind, text, bytes, hex }`. `hex`: its bytes as the store answers them. */
 export function decode(hex) {
   if (hex === null || hex === undefined) return { kind: "null", text: "null" };
   const bytes = fromHex(hex);
   try {
     const text = utf8.decode(bytes);
-    if (!UNREADABLE.test(text)) return { kind: isJson(text) ? "json" : "text", text, bytes };
+    if (!UNREADABLE.test(text)) return { kind: isJson(text) ? "json" : "text", text, bytes, hex };
   } catch {
     // Not text.
   }
   // Kafka's serialisers put a zero and the id of a schema before the data.
   const schema = bytes[0] === 0 && bytes.length > 5 ? new DataView(bytes.buffer).getUint32(1) : undefined;
-  return { kind: "bytes", text: `0x${hex}`, bytes, schema };
+  return { kind: "bytes", text: `0x${hex}`, bytes, hex, schema };
 }
 
 const isBytes = (one) => one === null || (typeof one === "string" && /^([0-9a-f]{2})*$/.test(one));
@@ -109,16 +109,25 @@ function dump(bytes) {
 
 /** The whole of a key or a value. */
 export function whole(part, label) {
-  const { kind, text, bytes } = part;
+  const { kind, text, bytes } = part.typed ?? part;
   if (kind === "null") return h("pre", { class: "dim", "aria-label": label }, "null");
   const cut = kind === "bytes" ? bytes.length > SHOWN_BYTES : text.length > SHOWN_TEXT;
   return [
     h("pre", { tabindex: "0", "aria-label": label },
       kind === "bytes" ? dump(bytes) : kind === "json" && !cut ? pretty(text) : text.slice(0, SHOWN_TEXT)),
     cut && h("small", null, "This is only the beginning. Copy gives you all of it."),
+    part.untyped && h("small", null, `Not decoded: ${part.untyped}`),
   ];
 }
 
 /** One line of a key or a value, for a table. */
-export const brief = ({ kind, text, schema }) =>
-  h("span", { class: `brief ${kind}` }, schema !== undefined && h("em", null, `schema ${schema} `), text.slice(0, 400));
+export function brief(part) {
+  const { kind, text, schema } = part.typed ?? part;
+  return h("span", { class: `brief ${kind}` }, schema !== undefined && h("em", null, `schema ${schema} `),
+    text.slice(0, 400));
+}
+
+/** What a value is, such as `json` or `AVRO com.acme.Payment, schema 7`. */
+export function kindOf({ kind, typed }) {
+  return typed ? `${[typed.type.type, typed.type.name].join(" ").trim()}, schema ${typed.type.id}` : kind;
+}

@@ -1,0 +1,157 @@
+//! `POST /decode`: keys and values as typed JSON, by the schemas of a Schema Registry. The console shows them.
+
+use super::server::HttpClient;
+use super::{HttpContext, response, script};
+use auth::topic_names::TopicNames;
+use auth::{AccessTarget, Action, access_rights};
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tessaridb_registry::http_client::SettingError;
+use tessaridb_registry::{Part, Registry, RegistryConfig, Timing};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+/// Largest request, in bytes. The console sends larger values in none.
+const MAX_REQUEST: usize = 4 << 20;
+/// Most keys and values in a request.
+const MAX_PARTS: usize = 1000;
+/// JSON in an answer, in bytes. Keys and values beyond it get an error.
+const MAX_JSON: usize = 8 << 20;
+/// Time for a request, so that a registry that hangs does not hold up the page.
+const DECODE_TIME: Duration = Duration::from_secs(5);
+
+/// Decodes records for the console.
+pub struct RecordDecoder {
+    registry: Registry,
+    /// Subjects are named after topics, as Kafka clients name them.
+    names: TopicNames,
+    /// One request is decoded at a time: a value may take 64 MiB for that.
+    turn: Arc<Semaphore>,
+}
+
+#[derive(Deserialize)]
+struct DecodeRequest {
+    namespace: String,
+    database: String,
+    topic: String,
+    parts: Vec<Encoded>,
+}
+
+/// A key or a value. Bytes are hexadecimal, as `READ` shows them.
+#[derive(Deserialize)]
+struct Encoded {
+    is_key: bool,
+    bytes: String,
+    /// The value of the record's header `__key_schema_id` or `__value_schema_id`.
+    schema_header: Option<String>,
+}
+
+impl RecordDecoder {
+    /// A decoder that connects to the registry at its first request.
+    pub fn new(config: &RegistryConfig, names: TopicNames) -> Result<Self, SettingError> {
+        // A person waits, and can try again.
+        let timing = Timing {
+            request: DECODE_TIME,
+            attempts: 1,
+            pause: Duration::ZERO,
+            refusal: Duration::from_secs(30),
+        };
+        Ok(Self {
+            registry: Registry::with_timing(config, timing)?,
+            names,
+            turn: Arc::new(Semaphore::new(1)),
+        })
+    }
+
+    /// For each part, `{json, schema}` or `{error}`. The JSON is text, so that its numbers keep their digits.
+    async fn decode_all(&self, topic: &str, parts: Vec<Encoded>, deadline: Instant) -> Vec<Value> {
+        let (mut answers, mut bytes) = (Vec::new(), 0);
+        for encoded in parts {
+            let decoded = async {
+                let part = if encoded.is_key { Part::Key } else { Part::Value };
+                let header = encoded.schema_header.as_deref().map(from_hex).transpose()?;
+                let headers = [(format!("__{}_schema_id", part.name()), header)];
+                let decoded = self
+                    .registry
+                    .decode(topic, part, &from_hex(&encoded.bytes)?, &headers)
+                    .await;
+                let decoded = decoded.map_err(|error| error.to_string())?;
+                bytes += decoded.json.get().len();
+                if bytes > MAX_JSON {
+                    return Err("it is too large to be shown as JSON".to_owned());
+                }
+                Ok(json!({ "json": decoded.json.get(), "schema": decoded.schema }))
+            };
+            // A part whose schema is known never waits, so the timeout alone would not end the work.
+            let in_time = if Instant::now() < deadline {
+                timeout_at(deadline, decoded).await.ok()
+            } else {
+                None
+            };
+            let answer = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIME:?}")));
+            answers.push(answer.unwrap_or_else(|error| json!({ "error": error })));
+        }
+        answers
+    }
+}
+
+pub(super) async fn decode(
+    State(shared): State<Arc<HttpContext>>,
+    Extension(client): Extension<Arc<HttpClient>>,
+    request: Request,
+) -> Response {
+    let answer = answer(&shared, &client, request).await;
+    script::charge(&client, answer.unwrap_or_else(|refusal| refusal)).await
+}
+
+async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
+    let invalid = |status, sentence: &str| response::failure(status, sentence, "invalid");
+    let (head, body) = request.into_parts();
+    let (caller, body, _held) = script::receive(shared, client, &head, body).await?;
+    let decoder = shared.decoder.clone();
+    let decoder = decoder.ok_or_else(|| invalid(StatusCode::NOT_FOUND, "this node has no --registry"))?;
+    let too_large = || {
+        let sentence = format!("a request may have {MAX_REQUEST} bytes and {MAX_PARTS} parts at most");
+        invalid(StatusCode::PAYLOAD_TOO_LARGE, &sentence)
+    };
+    if body.len() > MAX_REQUEST {
+        return Err(too_large());
+    }
+    let request: DecodeRequest =
+        serde_json::from_slice(&body).map_err(|error| invalid(StatusCode::BAD_REQUEST, &error.to_string()))?;
+    if request.parts.len() > MAX_PARTS {
+        return Err(too_large());
+    }
+    let view = shared.auth.view();
+    let rights = access_rights(&view, &caller.subject).ok();
+    let topic = (view.topic(&request.namespace, &request.database, &request.topic))
+        .filter(|topic| rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic))))
+        .ok_or_else(|| response::failure(StatusCode::FORBIDDEN, "this user may read no such topic", "forbidden"))?;
+    let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
+
+    let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIME);
+    let turn = decoder.turn.clone().acquire_owned().await;
+    // Decoding takes too long for an async worker.
+    let decoded = cluster::threads::blocking(move || {
+        let _turn = turn;
+        runtime.block_on(decoder.decode_all(&name, request.parts, deadline))
+    });
+    let failed = |_| response::failure(StatusCode::INTERNAL_SERVER_ERROR, "decoding failed", "internal");
+    Ok(response::json(
+        StatusCode::OK,
+        &json!({ "parts": decoded.await.map_err(failed)? }),
+    ))
+}
+
+fn from_hex(text: &str) -> Result<Vec<u8>, String> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    let bytes: Option<_> = (0..text.len()).step_by(2).map(byte).collect();
+    bytes.ok_or_else(|| "the bytes are not hexadecimal".to_owned())
+}
