@@ -106,20 +106,21 @@ impl PositionStore {
         Ok(self.read_namespace(namespace, find).await?.unwrap_or_default())
     }
 
-    /// The offsets of several readers of a namespace, in order. The list ends with the reader that brings it to `most`
-    /// offsets. For the same node as [`Self::reader`].
-    pub async fn offsets_of(
+    /// What `select` takes from the positions of several readers, in order. The list ends with the reader that
+    /// brings it to `most` offsets. For the same node as [`Self::reader`].
+    pub async fn offsets_of<T>(
         &self,
         namespace: NamespaceId,
         readers: &[String],
         most: usize,
-    ) -> Result<Vec<Vec<(PartitionId, Offset)>>, PositionError> {
+        select: fn(PartitionId, &Position) -> T,
+    ) -> Result<Vec<Vec<T>>, PositionError> {
         let list = |positions: &Positions| {
             let (mut all, mut count) = (Vec::new(), 0);
             for name in readers {
                 let reader = positions.reader(namespace, name);
                 let offsets = reader.into_iter().flat_map(|reader| &reader.positions);
-                let offsets: Vec<_> = offsets.map(|(id, position)| (*id, Offset(position.offset))).collect();
+                let offsets: Vec<_> = offsets.map(|(id, position)| select(*id, position)).collect();
                 count += offsets.len();
                 all.push(offsets);
                 if count >= most {

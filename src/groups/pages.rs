@@ -11,11 +11,11 @@ use super::offsets::ListedGroup;
 use super::placement::reader_name;
 use super::remote::ANSWER_TIMEOUT;
 use super::subscription;
+use broker::Position;
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, NodeId, PartitionId};
 pub use cluster::peer::proto::GroupSummary;
 use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_answer::Part, peer_request::Request};
-use partition_log::Offset;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Maximal number of groups in a page.
@@ -101,7 +101,10 @@ impl Coordinator {
             let offsets = match rows[0].namespace {
                 Some(namespace) => {
                     let names: Vec<String> = rows.iter().map(|row| reader_name(&row.group)).collect();
-                    self.broker.positions.offsets_of(namespace, &names, left).await?
+                    self.broker
+                        .positions
+                        .offsets_of(namespace, &names, left, commit)
+                        .await?
                 }
                 // Without a namespace, nothing is stored.
                 None => vec![Vec::new(); rows.len()],
@@ -125,7 +128,7 @@ impl Coordinator {
         Err(GroupError::CoordinatorNotAvailable)
     }
 
-    fn summary(&self, row: &ListedGroup, offsets: Vec<(PartitionId, Offset)>) -> GroupSummary {
+    fn summary(&self, row: &ListedGroup, commits: Vec<Commit>) -> GroupSummary {
         // Decode outside of the lock, which all groups share.
         let (members, subscriptions, assignments) = {
             let groups = self.groups.lock();
@@ -141,18 +144,38 @@ impl Coordinator {
             .iter()
             .filter_map(|assignment| subscription::assigned(assignment));
         topics.extend(assigned.flatten().map(|(topic, _)| topic));
-        let position = |(partition, offset): (PartitionId, Offset)| PartitionOffset {
-            topic: partition.topic.0,
-            index: partition.index,
-            offset: offset.0,
-        };
         GroupSummary {
             group: row.group.to_string(),
             namespace: row.namespace.map(|namespace| namespace.0),
             state: row.state.name().to_owned(),
             members: members as u32,
             topics: topics.into_iter().collect(),
-            positions: offsets.into_iter().map(position).collect(),
+            is_connector: commits.iter().any(|commit| commit.is_of_connector),
+            positions: commits.into_iter().map(|commit| commit.position).collect(),
         }
+    }
+}
+
+/// What a summary needs of a committed offset.
+#[derive(Clone)]
+struct Commit {
+    position: PartitionOffset,
+    is_of_connector: bool,
+}
+
+/// A connector's metadata is `t2:` with its progress, if it has any, then `@` and 16 hexadecimal digits. Unlike its
+/// members, that outlives the connector.
+fn commit(partition: PartitionId, position: &Position) -> Commit {
+    let is_of_connector = position.metadata.rsplit_once('@').is_some_and(|(progress, tag)| {
+        (progress.is_empty() || progress.starts_with("t2:")) && tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok()
+    });
+    let position = PartitionOffset {
+        topic: partition.topic.0,
+        index: partition.index,
+        offset: position.offset,
+    };
+    Commit {
+        position,
+        is_of_connector,
     }
 }

@@ -9,6 +9,7 @@
 //   CONSOLE_KILL    the process id of the member m2, which is killed in the middle
 //   CONSOLE_PYTHON  a Python with confluent-kafka, to run the code that the page proposes
 //   CONSOLE_KCAT=1  kcat is there, too
+//   CONSOLE_CONNECTOR=1  looks only at the stopped connector and the record of tests/it/connect/console.rs
 //   CONSOLE_OWNER   name:password. Closes the store with this user instead, and looks at it with a sign-in
 
 import assert from "node:assert/strict";
@@ -20,7 +21,7 @@ import { HOSTILE, Mock } from "./mock.mjs";
 
 const { chromium } = createRequire(import.meta.url)("playwright-core");
 
-const { CONSOLE_OWNER, CONSOLE_KILL, CONSOLE_PYTHON, CONSOLE_KCAT, PATH } = process.env;
+const { CONSOLE_CONNECTOR, CONSOLE_OWNER, CONSOLE_KILL, CONSOLE_PYTHON, CONSOLE_KCAT, PATH } = process.env;
 const browserPath = PATH.split(delimiter).map((folder) => `${folder}/chromium`).find(existsSync);
 assert(browserPath, "chromium is not on the PATH");
 // For events that must happen, far above any normal duration.
@@ -237,6 +238,20 @@ async function script({ page, go, fine }) {
   fine();
 }
 
+/** A record in Avro waits for a connector that has stopped. */
+async function stoppedConnector({ page, go, fine }) {
+  await go("#/overview");
+  await page.getByRole("region", { name: "Needs attention" }).getByText("the connector fraud has stopped").waitFor();
+  await go("#/connectors");
+  await row(page, "fraud").getByText("Stopped").waitFor();
+  await go("#/topics/shop/orders/payments");
+  await row(page, '{"cents":500}').getByRole("button").click();
+  await page.getByRole("heading", { name: /AVRO Payment, schema 1/ }).waitFor();
+  await page.getByRole("button", { name: "Produce again" }).click();
+  assert.equal(await page.getByRole("dialog").getByLabel("Value", { exact: true }).inputValue(), "0x0000000001e807");
+  fine();
+}
+
 /** Another member ends. The page says which, and goes on. */
 async function loss({ page, go, fine }, name, kill) {
   await go("#/overview");
@@ -415,6 +430,8 @@ try {
   const url = process.argv[2];
   if (url && CONSOLE_OWNER) {
     await closedStore(browser, url, CONSOLE_OWNER.split(":"), true);
+  } else if (url && CONSOLE_CONNECTOR) {
+    await stoppedConnector(await openPage(browser, url));
   } else if (url) {
     await everyView(browser, url, "m2", CONSOLE_KILL && (() => process.kill(Number(CONSOLE_KILL), "SIGKILL")));
   } else {

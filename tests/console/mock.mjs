@@ -104,6 +104,7 @@ export class Mock {
   groups() {
     const group = (name, topics, lag, minutes, members, state = "Stable", client = "worker") =>
       ({ name, namespace: "shop", state, members, topics, lag, client,
+        ...(client === "tessaridb-connect" && { connector: true }),
         ...(lag && { behind_since: iso(Date.now() - minutes * 60_000) }) });
     return [
       group("billing", ["shop.orders.payments"], 18_400 + Math.floor((Date.now() / 100) % 900), 47, 3),

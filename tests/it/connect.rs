@@ -6,6 +6,7 @@
 mod authorities;
 mod broker;
 mod connector;
+mod console;
 pub mod file;
 mod order;
 mod page;

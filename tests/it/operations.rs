@@ -1,6 +1,6 @@
 //! What operators use: the command line, the console, metrics, packages and the docs.
 
-mod console;
+pub(crate) mod console;
 mod deploy;
 mod docs;
 mod jobs;

@@ -3,6 +3,7 @@
 use std::fmt;
 
 /// Hashes of a cluster's id and a topic's id. It ends the metadata of a commit, as `@` and 16 hexadecimal digits.
+/// A node recognises the groups of connectors by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicTag {
     cluster: u32,

@@ -1,36 +1,34 @@
-// Connectors: groups whose members are `tessaridb connect`.
+// Connectors: groups whose offsets `tessaridb connect` committed. One without members has stopped.
 
 import * as api from "./api.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { groupId, groupLink, groupState, lagged, oldestUnread, shortNames } from "./groups.js";
-import { empty, note, table, title } from "./parts.js";
+import { empty, note, status, table, title } from "./parts.js";
 
-/** The client id of a connector. */
-const CLIENT = /^tessaridb-connect/;
-/** Groups that are looked at. The summary does not say who their members are. */
+/** Connectors whose hosts are looked up. The list of groups does not name their members. */
 const MOST = 100;
 const AT_ONCE = 4;
+
+const state = (one) => (one.members > 0 ? groupState(one) : status(one.lag > 0 ? "warning" : "idle", "Stopped"));
 
 export function connectors(view) {
   let found = null;
   view.every(15_000, async () => {
-    const left = (await api.groups(view.signal)).filter((one) => one.members > 0).slice(0, MOST);
-    const running = [];
+    const all = (await api.groups(view.signal)).filter((one) => one.connector).map((one) => ({ ...one, hosts: [] }));
+    const left = all.filter((one) => one.members > 0).slice(0, MOST);
     await Promise.all(Array.from({ length: AT_ONCE }, async () => {
       for (let one; (one = left.shift());) {
         // A group may end in between.
         const info = await api.group(one, view.signal).catch(() => null);
-        const workers = info?.members.filter((member) => CLIENT.test(member.client)) ?? [];
-        const hosts = [...new Set(workers.map((member) => member.host))];
-        if (hosts.length) running.push({ ...one, hosts });
+        one.hosts = [...new Set(info?.members.map((member) => member.host))];
       }
     }));
-    found = running;
+    found = all;
   });
   const columns = [
     { title: "Connector", by: (one) => one.name, cell: groupLink },
-    { title: "State", by: (one) => one.state, cell: groupState },
+    { title: "State", by: (one) => one.state, cell: state },
     { title: "Lag", class: "num", by: (one) => Number(one.lag ?? 0), cell: (one) => lagged(one.lag) },
     { title: "Oldest unread", cell: (one) => oldestUnread(one.behind_since) },
     { title: "Topics", class: "wide names", cell: (one) => shortNames(one.topics) },
@@ -41,7 +39,7 @@ export function connectors(view) {
     found === null && note("Looking at the groups…"),
     found?.length > 0 &&
       table(view, { name: "connectors", label: "Connectors", columns, rows: found, key: groupId }),
-    found?.length === 0 && empty("No connector runs",
+    found?.length === 0 && empty("There are no connectors yet",
       h("p", null, "A connector hands each record of a topic to your own code: a command, or an HTTP endpoint."),
       h("pre", { class: "statement" }, "tessaridb connect run connector.toml"),
       h("p", { class: "dim" }, "docs/connect.md begins with an example.")),

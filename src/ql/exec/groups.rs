@@ -33,6 +33,8 @@ pub(super) struct GroupRow {
     pub(super) namespace: Option<String>,
     pub(super) state: String,
     pub(super) members: u32,
+    /// `tessaridb connect` made one of its commits.
+    pub(super) is_connector: bool,
     /// Full names.
     pub(super) topics: Vec<String>,
     /// Number of messages to read, in the partitions whose leaders answer.
@@ -123,6 +125,7 @@ impl GroupDirectory {
             let topics = row.topics.into_iter().map(Value::String);
             Value::object([
                 ("behind_since", row.behind_since.map(Value::from_millis).into()),
+                ("connector", row.is_connector.then_some(Value::Bool(true)).into()),
                 ("lag", row.lag.into()),
                 ("members", row.members.into()),
                 ("name", row.name.into()),
@@ -327,6 +330,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> Grou
         namespace: namespace_of(group, rights).map(|namespace| namespace.name.clone()),
         state: group.state.clone(),
         members: group.members,
+        is_connector: group.is_connector,
         topics: topics.map(|parts| parts[0].topic.full_name()).collect(),
         lag: parts.iter().filter_map(|part| part.lag).sum(),
         behind_since: parts.iter().filter_map(|part| part.behind_since).min(),

@@ -135,7 +135,20 @@ fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
 async fn group_problems(broker: &Broker, groups: &GroupDirectory, rights: &Rights<'_>) -> Vec<Problem> {
     let rows = tokio::time::timeout(GROUPS_TIMEOUT, groups.group_rows(rights)).await;
     let rows = rows.ok().and_then(Result::ok).unwrap_or_default();
-    late_groups(rows, broker.now_ms())
+    let is_stopped = |row: &GroupRow| row.is_connector && row.members == 0 && row.lag > 0;
+    let (stopped, others): (Vec<_>, _) = rows.into_iter().partition(is_stopped);
+    let stopped = stopped.into_iter().take(MAX_GROUPS).map(stopped_connector);
+    stopped.chain(late_groups(others, broker.now_ms())).collect()
+}
+
+fn stopped_connector(GroupRow { name, lag, .. }: GroupRow) -> Problem {
+    let waiting = if lag == 1 { "message waits" } else { "messages wait" };
+    Problem {
+        severity: WARNING,
+        subject: format!("group {name}"),
+        what: format!("the connector {name} has stopped, and {lag} {waiting} for it"),
+        advice: "Read the end of its log, then start it. If it is no longer needed, delete its group.",
+    }
 }
 
 /// The groups that are furthest behind.

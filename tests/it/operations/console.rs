@@ -19,7 +19,7 @@ const PAYMENTS: Stream = Stream {
 };
 
 /// The command that runs the checks.
-fn checks() -> Command {
+pub fn checks() -> Command {
     let mut command = Command::new("node");
     command
         .env("NODE_PATH", install::npm_package(PLAYWRIGHT).join("node_modules"))

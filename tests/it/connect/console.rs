@@ -1,0 +1,134 @@
+//! What a node shows of connectors, and of records that have a schema.
+
+use super::file::{ConnectorFile, until};
+use super::registry::RegistryServer;
+use crate::support::install;
+use crate::support::process::Process;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+const PAYMENT: &str = r#"{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}]}"#;
+
+/// A node with a registry, and the empty topic `payments`. Its schema has the id 1.
+fn node(runtime: &Runtime) -> (Process, RegistryServer) {
+    let registry = runtime.block_on(RegistryServer::start());
+    registry.register("payments-value", "AVRO", PAYMENT, &[]);
+    let node = Process::start(&["--kafka-database", "shop.orders", "--registry", &registry.url()]);
+    node.script(
+        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC payments",
+    );
+    (node, registry)
+}
+
+fn info(node: &Process, subject: &str) -> Value {
+    let request = ureq::post(format!("http://127.0.0.1:{}/script", node.http));
+    let mut response = request.send(format!("INFO FOR {subject}")).expect("an answer");
+    let answer: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
+    answer["results"][0]["value"].clone()
+}
+
+/// Runs the connector `fraud` until the node knows it, and stops it. Then publishes a payment of 500 cents.
+fn stop_a_connector(node: &Process, registry: &RegistryServer) {
+    let connector = ConnectorFile::new(
+        node,
+        &format!(
+            "group.id = \"fraud\"\n[source]\ntopics = [\"payments\"]\n[deliver]\nexec = [\"false\"]\n[registry]\nurl = \"{}\"\n\
+             [produce]\nlisten = \"127.0.0.1:0\"\ntopics = [\"payments\"]\nvalue = \"registry\"",
+            registry.url()
+        ),
+    );
+    let running = connector.start("run", &[]);
+    until("the node knows the connector", || {
+        (info(node, "GROUPS")[0]["connector"] == true).then_some(())
+    });
+    running.interrupt();
+    assert_eq!(running.end().status, Some(0));
+    assert_eq!(group_problems(node), [""; 0], "nothing waits");
+    let published = connector.run("produce", &["--topic", "payments"], r#"{"value": {"cents": 500}}"#);
+    assert_eq!(published.status, Some(0), "{}", published.errors);
+}
+
+fn group_problems(node: &Process) -> Vec<String> {
+    let health = info(node, "HEALTH");
+    let problems = health["problems"].as_array().expect("problems").iter();
+    let of_group = problems.filter(|problem| problem["subject"] == "group fraud");
+    of_group
+        .map(|problem| problem["what"].as_str().expect("text").to_owned())
+        .collect()
+}
+
+#[test]
+fn health_names_a_stopped_connector_while_records_wait() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (node, registry) = node(&runtime);
+    stop_a_connector(&node, &registry);
+    let problems = until("a problem", || {
+        Some(group_problems(&node)).filter(|found| !found.is_empty())
+    });
+    assert_eq!(
+        problems,
+        ["the connector fraud has stopped, and 1 message waits for it"]
+    );
+}
+
+#[test]
+fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (node, registry) = node(&runtime);
+    registry.register(
+        "payments-value",
+        "PROTOBUF",
+        "syntax = \"proto3\"; message M { int32 n = 1; }",
+        &[],
+    );
+    registry.register("payments-key", "JSON", "{}", &[]);
+    node.script("DEFINE USER owner ROLE owner PASSWORD 'correct horse'");
+    for script in [
+        "DEFINE USER other ROLE viewer PASSWORD 'correct horse'",
+        "USE NAMESPACE shop DATABASE orders; DEFINE TOPIC others; GRANT read ON others TO other",
+    ] {
+        node.script_as("owner", "correct horse", script);
+    }
+    let decode = |user: &str| {
+        let parts = json!([
+            {"is_key": false, "bytes": "0000000001e807"},
+            {"is_key": false, "bytes": "0000000002000807"},
+            {"is_key": true, "bytes": "5b315d", "schema_header": "0000000003"},
+            {"is_key": false, "bytes": "0000000009"},
+        ]);
+        let body = json!({"namespace": "shop", "database": "orders", "topic": "payments", "parts": parts});
+        let request = ureq::post(format!("http://127.0.0.1:{}/decode", node.http));
+        let request = request.header(
+            "authorization",
+            format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:correct horse"))),
+        );
+        request
+            .send(body.to_string())
+            .map(|mut answer| answer.body_mut().read_to_string().expect("text"))
+    };
+    let answer: Value = serde_json::from_str(&decode("owner").expect("an answer")).expect("JSON");
+    let parts = &answer["parts"];
+    assert_eq!(
+        [0, 1, 2].map(|at| &parts[at]["json"]),
+        [r#"{"cents":500}"#, r#"{"n":7}"#, "[1]"]
+    );
+    assert_eq!(parts[3]["error"], "schema 9: the registry does not know it");
+    assert!(registry.requests()[0].contains("subject=payments-value"));
+    assert!(matches!(decode("other"), Err(ureq::Error::StatusCode(403))));
+    assert!(matches!(decode("stranger"), Err(ureq::Error::StatusCode(401))));
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium"]
+fn the_console_shows_typed_json_and_a_stopped_connector() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (node, registry) = node(&runtime);
+    stop_a_connector(&node, &registry);
+    let mut checks = crate::operations::console::checks();
+    install::run(
+        checks
+            .arg(format!("http://127.0.0.1:{}/", node.http))
+            .env("CONSOLE_CONNECTOR", "1"),
+    );
+}
