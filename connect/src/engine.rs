@@ -1,37 +1,36 @@
 //! The engine: joins the group, hands records to the run, and commits what was accepted.
 //!
 //! ```text
-//!   librdkafka --records--> driver thread --steps--> async runtime: decode, deliver, dead letter
-//!        ^                   ledgers, queues <--ends--/
-//!        \----- commits -----/
+//!   librdkafka --records--> partitions --> dispatcher --steps--> async runtime: decode, deliver, dead letter
+//!        ^                   ledgers <--------/  ^-------ends-------/
+//!        \--- committer <------/
 //! ```
+//!
+//! `membership` adds and removes partitions. `driver` runs all parts on one thread.
 
+mod committer;
+mod dispatcher;
 mod driver;
 mod group;
 mod item;
+mod membership;
 mod monitor;
-mod outcome;
-mod partition;
-mod read;
-mod rebalance;
+mod partitions;
 mod snapshot;
 mod starts;
 
 pub use item::{Item, StepOutcome, Work};
 
 use crate::config::{From, Order, Purpose, Retry};
-use crate::deliver::{Breaker, Refusals};
 use crate::librdkafka::sentence;
 use crate::observe::Observer;
-use crate::scheduler::Scheduler;
 use driver::{Driver, Signal};
 use group::{Callbacks, ConnectorConsumer};
 use monitor::Monitor;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Why the engine ended by itself.
@@ -97,6 +96,15 @@ pub struct EngineSettings {
     pub retry: Retry,
 }
 
+/// What each part of the engine is given.
+#[derive(Clone)]
+struct Environment {
+    settings: Arc<EngineSettings>,
+    observer: Arc<Observer>,
+    /// Reaches the driver from any thread.
+    signals: mpsc::Sender<Signal>,
+}
+
 /// A running engine.
 #[derive(Debug)]
 pub struct RunningEngine {
@@ -133,38 +141,13 @@ impl RunningEngine {
         group.set_nonempty_callback(move || drop(events.send(Signal::Events)));
 
         let (monitor, monitor_ended) = Monitor::start(kafka, &settings, sender.clone())?;
-        let now = Instant::now();
-        let driver = Driver {
-            breaker: Breaker::new(settings.retry.base, settings.retry.max),
-            refusals: Refusals::new(settings.retry.refusals),
-            undecided: Vec::new(),
-            starts: None,
-            settings,
-            monitor,
-            group: kafka.share(group, |group| group.client().native_ptr()),
-            work: work.clone(),
+        let environment = Environment {
+            settings: Arc::new(settings),
             observer,
-            runtime: tokio::runtime::Handle::current(),
-            sender: sender.clone(),
-            signals,
-            events: true,
-            polled: now,
-            topics: HashMap::new(),
-            partitions: HashMap::new(),
-            next_assignment: 0,
-            scheduler: Scheduler::default(),
-            readable: BTreeSet::new(),
-            in_flight: 0,
-            rebalances: VecDeque::new(),
-            assigned: false,
-            leaving: None,
-            assign_again: now,
-            commits: 0,
-            commit_due: now,
-            observe_due: now,
-            stopping: false,
-            fatal: None,
+            signals: sender.clone(),
         };
+        let consumer = kafka.share(group, |group| group.client().native_ptr());
+        let driver = Driver::new(environment, signals, consumer, monitor, work.clone());
         Ok(Self {
             signals: sender,
             work,

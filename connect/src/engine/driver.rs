@@ -1,31 +1,29 @@
-//! The engine's thread: it owns the consumer, the ledgers and the scheduler, so none of them needs a lock.
+//! The engine's thread: it owns all parts of the engine, so none of them needs a lock.
 //!
 //! Everything that happens on other threads (callbacks of librdkafka, deliveries on the async runtime) reaches it as a
 //! [`Signal`]. It never waits for a run, so the group's heartbeat and poll deadlines hold however slow the run is.
 
-use super::group::{ConnectorConsumer, Rebalance};
-use super::item::{Item, ItemStep, Job, StepOutcome, Work};
-use super::monitor::{Backlog, Monitor, TopicStatus};
-use super::partition::Partition;
-use super::rebalance::Leaving;
-use super::starts::Starts;
-use super::{EngineError, EngineSettings};
-use crate::deliver::{Breaker, Refusals};
+use super::committer::Committer;
+use super::dispatcher::{Dispatcher, Finished};
+use super::group::{Committed, ConnectorConsumer, Rebalance};
+use super::membership::{Membership, Pipeline};
+use super::monitor::{Monitor, TopicStatus};
+use super::partitions::Partitions;
+use super::snapshot::snapshot;
+use super::{EngineError, Environment, Work};
 use crate::observe::Observer;
-use crate::scheduler::{Assignment, Scheduler};
-use futures::FutureExt;
+use crate::scheduler::Assignment;
 use rdkafka::consumer::Consumer;
 use rdkafka::statistics::Statistics;
 use rdkafka::types::RDKafkaErrorCode;
-use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 
 /// Longest time between two looks at the consumer and at what is due.
 const TICK: Duration = Duration::from_millis(100);
+/// Time between two snapshots for the observer.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Something that the driver must look at.
 #[derive(Debug)]
@@ -55,250 +53,159 @@ pub(super) enum Signal {
     Stop,
 }
 
-/// What the cluster answered to a commit.
-#[derive(Debug)]
-pub(super) enum Committed {
-    /// The offsets are stored.
-    Stored,
-    /// The group is about to have a new generation, and takes no commits until then.
-    Rebalancing,
-    /// The offsets are not stored, for this reason.
-    Failed(String),
-}
-
-/// The end of a step.
-#[derive(Debug)]
-pub(super) struct Finished {
-    pub job: Job,
-    pub outcome: StepOutcome,
-    pub took: Duration,
-}
-
-/// The engine's state.
+/// Runs the parts of the engine in turn.
 pub(super) struct Driver {
-    pub settings: EngineSettings,
-    pub monitor: Monitor,
-    pub group: Arc<ConnectorConsumer>,
-    pub work: Arc<Work>,
-    pub observer: Arc<Observer>,
-    pub runtime: Handle,
-    pub sender: Sender<Signal>,
-    pub signals: Receiver<Signal>,
-    /// The consumer has events that were not polled.
-    pub events: bool,
-    pub polled: Instant,
-
-    pub topics: HashMap<String, TopicStatus>,
-    pub partitions: HashMap<Assignment, Partition>,
-    pub next_assignment: u64,
-    pub scheduler: Scheduler<Item>,
-    /// Partitions whose queue is not known to be empty.
-    pub readable: BTreeSet<Assignment>,
-    pub breaker: Breaker,
-    pub refusals: Refusals,
-    /// Refused records that wait until it is known whose fault that is.
-    pub undecided: Vec<Job>,
-    pub in_flight: usize,
-
-    /// `None` until the consumer has subscribed.
-    pub starts: Option<Starts>,
-    /// Rebalances that are not answered.
-    pub rebalances: VecDeque<Rebalance>,
-    /// The group has answered which partitions are this process's, maybe none.
-    pub assigned: bool,
-    pub leaving: Option<Leaving>,
-    /// After a failed attempt to begin with partitions.
-    pub assign_again: Instant,
-    /// Commits that the cluster has not answered.
-    pub commits: usize,
-    pub commit_due: Instant,
-    pub observe_due: Instant,
-    pub stopping: bool,
-    pub fatal: Option<EngineError>,
+    signals: Receiver<Signal>,
+    consumer: Arc<ConnectorConsumer>,
+    observer: Arc<Observer>,
+    monitor: Monitor,
+    membership: Membership,
+    pipeline: Pipeline,
+    poll_due: Instant,
+    snapshot_due: Instant,
 }
 
 impl Driver {
-    /// Works until a stop is requested or it cannot continue.
+    /// Must be called within an async runtime, which then runs the deliveries.
+    pub fn new(
+        environment: Environment,
+        signals: Receiver<Signal>,
+        consumer: Arc<ConnectorConsumer>,
+        monitor: Monitor,
+        work: Arc<Work>,
+    ) -> Self {
+        Self {
+            signals,
+            observer: environment.observer.clone(),
+            monitor,
+            membership: Membership::new(environment.clone(), consumer.clone()),
+            pipeline: Pipeline {
+                committer: Committer::new(consumer.clone(), environment.observer.clone()),
+                partitions: Partitions::new(environment.clone(), consumer.clone()),
+                dispatcher: Dispatcher::new(environment, work),
+            },
+            consumer,
+            poll_due: Instant::now(),
+            snapshot_due: Instant::now(),
+        }
+    }
+
+    /// Works until a stop is requested or it cannot continue. Then commits what is finished.
     pub fn run(mut self) -> Result<(), EngineError> {
+        let result = self.work();
+        let Pipeline {
+            partitions, committer, ..
+        } = &mut self.pipeline;
+        committer.commit(&partitions.assignments(), partitions);
+        partitions.clear();
+        self.observer.show(snapshot(&self.membership, &self.pipeline));
+        result
+    }
+
+    fn work(&mut self) -> Result<(), EngineError> {
         loop {
-            self.poll_events();
-            self.subscribe();
-            self.advance_rebalance();
-            self.read();
-            self.dispatch();
-            self.commit_if_due();
-            self.observe_if_due();
-            if let Some(fatal) = self.fatal.take() {
-                self.close();
-                return Err(fatal);
+            self.poll_if_due()?;
+            self.membership.advance(&mut self.pipeline)?;
+            let Pipeline {
+                partitions,
+                dispatcher,
+                committer,
+            } = &mut self.pipeline;
+            let is_stopping = self.membership.is_stopping();
+            if !is_stopping {
+                partitions.read(dispatcher)?;
             }
-            let left = self.partitions.is_empty() && self.leaving.is_none() && self.rebalances.is_empty();
-            if self.stopping && left && self.commits == 0 {
-                self.close();
+            dispatcher.dispatch();
+            committer.commit_if_due(partitions);
+            if let Some(reason) = committer.take_lost().filter(|_| is_stopping) {
+                return Err(EngineError::Uncommitted(reason));
+            }
+            if is_stopping && partitions.is_empty() && self.membership.is_settled() && committer.is_idle() {
                 return Ok(());
             }
-            let pause = self.pause();
-            if let Ok(signal) = self.signals.recv_timeout(pause) {
-                self.handle(signal);
-                while let Ok(signal) = self.signals.try_recv() {
-                    self.handle(signal);
-                }
+            let pause = dispatcher
+                .pause()
+                .map_or(TICK, |pause| pause.clamp(Duration::from_millis(1), TICK));
+            if Instant::now() >= self.snapshot_due {
+                self.snapshot_due = Instant::now() + SNAPSHOT_INTERVAL;
+                self.observer.show(snapshot(&self.membership, &self.pipeline));
+            }
+            let mut next = self.signals.recv_timeout(pause).ok();
+            while let Some(signal) = next {
+                self.handle(signal)?;
+                next = self.signals.try_recv().ok();
             }
         }
     }
 
-    fn handle(&mut self, signal: Signal) {
+    fn handle(&mut self, signal: Signal) -> Result<(), EngineError> {
+        let Pipeline {
+            partitions,
+            dispatcher,
+            committer,
+        } = &mut self.pipeline;
         match signal {
-            Signal::Readable(assignment) => drop(self.readable.insert(assignment)),
-            Signal::Events => self.events = true,
-            Signal::Rebalance(rebalance) => self.rebalances.push_back(rebalance),
-            Signal::Committed(answer) => self.committed(answer),
-            Signal::Trouble { code, reason } => self.trouble(code, &reason),
-            Signal::Statistics(statistics) => self.take_statistics(&statistics),
+            Signal::Readable(assignment) => partitions.wake(assignment),
+            Signal::Events => self.poll_due = Instant::now(),
+            Signal::Rebalance(rebalance) => self.membership.enqueue(rebalance),
+            Signal::Committed(answer) => committer.answered(answer, partitions),
+            Signal::Trouble { code, reason } => {
+                check_fatal(code, &reason)?;
+                self.observer.cluster_trouble(&reason);
+            }
+            Signal::Statistics(statistics) => self.monitor.poll(partitions.take_statistics(&statistics)),
             Signal::EndOffset(assignment, end) => {
-                if let Some(partition) = self.partitions.get_mut(&assignment) {
+                if let Some(partition) = partitions.get_mut(assignment) {
                     partition.end = Some(end);
                 }
             }
-            Signal::Topic(name, status) => self.take_topic(name, status),
-            Signal::Finished(finished) => self.finished(*finished),
-            Signal::Stop => self.stopping = true,
+            Signal::Topic(name, status) => partitions.take_topic(name, status, dispatcher)?,
+            Signal::Finished(finished) => {
+                let assignment = finished.job.assignment;
+                if let Some(partition) = partitions.get_mut(assignment) {
+                    dispatcher.finished(*finished, partition);
+                    partitions.wake(assignment);
+                }
+            }
+            Signal::Stop => self.membership.stop(),
         }
+        Ok(())
     }
 
     /// Lets the consumer call its callbacks. Each poll serves one event.
-    fn poll_events(&mut self) {
+    fn poll_if_due(&mut self) -> Result<(), EngineError> {
         const AT_ONCE: usize = 16;
-        // Polled at each tick, too: this is the sign of life that `max.poll.interval.ms` asks for.
-        if !std::mem::take(&mut self.events) && self.polled.elapsed() < TICK {
-            return;
+        if Instant::now() < self.poll_due {
+            return Ok(());
         }
-        self.polled = Instant::now();
-        for _ in 0..AT_ONCE {
-            if let Some(Err(e)) = self.group.poll(Duration::ZERO) {
-                self.judge(e.rdkafka_error_code(), &e.to_string());
-            }
-        }
-    }
-
-    fn pause(&mut self) -> Duration {
-        let now = Instant::now();
-        self.scheduler.wake(now);
-        let probe = self.breaker.next_probe().filter(|_| self.scheduler.is_ready());
-        let due = [self.scheduler.next_wake(), probe].into_iter().flatten().min();
-        due.map_or(TICK, |due| {
-            due.saturating_duration_since(now).clamp(Duration::from_millis(1), TICK)
+        // Also without events: this is the sign of life that `max.poll.interval.ms` asks for.
+        self.poll_due = Instant::now() + TICK;
+        (0..AT_ONCE).try_for_each(|_| match self.consumer.poll(Duration::ZERO) {
+            Some(Err(e)) => check_fatal(e.rdkafka_error_code(), &e.to_string()),
+            _ => Ok(()),
         })
     }
+}
 
-    /// Starts deliveries as long as there are records, room, and a run that answers.
-    fn dispatch(&mut self) {
-        let now = Instant::now();
-        self.scheduler.wake(now);
-        while self.in_flight < self.settings.concurrency && self.scheduler.is_ready() && self.breaker.admit(now) {
-            let Some((assignment, ordering_key, item)) = self.scheduler.take() else {
-                self.breaker.abandoned();
-                return;
-            };
-            self.start(Job {
-                assignment,
-                ordering_key,
-                item,
-            });
-        }
-        if self.in_flight == 0 && !self.scheduler.is_ready() {
-            self.blame_undecided();
-        }
-    }
-
-    /// Starts the next step of a record. Its queue rests until the step has finished.
-    pub fn start(&mut self, mut job: Job) {
-        let Some(partition) = self.partitions.get_mut(&job.assignment) else {
-            return;
-        };
-        if job.item.step == ItemStep::Deliver {
-            job.item.attempts = job.item.attempts.saturating_add(1);
-        }
-        let (work, sender, ordering_key) = (self.work.clone(), self.sender.clone(), job.ordering_key);
-        let task = self.runtime.spawn(async move {
-            let started = Instant::now();
-            // A defect that one record lays bare must not stop the others.
-            let step = AssertUnwindSafe(work.step(&mut job.item)).catch_unwind().await;
-            let outcome =
-                step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
-            let took = started.elapsed();
-            let _ = sender.send(Signal::Finished(Box::new(Finished { job, outcome, took })));
-        });
-        partition.in_flight.insert(ordering_key, task.abort_handle());
-        self.in_flight += 1;
-    }
-
-    fn trouble(&mut self, code: Option<RDKafkaErrorCode>, reason: &str) {
-        self.judge(code, reason);
-        if self.fatal.is_none() {
-            self.observer.cluster_trouble(reason);
-        }
-    }
-
-    /// Ends the engine at an error that does not pass by itself.
-    fn judge(&mut self, code: Option<RDKafkaErrorCode>, reason: &str) {
-        match code {
-            Some(code) if EngineError::is_denial(code) => self.fatal = Some(EngineError::Denied(reason.to_owned())),
-            Some(RDKafkaErrorCode::Fatal) => self.fatal = Some(EngineError::Client(reason.to_owned())),
-            _ => {}
-        }
-    }
-
-    fn take_statistics(&mut self, statistics: &Statistics) {
-        let mut backlogs = Vec::new();
-        for (assignment, partition) in &mut self.partitions {
-            // A wake-up that was lost would otherwise leave the partition unread for ever.
-            self.readable.insert(*assignment);
-            let topic = statistics.topics.get(&*partition.topic);
-            let Some(seen) = topic.and_then(|t| t.partitions.get(&partition.number)) else {
-                continue;
-            };
-            let end = Some(seen.ls_offset).filter(|end| *end >= 0);
-            if seen.fetchq_cnt > 0 {
-                // The client knows the end only as of its last fetch, which may be long ago.
-                partition.end = partition.end.max(end);
-                backlogs.push(Backlog {
-                    assignment: *assignment,
-                    topic: partition.topic.clone(),
-                    number: partition.number,
-                });
-            } else {
-                partition.end = end.or(partition.end);
-            }
-            partition.at_end = seen.fetchq_cnt == 0 && end.is_some_and(|end| seen.next_offset >= end);
-            if partition.lag() == Some(0) {
-                partition.progress = Instant::now();
-            }
-        }
-        self.monitor.poll(backlogs);
-    }
-
-    fn observe_if_due(&mut self) {
-        let now = Instant::now();
-        if now >= self.observe_due {
-            self.observe_due = now + Duration::from_millis(250);
-            self.observer.show(self.snapshot());
-        }
-    }
-
-    /// Commits what is finished and lets go of all partitions.
-    fn close(&mut self) {
-        self.commit(&self.partitions.keys().copied().collect::<Vec<_>>());
-        self.partitions.clear();
-        self.observer.show(self.snapshot());
+/// Fails at an error that does not pass by itself.
+fn check_fatal(code: Option<RDKafkaErrorCode>, reason: &str) -> Result<(), EngineError> {
+    match code {
+        Some(code) if EngineError::is_denial(code) => Err(EngineError::Denied(reason.to_owned())),
+        Some(RDKafkaErrorCode::Fatal) => Err(EngineError::Client(reason.to_owned())),
+        _ => Ok(()),
     }
 }
 
 /// After a panic, too, the consumer must be able to close, or the process would hang, and the group with it.
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.partitions.clear();
-        self.answer_all();
-        self.group.client().context().close();
+        self.pipeline.partitions.clear();
+        for signal in self.signals.try_iter() {
+            if let Signal::Rebalance(rebalance) = signal {
+                self.membership.enqueue(rebalance);
+            }
+        }
+        self.membership.dismiss_all();
+        self.consumer.client().context().close();
     }
 }

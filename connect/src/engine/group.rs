@@ -3,7 +3,7 @@
 //! A rebalance callback only records the request. The driver answers it later, once deliveries have drained, so that no
 //! callback ever blocks librdkafka.
 
-use super::driver::{Committed, Signal};
+use super::driver::Signal;
 use crate::librdkafka::{self, sentence};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
@@ -35,8 +35,37 @@ pub(super) struct Callbacks {
 pub(super) enum Rebalance {
     /// Begin with these partitions.
     Assign(TopicPartitionList),
-    /// Give these partitions up. `lost`: they may have another owner already.
-    Revoke { partitions: TopicPartitionList, lost: bool },
+    /// Give these partitions up.
+    Revoke(TopicPartitionList),
+    /// The same, but they may have another owner already.
+    Lost(TopicPartitionList),
+}
+
+impl Rebalance {
+    /// Answers at once: gives the partitions up, or accepts none.
+    pub fn dismiss(self, consumer: &ConnectorConsumer) {
+        let answered = match (self, consumer.rebalance_protocol()) {
+            (Self::Assign(_), _) => accept(consumer, &TopicPartitionList::new()),
+            (Self::Revoke(given) | Self::Lost(given), RebalanceProtocol::Cooperative) => {
+                consumer.incremental_unassign(&given)
+            }
+            _ => consumer.unassign(),
+        };
+        if let Err(e) = answered {
+            tracing::warn!("a rebalance could not be answered: {e}");
+        }
+    }
+}
+
+/// What the cluster answered to a commit.
+#[derive(Debug)]
+pub(super) enum Committed {
+    /// The offsets are stored.
+    Stored,
+    /// The group is about to have a new generation, and takes no commits until then.
+    Rebalancing,
+    /// The offsets are not stored, for this reason.
+    Failed(String),
 }
 
 impl Callbacks {
@@ -77,26 +106,16 @@ impl ClientContext for Callbacks {
 
 impl ConsumerContext for Callbacks {
     fn rebalance(&self, consumer: &BaseConsumer<Self>, what: RDKafkaRespErr, partitions: &mut TopicPartitionList) {
-        let assign = what == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS;
+        let rebalance = match what {
+            RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS => Rebalance::Assign(partitions.clone()),
+            _ if consumer.assignment_lost() => Rebalance::Lost(partitions.clone()),
+            _ => Rebalance::Revoke(partitions.clone()),
+        };
         if self.closing.load(Ordering::Relaxed) {
-            let answered = match assign {
-                true => accept(consumer, &TopicPartitionList::new()),
-                false => give_up(consumer, partitions),
-            };
-            if let Err(e) = answered {
-                tracing::warn!("a rebalance could not be answered: {e}");
-            }
-            return;
-        }
-        let partitions = partitions.clone();
-        self.signal(Signal::Rebalance(if assign {
-            Rebalance::Assign(partitions)
+            rebalance.dismiss(consumer);
         } else {
-            Rebalance::Revoke {
-                partitions,
-                lost: consumer.assignment_lost(),
-            }
-        }));
+            self.signal(Signal::Rebalance(rebalance));
+        }
     }
 
     fn commit_callback(&self, result: KafkaResult<()>, offsets: &TopicPartitionList) {
@@ -151,14 +170,6 @@ pub(super) fn accept(consumer: &ConnectorConsumer, partitions: &TopicPartitionLi
     match consumer.rebalance_protocol() {
         RebalanceProtocol::Cooperative => consumer.incremental_assign(partitions),
         _ => consumer.assign(partitions),
-    }
-}
-
-/// Gives partitions up.
-pub(super) fn give_up(consumer: &ConnectorConsumer, partitions: &TopicPartitionList) -> KafkaResult<()> {
-    match consumer.rebalance_protocol() {
-        RebalanceProtocol::Cooperative => consumer.incremental_unassign(partitions),
-        _ => consumer.unassign(),
     }
 }
 

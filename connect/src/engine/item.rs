@@ -36,6 +36,8 @@ pub struct Item {
     pub failed_at: Option<u64>,
     /// The same for its last refusal.
     pub refused_at: Option<u64>,
+    /// The log has said that it waits for a person.
+    pub is_reported: bool,
     /// Its last attempt failed because of the Schema Registry.
     pub waits_for_registry: bool,
 }
@@ -52,6 +54,7 @@ impl Item {
             retries: 0,
             failed_at: None,
             refused_at: None,
+            is_reported: false,
             waits_for_registry: false,
         }
     }
@@ -63,6 +66,12 @@ pub(super) struct Job {
     pub assignment: Assignment,
     pub ordering_key: OrderingKey,
     pub item: Item,
+}
+
+impl Job {
+    pub fn queue(&self) -> (Assignment, OrderingKey) {
+        (self.assignment, self.ordering_key)
+    }
 }
 
 /// What is to be done next for a record.

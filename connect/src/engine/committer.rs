@@ -1,0 +1,119 @@
+//! Commits what is finished.
+
+use super::group::{self, Committed, ConnectorConsumer};
+use super::partitions::{Partition, Partitions};
+use crate::observe::Observer;
+use crate::scheduler::Assignment;
+use rdkafka::{Offset, TopicPartitionList};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Time between two commits.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Time until a commit is repeated that met a rebalance. None is stored while one lasts, so much can be at stake after
+/// it.
+const REBALANCE_PAUSE: Duration = Duration::from_millis(50);
+
+/// Sends commits, and takes their answers.
+pub(super) struct Committer {
+    consumer: Arc<ConnectorConsumer>,
+    observer: Arc<Observer>,
+    /// Commits that the cluster has not answered.
+    unanswered: usize,
+    due: Instant,
+    /// Why offsets were not stored that can't be committed again, because their partitions are gone.
+    lost: Option<String>,
+}
+
+impl Committer {
+    pub fn new(consumer: Arc<ConnectorConsumer>, observer: Arc<Observer>) -> Self {
+        Self {
+            consumer,
+            observer,
+            unanswered: 0,
+            due: Instant::now(),
+            lost: None,
+        }
+    }
+
+    /// Whether all commits are answered.
+    pub fn is_idle(&self) -> bool {
+        self.unanswered == 0
+    }
+
+    /// Why a commit failed while there were no partitions, since the last call.
+    pub fn take_lost(&mut self) -> Option<String> {
+        self.lost.take()
+    }
+
+    /// Makes the next commit due now.
+    pub fn hasten(&mut self) {
+        self.due = Instant::now();
+    }
+
+    /// Commits the progress of all partitions, unless an earlier commit is on its way.
+    pub fn commit_if_due(&mut self, partitions: &mut Partitions) {
+        let now = Instant::now();
+        if now >= self.due && self.is_idle() {
+            self.due = now + INTERVAL;
+            self.commit(&partitions.assignments(), partitions);
+        }
+    }
+
+    /// Whether the cluster has stored all progress of these partitions.
+    pub fn is_committed(&self, assignments: &[Assignment], partitions: &Partitions) -> bool {
+        let mut partitions = assignments.iter().filter_map(|assignment| partitions.get(*assignment));
+        self.is_idle() && partitions.all(|partition| uncommitted(partition).is_none())
+    }
+
+    /// Commits what has changed of these partitions.
+    pub fn commit(&mut self, assignments: &[Assignment], partitions: &mut Partitions) {
+        let mut offsets = TopicPartitionList::new();
+        for assignment in assignments {
+            if let Some(partition) = partitions.get_mut(*assignment)
+                && let Some((offset, metadata)) = uncommitted(partition)
+            {
+                let mut entry = offsets.add_partition(&partition.topic, partition.number);
+                entry.set_metadata(&metadata);
+                if let Err(e) = entry.set_offset(Offset::Offset(offset)) {
+                    tracing::error!("{} {}: offset {offset}: {e}", partition.topic, partition.number);
+                }
+                partition.committed = Some((offset, metadata));
+            }
+        }
+        if offsets.count() == 0 {
+            return;
+        }
+        self.unanswered += 1;
+        if let Err(e) = group::commit(&self.consumer, &offsets) {
+            self.answered(Committed::Failed(e.to_string()), partitions);
+        }
+    }
+
+    /// Takes the answer to a commit. What was not stored is committed again, as long as the partitions are here.
+    pub fn answered(&mut self, answer: Committed, partitions: &mut Partitions) {
+        self.unanswered = self.unanswered.saturating_sub(1);
+        let reason = match answer {
+            Committed::Stored => return,
+            Committed::Rebalancing => {
+                self.due = self.due.min(Instant::now() + REBALANCE_PAUSE);
+                "the group was rebalancing".to_owned()
+            }
+            Committed::Failed(reason) => {
+                self.observer.metrics.commit_failures.inc();
+                self.observer.cluster_trouble(&format!("commit: {reason}"));
+                reason
+            }
+        };
+        partitions.forget_commits();
+        if partitions.is_empty() {
+            self.lost = Some(reason);
+        }
+    }
+}
+
+/// The offset and its metadata, if they differ from the last commit.
+fn uncommitted(partition: &Partition) -> Option<(i64, String)> {
+    let progress = (partition.ledger.frontier(), partition.ledger.metadata());
+    (!partition.absent && partition.committed.as_ref() != Some(&progress)).then_some(progress)
+}

@@ -1,0 +1,319 @@
+//! Starts the steps of records, and decides what follows from each: the record is finished, is tried again, or becomes
+//! a dead letter.
+
+use super::Environment;
+use super::driver::Signal;
+use super::item::{Item, ItemStep, Job, StepOutcome, Work};
+use super::partitions::Partition;
+use crate::dead_letter::Stage;
+use crate::deliver::{Blame, Breaker, Failure, Outage, Refusals, Verdict};
+use crate::observe::Attempt;
+use crate::record::Failures;
+use crate::scheduler::{Assignment, OrderingKey, Scheduler};
+use futures::FutureExt;
+use jiff::Timestamp;
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+
+/// The end of a step.
+#[derive(Debug)]
+pub(super) struct Finished {
+    pub job: Job,
+    outcome: StepOutcome,
+    took: Duration,
+}
+
+/// The records that were read and are not finished, and what is known of the run.
+pub(super) struct Dispatcher {
+    environment: Environment,
+    work: Arc<Work>,
+    runtime: Handle,
+    scheduler: Scheduler<Item>,
+    in_flight: HashMap<(Assignment, OrderingKey), AbortHandle>,
+    breaker: Breaker,
+    refusals: Refusals,
+    /// Refused records that wait until it is known whose fault that is.
+    undecided: Vec<Job>,
+}
+
+impl Dispatcher {
+    pub fn new(environment: Environment, work: Arc<Work>) -> Self {
+        let retry = &environment.settings.retry;
+        Self {
+            work,
+            runtime: Handle::current(),
+            scheduler: Scheduler::default(),
+            in_flight: HashMap::new(),
+            breaker: Breaker::new(retry.base, retry.max),
+            refusals: Refusals::new(retry.refusals),
+            undecided: Vec::new(),
+            environment,
+        }
+    }
+
+    /// The records that wait.
+    pub fn scheduler(&self) -> &Scheduler<Item> {
+        &self.scheduler
+    }
+
+    /// The partition of each step that runs.
+    pub fn in_flight(&self) -> impl ExactSizeIterator<Item = Assignment> {
+        self.in_flight.keys().map(|(assignment, _)| *assignment)
+    }
+
+    /// Whether steps of these partitions are running.
+    pub fn is_busy(&self, assignments: &[Assignment]) -> bool {
+        self.in_flight().any(|assignment| assignments.contains(&assignment))
+    }
+
+    /// Since when the run takes no records, and why.
+    pub fn outage(&self) -> Option<(Instant, &str)> {
+        self.breaker.open().or_else(|| self.refusals.fault())
+    }
+
+    pub fn assign(&mut self, assignment: Assignment) {
+        self.scheduler.assign(assignment);
+    }
+
+    pub fn push(&mut self, assignment: Assignment, ordering_key: OrderingKey, item: Item) {
+        self.scheduler.push(assignment, ordering_key, item);
+    }
+
+    /// Drops the records of a partition that wait.
+    pub fn revoke(&mut self, assignment: Assignment) {
+        self.scheduler.revoke(assignment);
+        self.undecided.retain(|job| job.assignment != assignment);
+    }
+
+    /// Also ends its steps that run.
+    pub fn abort(&mut self, assignment: Assignment) {
+        self.revoke(assignment);
+        for (_, step) in self.in_flight.extract_if(|(of, _), _| *of == assignment) {
+            step.abort();
+            self.breaker.abandoned();
+        }
+    }
+
+    /// Starts steps as long as there are records, room, and a run that answers.
+    pub fn dispatch(&mut self) {
+        let (now, concurrency) = (Instant::now(), self.environment.settings.concurrency);
+        self.scheduler.wake(now);
+        while self.in_flight.len() < concurrency && self.scheduler.is_ready() && self.breaker.admit(now) {
+            let Some((assignment, ordering_key, item)) = self.scheduler.take() else {
+                return self.breaker.abandoned();
+            };
+            self.start(Job {
+                assignment,
+                ordering_key,
+                item,
+            });
+        }
+        if self.in_flight.is_empty() && !self.scheduler.is_ready() {
+            self.blame_undecided();
+        }
+    }
+
+    /// Time until a record's pause is over, or a probe is due.
+    pub fn pause(&self) -> Option<Duration> {
+        let probe = self.breaker.next_probe().filter(|_| self.scheduler.is_ready());
+        let due = [self.scheduler.next_wake(), probe].into_iter().flatten().min()?;
+        Some(due.saturating_duration_since(Instant::now()))
+    }
+
+    /// Starts the next step of a record. Its queue rests until the step has finished.
+    fn start(&mut self, mut job: Job) {
+        if job.item.step == ItemStep::Deliver {
+            job.item.attempts = job.item.attempts.saturating_add(1);
+        }
+        let (work, signals, queue) = (self.work.clone(), self.environment.signals.clone(), job.queue());
+        let task = self.runtime.spawn(async move {
+            let started = Instant::now();
+            // A defect that one record lays bare must not stop the others.
+            let step = AssertUnwindSafe(work.step(&mut job.item)).catch_unwind().await;
+            let outcome =
+                step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
+            let took = started.elapsed();
+            let _ = signals.send(Signal::Finished(Box::new(Finished { job, outcome, took })));
+        });
+        self.in_flight.insert(queue, task.abort_handle());
+    }
+
+    /// Takes the end of a step of `partition`.
+    pub fn finished(&mut self, Finished { mut job, outcome, took }: Finished, partition: &mut Partition) {
+        self.in_flight.remove(&job.queue());
+        self.environment.observer.attempt(&Attempt {
+            record: &job.item.record,
+            key: job.item.key.as_deref(),
+            outcome: &outcome,
+            attempt: job.item.attempts,
+            took,
+        });
+        job.item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
+        if !matches!(outcome, StepOutcome::Delivered(..)) {
+            // It may have taken the place of a probe.
+            self.breaker.abandoned();
+        }
+        match outcome {
+            StepOutcome::Delivered(verdict, _) => self.delivered(job, verdict, partition),
+            StepOutcome::Undecodable(reason) => {
+                note(&mut job.item, &Failure::because(reason));
+                self.give_up(job, Stage::Decode);
+            }
+            StepOutcome::RegistryTrouble(reason) => {
+                note(&mut job.item, &Failure::because(reason));
+                self.retry(job, None);
+            }
+            StepOutcome::Buried => {
+                if let ItemStep::DeadLetter(stage) = job.item.step {
+                    self.environment.observer.metrics.dead_letter(stage.name());
+                }
+                self.finish(&job, partition);
+            }
+            StepOutcome::NotBuried(reason) => {
+                self.environment.observer.cluster_trouble(&reason);
+                self.retry(job, None);
+            }
+        }
+    }
+
+    fn delivered(&mut self, mut job: Job, verdict: Verdict, partition: &mut Partition) {
+        let has_answered = matches!(
+            verdict,
+            Verdict::Accepted { .. } | Verdict::Refused(_) | Verdict::Busy(_)
+        );
+        if has_answered && self.breaker.answered() {
+            tracing::info!("the run answers again");
+        }
+        if let Some(failure) = verdict.failure() {
+            note(&mut job.item, failure);
+        }
+        match &verdict {
+            Verdict::Accepted { .. } => {
+                self.refusals.accept();
+                self.finish(&job, partition);
+                self.blame_undecided();
+            }
+            Verdict::Refused(failure) => self.refused(job, failure),
+            Verdict::Busy(failure) => self.retry_or_give_up(job, failure, partition),
+            Verdict::Failed(failure) => {
+                // A record that fails again says nothing new about the run, so it does not open the breaker.
+                if job.item.failed_at.is_none() || self.breaker.open().is_some() {
+                    self.run_failed(failure, Outage::Passing);
+                }
+                self.retry_or_give_up(job, failure, partition);
+            }
+            Verdict::Unavailable(failure) => {
+                self.run_failed(failure, Outage::Passing);
+                self.retry(job, failure.retry_after);
+            }
+            Verdict::Misconfigured(failure) => {
+                self.run_failed(failure, Outage::Misconfigured);
+                self.retry(job, failure.retry_after);
+            }
+        }
+    }
+
+    fn run_failed(&mut self, failure: &Failure, outage: Outage) {
+        let reason = &failure.reason;
+        if self.breaker.failed(Instant::now(), reason, outage, failure.retry_after) {
+            let advice = if outage == Outage::Misconfigured {
+                ": check [deliver]"
+            } else {
+                ""
+            };
+            tracing::warn!("the run takes no records ({reason}); they wait, and one at a time probes it{advice}");
+        }
+    }
+
+    fn refused(&mut self, mut job: Job, failure: &Failure) {
+        let was_broken = self.refusals.fault().is_some();
+        match self
+            .refusals
+            .refuse(&mut job.item.refused_at, &failure.reason, Instant::now())
+        {
+            Blame::Record => self.give_up(job, Stage::Deliver),
+            Blame::Undecided => self.undecided.push(job),
+            Blame::Run => {
+                if !was_broken {
+                    tracing::warn!(
+                        "the run refuses every record ({}); they wait until it accepts one",
+                        failure.reason
+                    );
+                }
+                for job in std::mem::take(&mut self.undecided).into_iter().chain([job]) {
+                    self.retry(job, None);
+                }
+            }
+        }
+    }
+
+    /// Decides that the undecided refusals are their records' fault.
+    fn blame_undecided(&mut self) {
+        for job in std::mem::take(&mut self.undecided) {
+            self.give_up(job, Stage::Deliver);
+        }
+    }
+
+    fn finish(&mut self, job: &Job, partition: &mut Partition) {
+        partition.finish(&job.item.record);
+        self.scheduler.release(job.assignment, job.ordering_key);
+    }
+
+    /// The record is at fault: it becomes a dead letter, or waits for a person where there is no topic for that.
+    fn give_up(&mut self, mut job: Job, stage: Stage) {
+        if self.work.dead_letters.is_some() {
+            job.item.step = ItemStep::DeadLetter(stage);
+            return self.start(job);
+        }
+        if let Some(failures) = job.item.failures.as_ref().filter(|_| !job.item.is_reported) {
+            job.item.is_reported = true;
+            tracing::warn!(
+                "{} waits, and its key with it: {} (deliver.dead_letter would let them go on)",
+                crate::event::id(&job.item.record),
+                failures.reason
+            );
+        }
+        self.hold(job, self.environment.settings.retry.max);
+    }
+
+    /// The record may be the cause of the failure. The attempt counts only if the run has accepted others since the
+    /// record's last failure.
+    fn retry_or_give_up(&mut self, mut job: Job, failure: &Failure, partition: &mut Partition) {
+        let accepted = self.refusals.accepted();
+        let counts = accepted > job.item.failed_at.replace(accepted).unwrap_or(0);
+        if counts
+            && partition.ledger.fail(job.item.record.offset) >= self.environment.settings.retry.attempts
+            && self.work.dead_letters.is_some()
+        {
+            return self.give_up(job, Stage::Deliver);
+        }
+        self.retry(job, failure.retry_after);
+    }
+
+    /// Tries the step again after `deliver.retry.base`, doubled for each failure, up to `max`. A fifth of the pause is
+    /// random, so that records that failed together do not return together.
+    fn retry(&mut self, mut job: Job, requested: Option<Duration>) {
+        let retry = &self.environment.settings.retry;
+        let doubled = retry.base.saturating_mul(1 << job.item.retries);
+        job.item.retries = (job.item.retries + 1).min(20);
+        let pause = doubled.min(retry.max).mul_f64(rand::random_range(0.8..1.0));
+        self.hold(job, pause.max(requested.unwrap_or_default()));
+    }
+
+    fn hold(&mut self, job: Job, pause: Duration) {
+        (self.scheduler).hold(job.assignment, job.ordering_key, job.item, Instant::now() + pause);
+    }
+}
+
+fn note(item: &mut Item, failure: &Failure) {
+    item.failures = Some(Failures {
+        since: item.failures.as_ref().map_or_else(Timestamp::now, |f| f.since),
+        attempts: item.attempts,
+        status: failure.status,
+        reason: failure.reason.clone(),
+    });
+}

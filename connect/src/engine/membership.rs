@@ -1,0 +1,246 @@
+//! Joining the group, beginning with partitions, and giving them up without leaving work half done.
+
+use super::committer::Committer;
+use super::dispatcher::Dispatcher;
+use super::group::{self, ConnectorConsumer, Rebalance};
+use super::partitions::Partitions;
+use super::starts::Starts;
+use super::{EngineError, Environment};
+use crate::scheduler::Assignment;
+use rdkafka::consumer::Consumer;
+use rdkafka::{Offset, TopicPartitionList};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Pause after a query of offsets has failed.
+const QUERY_PAUSE: Duration = Duration::from_secs(1);
+
+/// This process as a member of its consumer group.
+pub(super) struct Membership {
+    environment: Environment,
+    consumer: Arc<ConnectorConsumer>,
+    subscribed: bool,
+    /// The group has answered which partitions are this process's, maybe none.
+    assigned: bool,
+    stopping: bool,
+    /// Rebalances that are not answered.
+    rebalances: VecDeque<Rebalance>,
+    leaving: Option<Leaving>,
+    /// When offsets may be queried again.
+    query_due: Instant,
+}
+
+/// Partitions that are given up as soon as their deliveries have ended.
+struct Leaving {
+    assignments: Vec<Assignment>,
+    /// The revocation to answer, which may be empty. `None` if the connector stops: the consumer then leaves by itself.
+    revoked: Option<TopicPartitionList>,
+    /// All deliveries have ended.
+    drained: bool,
+    /// Deliveries that run longer are cut off.
+    until: Instant,
+}
+
+/// The parts of the engine that a rebalance changes.
+pub(super) struct Pipeline {
+    pub partitions: Partitions,
+    pub dispatcher: Dispatcher,
+    pub committer: Committer,
+}
+
+impl Pipeline {
+    fn is_committed(&self, assignments: &[Assignment]) -> bool {
+        self.committer.is_committed(assignments, &self.partitions)
+    }
+
+    fn forget(&mut self, assignments: &[Assignment]) {
+        for assignment in assignments {
+            self.partitions.forget(*assignment, &mut self.dispatcher);
+        }
+    }
+}
+
+impl Membership {
+    pub fn new(environment: Environment, consumer: Arc<ConnectorConsumer>) -> Self {
+        Self {
+            environment,
+            consumer,
+            subscribed: false,
+            assigned: false,
+            stopping: false,
+            rebalances: VecDeque::new(),
+            leaving: None,
+            query_due: Instant::now(),
+        }
+    }
+
+    pub fn is_assigned(&self) -> bool {
+        self.assigned
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.stopping
+    }
+
+    /// Whether no rebalance waits for its answer.
+    pub fn is_settled(&self) -> bool {
+        self.leaving.is_none() && self.rebalances.is_empty()
+    }
+
+    /// Gives up all partitions from now on.
+    pub fn stop(&mut self) {
+        self.stopping = true;
+    }
+
+    pub fn enqueue(&mut self, rebalance: Rebalance) {
+        self.rebalances.push_back(rebalance);
+    }
+
+    /// Joins the group, or takes the next step of the oldest rebalance that is not answered.
+    pub fn advance(&mut self, pipeline: &mut Pipeline) -> Result<(), EngineError> {
+        if !self.subscribed && !self.stopping && Instant::now() >= self.query_due {
+            self.subscribe(&mut pipeline.partitions)?;
+        }
+        self.leave_if_drained(pipeline);
+        while self.leaving.is_none()
+            && (self.stopping || Instant::now() >= self.query_due)
+            && let Some(rebalance) = self.rebalances.pop_front()
+        {
+            self.environment.observer.metrics.rebalances.inc();
+            match rebalance {
+                // librdkafka waits for an answer before it closes.
+                Rebalance::Assign(_) if self.stopping => self.accept(&TopicPartitionList::new())?,
+                Rebalance::Assign(assigned) => self.begin(assigned, pipeline)?,
+                Rebalance::Revoke(revoked) => self.drain(owned(&revoked, pipeline), Some(revoked), pipeline),
+                Rebalance::Lost(lost) => self.lose(lost, pipeline),
+            }
+        }
+        if self.stopping && self.leaving.is_none() && !pipeline.partitions.is_empty() {
+            self.drain(pipeline.partitions.assignments(), None, pipeline);
+        }
+        Ok(())
+    }
+
+    /// Subscribes, once it is known where partitions without a commit begin.
+    fn subscribe(&mut self, partitions: &mut Partitions) -> Result<(), EngineError> {
+        let settings = &self.environment.settings;
+        match Starts::query(&self.consumer, &settings.topics, settings.from).map_err(EngineError::from) {
+            Ok(starts) => {
+                partitions.set_starts(starts);
+                self.subscribed = true;
+                (self.consumer).subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
+            }
+            Err(denied @ EngineError::Denied(_)) => return Err(denied),
+            Err(e) => {
+                tracing::warn!("cannot find the offsets for source.from: {e}; trying again");
+                self.query_due = Instant::now() + QUERY_PAUSE;
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, mut assigned: TopicPartitionList, pipeline: &mut Pipeline) -> Result<(), EngineError> {
+        // An unknown position must never become a reset: that would repeat or skip records.
+        let commits = match group::committed(&self.consumer, assigned.clone()) {
+            Ok(commits) => commits,
+            Err(e) => {
+                tracing::warn!("cannot read the group's offsets: {e}; trying again");
+                self.query_due = Instant::now() + QUERY_PAUSE;
+                self.rebalances.push_front(Rebalance::Assign(assigned));
+                return Ok(());
+            }
+        };
+        for commit in commits.elements() {
+            let start = pipeline.partitions.begin(&commit, &mut pipeline.dispatcher)?;
+            assigned.set_partition_offset(commit.topic(), commit.partition(), Offset::Offset(start))?;
+        }
+        // Until the first commit, a restart would apply `source.from` again.
+        pipeline.committer.hasten();
+        self.accept(&assigned)
+    }
+
+    fn accept(&mut self, assigned: &TopicPartitionList) -> Result<(), EngineError> {
+        self.assigned = true;
+        group::accept(&self.consumer, assigned)
+            .map_err(|e| EngineError::Client(format!("the assignment was refused: {e}")))
+    }
+
+    fn lose(&mut self, lost: TopicPartitionList, pipeline: &mut Pipeline) {
+        tracing::warn!("partitions were lost: the group's session timed out, or their topic was deleted");
+        let assignments = owned(&lost, pipeline);
+        if pipeline.dispatcher.is_busy(&assignments) || !pipeline.is_committed(&assignments) {
+            self.warn_of_repeats("work on the lost partitions was cut off");
+        }
+        pipeline.forget(&assignments);
+        self.drain(assignments, Some(lost), pipeline);
+    }
+
+    /// Stops reading these partitions, and gives them up once their deliveries have ended.
+    fn drain(&mut self, assignments: Vec<Assignment>, revoked: Option<TopicPartitionList>, pipeline: &mut Pipeline) {
+        for assignment in &assignments {
+            // Records that wait are delivered by the next owner.
+            pipeline.dispatcher.revoke(*assignment);
+            if let Some(partition) = pipeline.partitions.get_mut(*assignment) {
+                partition.leaving = true;
+            }
+        }
+        self.leaving = Some(Leaving {
+            assignments,
+            revoked,
+            drained: false,
+            until: Instant::now() + self.environment.settings.drain,
+        });
+    }
+
+    fn leave_if_drained(&mut self, pipeline: &mut Pipeline) {
+        let Some(mut leaving) = self.leaving.take() else { return };
+        let is_busy = pipeline.dispatcher.is_busy(&leaving.assignments);
+        // The next owner begins where the cluster says, so it must know first.
+        if is_busy || !pipeline.is_committed(&leaving.assignments) {
+            if Instant::now() < leaving.until {
+                if !is_busy && !leaving.drained {
+                    pipeline.committer.hasten();
+                }
+                leaving.drained = !is_busy;
+                self.leaving = Some(leaving);
+                return;
+            }
+            self.warn_of_repeats(if is_busy {
+                "deliveries were cut off after source.drain"
+            } else {
+                "the last offsets of partitions that moved were not committed in time"
+            });
+        }
+        pipeline
+            .committer
+            .commit(&leaving.assignments, &mut pipeline.partitions);
+        pipeline.forget(&leaving.assignments);
+        if let Some(revoked) = leaving.revoked {
+            Rebalance::Revoke(revoked).dismiss(&self.consumer);
+        }
+    }
+
+    fn warn_of_repeats(&self, cause: &str) {
+        self.environment.observer.metrics.drain_timeouts.inc();
+        tracing::warn!("{cause}; their records are delivered again");
+    }
+
+    /// Answers the rebalances that are left: librdkafka waits for that before it closes.
+    pub fn dismiss_all(&mut self) {
+        let revoked = self
+            .leaving
+            .take()
+            .and_then(|leaving| leaving.revoked)
+            .map(Rebalance::Revoke);
+        for rebalance in revoked.into_iter().chain(self.rebalances.drain(..)) {
+            rebalance.dismiss(&self.consumer);
+        }
+    }
+}
+
+/// The assignments of those partitions of the list that this process owns.
+fn owned(list: &TopicPartitionList, pipeline: &Pipeline) -> Vec<Assignment> {
+    let listed = (pipeline.partitions.iter()).filter(|(_, p)| list.find_partition(&p.topic, p.number).is_some());
+    listed.map(|(assignment, _)| assignment).collect()
+}

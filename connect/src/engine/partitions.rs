@@ -1,0 +1,349 @@
+//! The partitions of this process: where they begin, and reading from those that have room.
+
+use super::dispatcher::Dispatcher;
+use super::driver::Signal;
+use super::group::{self, Callbacks, ConnectorConsumer};
+use super::item::Item;
+use super::monitor::{Backlog, TopicStatus};
+use super::starts::Starts;
+use super::{EngineError, Environment};
+use crate::ledger::Ledger;
+use crate::record::Record;
+use crate::scheduler::Assignment;
+use rdkafka::Offset;
+use rdkafka::consumer::Consumer;
+use rdkafka::consumer::base_consumer::PartitionQueue;
+use rdkafka::statistics::Statistics;
+use rdkafka::topic_partition_list::TopicPartitionListElem;
+use rdkafka::types::RDKafkaErrorCode;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Time that librdkafka may take to confirm a seek.
+const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Records that are read from one partition before the next has its turn.
+const AT_ONCE: usize = 500;
+
+/// One partition while this process owns it.
+pub(super) struct Partition {
+    pub topic: Arc<str>,
+    pub number: i32,
+    pub ledger: Ledger,
+    /// Records that librdkafka has fetched.
+    queue: PartitionQueue<Callbacks>,
+    /// Memory of the records that were read and are not finished, in bytes.
+    pub bytes: usize,
+    /// First offset behind the last record that `read_committed` may read, if the cluster reported it.
+    pub end: Option<i64>,
+    /// Everything up to the end was read. Behind the last record there may be transaction markers, which count as
+    /// offsets.
+    at_end: bool,
+    /// What was committed last.
+    pub committed: Option<(i64, String)>,
+    /// It is being given up: nothing more is read.
+    pub leaving: bool,
+    /// Its topic was recreated with fewer partitions. librdkafka keeps it assigned, but the cluster refuses its commits.
+    pub absent: bool,
+    /// When a record of it was last finished, or it had none to deliver.
+    pub progress: Instant,
+}
+
+impl Partition {
+    /// Offsets that are not finished. Unknown until the cluster reported the end of the partition.
+    pub fn lag(&self) -> Option<i64> {
+        if (self.at_end || self.absent) && self.ledger.open() == 0 {
+            return Some(0);
+        }
+        self.end.map(|end| (end - self.ledger.frontier()).max(0))
+    }
+
+    /// The record needs nothing more: its offset may be committed.
+    pub fn finish(&mut self, record: &Record) {
+        self.ledger.finish(record.offset);
+        self.bytes = self.bytes.saturating_sub(record.size());
+        self.progress = Instant::now();
+    }
+
+    /// Whether another record may be read, with this share of the buffer.
+    pub fn has_room(&self, share: usize) -> bool {
+        self.bytes < share && !self.ledger.is_full()
+    }
+}
+
+/// The partitions of this process.
+pub(super) struct Partitions {
+    environment: Environment,
+    consumer: Arc<ConnectorConsumer>,
+    owned: HashMap<Assignment, Partition>,
+    next_assignment: u64,
+    /// Partitions whose queue is not known to be empty.
+    readable: BTreeSet<Assignment>,
+    topics: HashMap<String, TopicStatus>,
+    starts: Starts,
+}
+
+impl Partitions {
+    pub fn new(environment: Environment, consumer: Arc<ConnectorConsumer>) -> Self {
+        Self {
+            environment,
+            consumer,
+            owned: HashMap::new(),
+            next_assignment: 0,
+            readable: BTreeSet::new(),
+            topics: HashMap::new(),
+            starts: Starts::default(),
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (Assignment, &Partition)> {
+        self.owned
+            .iter()
+            .map(|(assignment, partition)| (*assignment, partition))
+    }
+
+    pub fn assignments(&self) -> Vec<Assignment> {
+        self.owned.keys().copied().collect()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.owned.is_empty()
+    }
+
+    pub fn get(&self, assignment: Assignment) -> Option<&Partition> {
+        self.owned.get(&assignment)
+    }
+
+    pub fn get_mut(&mut self, assignment: Assignment) -> Option<&mut Partition> {
+        self.owned.get_mut(&assignment)
+    }
+
+    /// The memory for each partition, in bytes.
+    pub fn share(&self) -> usize {
+        self.environment.settings.buffer / self.owned.len().max(1)
+    }
+
+    /// The partition may have records or room again.
+    pub fn wake(&mut self, assignment: Assignment) {
+        self.readable.insert(assignment);
+    }
+
+    pub fn set_starts(&mut self, starts: Starts) {
+        self.starts = starts;
+    }
+
+    /// Adds the partition of a commit, and returns the offset to read it from.
+    pub fn begin(
+        &mut self,
+        commit: &TopicPartitionListElem<'_>,
+        dispatcher: &mut Dispatcher,
+    ) -> Result<i64, EngineError> {
+        let (topic, number, order) = (commit.topic(), commit.partition(), self.environment.settings.order);
+        let mut ledger = match group::offset(commit.offset()) {
+            Some(offset) => Ledger::restore(offset, order, commit.metadata()).unwrap_or_else(|e| {
+                tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
+                Ledger::new(offset, order)
+            }),
+            None => Ledger::new(self.starts.of(topic, number), order),
+        };
+        if let Some(status) = self.topics.get(topic)
+            && !ledger.bind(status.tag)
+        {
+            tracing::warn!("{topic} {number}: the committed offset belongs to a deleted topic; going on from 0");
+            ledger = Ledger::new(0, order);
+            ledger.bind(status.tag);
+        }
+        let queue = self.consumer.split_partition_queue(topic, number);
+        let queue = queue.ok_or_else(|| EngineError::Client(format!("{topic} {number} cannot be read on its own")))?;
+        let start = ledger.frontier();
+        let partition = Partition {
+            topic: Arc::from(topic),
+            number,
+            ledger,
+            queue,
+            bytes: 0,
+            end: None,
+            at_end: false,
+            committed: None,
+            leaving: false,
+            absent: false,
+            progress: Instant::now(),
+        };
+        self.own(partition, dispatcher);
+        Ok(start)
+    }
+
+    /// Adds a partition under a new assignment, and begins to read it.
+    fn own(&mut self, mut partition: Partition, dispatcher: &mut Dispatcher) {
+        let (assignment, signals) = (Assignment(self.next_assignment), self.environment.signals.clone());
+        self.next_assignment += 1;
+        (partition.queue).set_nonempty_callback(move || drop(signals.send(Signal::Readable(assignment))));
+        self.owned.insert(assignment, partition);
+        self.readable.insert(assignment);
+        dispatcher.assign(assignment);
+    }
+
+    /// Removes a partition and ends its deliveries, so that none arrives after those of the next owner.
+    pub fn forget(&mut self, assignment: Assignment, dispatcher: &mut Dispatcher) -> Option<Partition> {
+        dispatcher.abort(assignment);
+        self.readable.remove(&assignment);
+        self.owned.remove(&assignment)
+    }
+
+    /// Lets all partitions be committed again.
+    pub fn forget_commits(&mut self) {
+        self.owned.values_mut().for_each(|partition| partition.committed = None);
+    }
+
+    /// Lets go of all partitions.
+    pub fn clear(&mut self) {
+        self.owned.clear();
+    }
+
+    /// Reads from each partition that has records and room.
+    pub fn read(&mut self, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
+        let readable: Vec<Assignment> = self.readable.iter().copied().collect();
+        readable
+            .into_iter()
+            .try_for_each(|assignment| self.read_one(assignment, dispatcher))
+    }
+
+    fn read_one(&mut self, assignment: Assignment, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
+        let (share, observer) = (self.share(), &self.environment.observer);
+        let Some(partition) = self.owned.get_mut(&assignment) else {
+            self.readable.remove(&assignment);
+            return Ok(());
+        };
+        for _ in 0..AT_ONCE {
+            if partition.leaving || !partition.has_room(share) {
+                return Ok(());
+            }
+            let record = match partition.queue.poll(Duration::ZERO) {
+                Some(Ok(message)) => Record::copy(&partition.topic, &message),
+                Some(Err(e)) if e.rdkafka_error_code() == Some(RDKafkaErrorCode::BadMessage) => {
+                    let (topic, number, next) = (&partition.topic, partition.number, partition.ledger.next());
+                    observer.cluster_trouble(&format!("{topic} {number}: the records at offset {next} are damaged"));
+                    self.readable.remove(&assignment);
+                    // librdkafka would go on within the damaged batch, and take what it finds there for offsets.
+                    return seek(&self.consumer, partition, next);
+                }
+                Some(Err(e)) => {
+                    tracing::debug!("{} {}: {e}", partition.topic, partition.number);
+                    continue;
+                }
+                None => {
+                    self.readable.remove(&assignment);
+                    return Ok(());
+                }
+            };
+            partition.absent = false;
+            if let Some(from) = partition.ledger.rewound(record.offset) {
+                return self.read_again(assignment, from, dispatcher);
+            }
+            let (key, time) = (record.key.as_deref(), record.timestamp.unwrap_or(0));
+            if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
+                partition.bytes += record.size();
+                let attempts = partition.ledger.attempts(record.offset);
+                dispatcher.push(assignment, ordering_key, Item::new(record, attempts));
+            } else {
+                observer.metrics.skipped.inc();
+            }
+        }
+        // More records may be there. If these were all skipped, no delivery wakes the driver.
+        let _ = self.environment.signals.send(Signal::Readable(assignment));
+        Ok(())
+    }
+
+    /// Binds the ledgers of a topic to its id. Progress in a deleted topic of the same name is discarded.
+    pub fn take_topic(
+        &mut self,
+        name: String,
+        status: TopicStatus,
+        dispatcher: &mut Dispatcher,
+    ) -> Result<(), EngineError> {
+        if status.recreated {
+            self.starts.forget(&name);
+        }
+        let mut void = Vec::new();
+        for (assignment, partition) in self.owned.iter_mut().filter(|(_, p)| *p.topic == *name) {
+            partition.absent = status.recreated && partition.number as usize >= status.partitions;
+            // The next owner of a leaving partition finds the former topic's tag in the commit.
+            if !partition.ledger.bind(status.tag) && !partition.leaving {
+                void.push((*assignment, partition.number));
+            }
+        }
+        for (assignment, number) in void {
+            // A seek fails until the partition's fetches have begun. The next poll then tries again.
+            if self
+                .consumer
+                .seek(&name, number, Offset::Offset(0), SEEK_TIMEOUT)
+                .is_ok()
+            {
+                self.read_again(assignment, 0, dispatcher)?;
+            }
+        }
+        // The new ledgers must name the topic from their first commit on.
+        for partition in self.owned.values_mut().filter(|p| *p.topic == *name) {
+            partition.ledger.bind(status.tag);
+        }
+        self.topics.insert(name, status);
+        Ok(())
+    }
+
+    /// Reads on from an earlier offset, where the log gives records again: the topic was made anew, its end was cut
+    /// off, or the committed offset is beyond its end. What was delivered beyond `from` is delivered again, since those
+    /// may be other records.
+    fn read_again(
+        &mut self,
+        assignment: Assignment,
+        from: i64,
+        dispatcher: &mut Dispatcher,
+    ) -> Result<(), EngineError> {
+        let Some(mut partition) = self.forget(assignment, dispatcher) else {
+            return Ok(());
+        };
+        let (topic, number, next) = (&partition.topic, partition.number, partition.ledger.next());
+        tracing::warn!("{topic} {number}: the log does not go on at offset {next}; going on from {from}");
+        let sought = seek(&self.consumer, &partition, from);
+        (partition.ledger, partition.bytes, partition.committed) = (partition.ledger.restarted_at(from), 0, None);
+        self.own(partition, dispatcher);
+        sought
+    }
+
+    /// Takes the ends of the partitions from the client's figures. Returns those whose end it may not know.
+    pub fn take_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
+        let mut backlogs = Vec::new();
+        for (assignment, partition) in &mut self.owned {
+            // A wake-up that was lost would otherwise leave the partition unread for ever.
+            self.readable.insert(*assignment);
+            let topic = statistics.topics.get(&*partition.topic);
+            let Some(seen) = topic.and_then(|t| t.partitions.get(&partition.number)) else {
+                continue;
+            };
+            let end = Some(seen.ls_offset).filter(|end| *end >= 0);
+            if seen.fetchq_cnt > 0 {
+                // The client knows the end only as of its last fetch, which may be long ago.
+                partition.end = partition.end.max(end);
+                backlogs.push(Backlog {
+                    assignment: *assignment,
+                    topic: partition.topic.clone(),
+                    number: partition.number,
+                });
+            } else {
+                partition.end = end.or(partition.end);
+            }
+            partition.at_end = seen.fetchq_cnt == 0 && end.is_some_and(|end| seen.next_offset >= end);
+            if partition.lag() == Some(0) {
+                partition.progress = Instant::now();
+            }
+        }
+        backlogs
+    }
+}
+
+/// Has the next record come from `offset`.
+fn seek(consumer: &ConnectorConsumer, partition: &Partition, offset: i64) -> Result<(), EngineError> {
+    let (topic, number) = (&partition.topic, partition.number);
+    let sought = consumer.seek(topic, number, Offset::Offset(offset), Duration::ZERO);
+    sought.map_err(|e| EngineError::Client(format!("{topic} {number}: offset {offset}: {e}")))
+}
