@@ -166,9 +166,10 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
         }
         probes.push(Probe::new(format!("group {group}"), finding));
     }
-    let commands = match missing == Needs::default() {
-        true => Vec::new(),
-        false => grants::commands(kafka, &cluster, needs, &missing),
+    let commands = if missing == Needs::default() {
+        Vec::new()
+    } else {
+        grants::commands(kafka, &cluster, needs, &missing)
     };
     Permissions { probes, commands }
 }

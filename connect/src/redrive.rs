@@ -75,10 +75,7 @@ pub fn redrive(
     let mut letters = Letters::open(config, topic)?;
     let sources = source.topics.iter().map(|t| Ok((t.as_str(), letters.partitions(t)?)));
     let sources: BTreeMap<&str, i32> = sources.collect::<Result<_, EngineError>>()?;
-    let publisher = match dry_run {
-        true => None,
-        false => Some(Publisher::new(&config.kafka)?),
-    };
+    let publisher = (!dry_run).then(|| Publisher::new(&config.kafka)).transpose()?;
     let mut summary = RedriveSummary::default();
     let mut copies = Copies::default();
     while !letters.are_read() && copies.failed.is_none() {

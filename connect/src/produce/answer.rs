@@ -39,10 +39,18 @@ pub enum PublishError {
     Unknown(String),
 }
 
+/// Whether a record that failed has reached a broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Persisted {
+    No,
+    Possibly,
+}
+
 impl PublishError {
-    /// What an error of the client means for the record. `possibly`: the record may have reached a broker.
-    pub(super) fn of(code: RDKafkaErrorCode, possibly: bool, reason: String) -> Self {
+    /// What an error of the client means for the record.
+    pub(super) fn of(code: RDKafkaErrorCode, persisted: Persisted, reason: String) -> Self {
         use RDKafkaErrorCode as Code;
+        let possibly = persisted == Persisted::Possibly;
         match code {
             Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Self::Denied(reason),
             Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::InvalidTopic if !possibly => {
@@ -148,7 +156,11 @@ mod tests {
             Code::Fatal,
             Code::UnknownTopicOrPartition,
         ] {
-            assert_eq!(PublishError::of(code, true, String::new()).status(), 504, "{code:?}");
+            assert_eq!(
+                PublishError::of(code, Persisted::Possibly, String::new()).status(),
+                504,
+                "{code:?}"
+            );
         }
     }
 
@@ -163,7 +175,7 @@ mod tests {
             (Code::NotEnoughReplicas, 503),
         ] {
             assert_eq!(
-                PublishError::of(code, false, String::new()).status(),
+                PublishError::of(code, Persisted::No, String::new()).status(),
                 status,
                 "{code:?}"
             );

@@ -67,10 +67,13 @@ fn lines(
     };
     stream::unfold(cut, async |mut cut| {
         loop {
-            let found = match cut.ended {
-                false => cut.codec.decode(&mut cut.buffer),
-                true if cut.buffer.is_empty() => return None,
-                true => cut.codec.decode_eof(&mut cut.buffer),
+            if cut.ended && cut.buffer.is_empty() {
+                return None;
+            }
+            let found = if cut.ended {
+                cut.codec.decode_eof(&mut cut.buffer)
+            } else {
+                cut.codec.decode(&mut cut.buffer)
             };
             let line = match found {
                 Ok(Some(line)) => Ok(line),

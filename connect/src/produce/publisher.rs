@@ -1,5 +1,6 @@
 //! An idempotent producer that is replaced when it fails for good.
 
+use super::answer::Persisted;
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
@@ -119,7 +120,7 @@ impl Publisher {
                     ));
                 }
                 Some(RDKafkaErrorCode::QueueFull) => return Err(PublishError::QueueFull),
-                Some(code) => PublishError::of(code, false, sentence(code)),
+                Some(code) => PublishError::of(code, Persisted::No, sentence(code)),
                 None => PublishError::Invalid(error.to_string()),
             };
             if !fatal {
@@ -220,18 +221,21 @@ impl ProducerContext for Callbacks {
             }
             Err((error, message)) => {
                 // SAFETY: the message lives as long as this callback.
-                let status = unsafe { rd_kafka_message_status(message.ptr()) };
+                let persisted = match unsafe { rd_kafka_message_status(message.ptr()) } {
+                    rd_kafka_msg_status_t::RD_KAFKA_MSG_STATUS_NOT_PERSISTED => Persisted::No,
+                    _ => Persisted::Possibly,
+                };
                 let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
-                let possibly = status != rd_kafka_msg_status_t::RD_KAFKA_MSG_STATUS_NOT_PERSISTED;
                 let has_cause = matches!(code, RDKafkaErrorCode::MessageTimedOut | RDKafkaErrorCode::PurgeQueue);
                 Err(match self.trouble.lock().clone().filter(|_| has_cause) {
                     Some((cause, why))
-                        if !possibly && (EngineError::is_denial(cause) || is_refused_sign_in(cause, &why)) =>
+                        if persisted == Persisted::No
+                            && (EngineError::is_denial(cause) || is_refused_sign_in(cause, &why)) =>
                     {
                         PublishError::Denied(why)
                     }
-                    Some((_, why)) => PublishError::of(code, possibly, format!("{}: {why}", sentence(code))),
-                    None => PublishError::of(code, possibly, sentence(code)),
+                    Some((_, why)) => PublishError::of(code, persisted, format!("{}: {why}", sentence(code))),
+                    None => PublishError::of(code, persisted, sentence(code)),
                 })
             }
         };

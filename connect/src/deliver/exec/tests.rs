@@ -97,9 +97,10 @@ async fn a_crash_is_blamed_only_on_the_event_that_causes_it() {
     let events = ["1", "bad 1", "2", "3", "bad 2", "4"].map(event);
     let verdicts = join_all(events.iter().map(|event| run.deliver(event))).await;
     for (event, verdict) in events.iter().zip(verdicts) {
-        match event.id.contains("bad") {
-            true => assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}"),
-            false => assert_eq!(verdict, Verdict::Accepted { run: None }),
+        if event.id.contains("bad") {
+            assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}")
+        } else {
+            assert_eq!(verdict, Verdict::Accepted { run: None })
         }
     }
 }

@@ -85,14 +85,8 @@ impl Unanswered {
 
     /// Ready once that is so.
     pub fn poll_cancelled(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        match self
-            .events
-            .iter_mut()
-            .any(|event| event.reply.poll_closed(context).is_ready())
-        {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        }
+        let is_cancelled = (self.events.iter_mut()).any(|event| event.reply.poll_closed(context).is_ready());
+        if is_cancelled { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// The process has ended. An event is blamed only if the process had received no other.
