@@ -131,7 +131,8 @@ impl Tokens {
         }
     }
 
-    /// Fetches a token whenever half of the last one's lifetime is over. The other half bridges outages of the provider.
+    /// Fetches a token whenever half of the last one's lifetime is over. The other half bridges outages of the
+    /// provider.
     async fn refresh(self: Arc<Self>) {
         let mut retry_pause = MIN_RETRY_PAUSE;
         loop {

@@ -8,8 +8,8 @@
 //!   POST /session  a token for 12 hours        DELETE /session   ends the session
 //! ```
 //!
-//! If the store has users, `/script`, `/decode` and `/metrics` need a signed-in user. `/health`, `/ready` and the console's
-//! files reveal nothing about the store and stay open.
+//! If the store has users, `/script`, `/decode` and `/metrics` need a signed-in user. `/health`, `/ready` and the
+//! console's files reveal nothing about the store and stay open.
 //!
 //! While the node starts, `/health` and the console answer, and everything else says why the node is not ready
 //! ([`NotReadyReason`]).

@@ -77,7 +77,7 @@ impl Conversion {
                     (properties.iter()).filter_map(|(name, field)| Some((name.as_str(), Self::of_json_schema(field)?))),
                 ),
                 None => Self::each(Self::of_json_schema(
-                    schema.get("items").unwrap_or(&schema["additionalProperties"]),
+                    schema.get("items").or_else(|| schema.get("additionalProperties"))?,
                 )),
             }
         })

@@ -83,8 +83,8 @@ fn address(index: usize) -> String {
     format!("registry://references/{index}")
 }
 
-/// Replaces each `$ref` to one of `names` by its [`address`]. The registry matches a name as it is written, whatever the
-/// base address of the document is.
+/// Replaces each `$ref` to one of `names` by its [`address`]. The registry matches a name as it is written, whatever
+/// the base address of the document is.
 fn bind_references(schema: &mut Value, names: &[&str]) {
     match schema {
         Value::Array(items) => items.iter_mut().for_each(|item| bind_references(item, names)),

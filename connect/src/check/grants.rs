@@ -79,8 +79,8 @@ pub(super) fn commands(
     apache(kafka.get("bootstrap.servers").unwrap_or_default(), user, missing)
 }
 
-/// Whether a node reads a name as namespace, database and topic. With `--kafka-plain-names`, dots are part of the topic's
-/// name. Only such a node takes a name with one dot, and any user may learn that.
+/// Whether a node reads a name as namespace, database and topic. With `--kafka-plain-names`, dots are part of the
+/// topic's name. Only such a node takes a name with one dot, and any user may learn that.
 fn is_full_name(cluster: &ClusterInspector, name: &str) -> bool {
     const ONE_DOT: &str = "connect.check";
     let invalid = ReportedAccess::Refused(RDKafkaErrorCode::InvalidTopic);

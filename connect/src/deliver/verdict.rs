@@ -26,7 +26,8 @@ pub enum Verdict {
     Failed(Failure),
     /// The run is down or overloaded. The record is not the cause.
     Unavailable(Failure),
-    /// The address, the credentials or the form of the request are wrong. No record gets through until a person has changed something.
+    /// The address, the credentials or the form of the request are wrong. No record gets through until a person has
+    /// changed something.
     Misconfigured(Failure),
 }
 

@@ -43,7 +43,8 @@ pub(super) struct Partition {
     pub committed: Option<(i64, String)>,
     /// It is being given up: nothing more is read.
     pub leaving: bool,
-    /// Its topic was recreated with fewer partitions. librdkafka keeps it assigned, but the cluster refuses its commits.
+    /// Its topic was recreated with fewer partitions. librdkafka keeps it assigned, but the cluster refuses its
+    /// commits.
     pub absent: bool,
     /// When a record of it was last finished, or it had none to deliver.
     pub progress: Instant,

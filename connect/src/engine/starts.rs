@@ -1,8 +1,8 @@
 //! Where partitions without a committed offset begin.
 //!
 //! `source.from` applies once for each topic: to the partitions that it has when the group first reads it. All other
-//! partitions were added later, and begin at their start. So the offsets are queried before the process joins the group,
-//! while the commits of other members still show whether the topic is new to it.
+//! partitions were added later, and begin at their start. So the offsets are queried before the process joins the
+//! group, while the commits of other members still show whether the topic is new to it.
 
 use super::group::{self, ConnectorConsumer, QUERY_TIMEOUT};
 use crate::config::From;

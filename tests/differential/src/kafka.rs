@@ -31,7 +31,8 @@ impl Kafka {
         Self::start_with(setup, |properties| properties, &[])
     }
 
-    /// The same with the properties that `configure` makes of the usual ones, and more arguments of `kafka-storage format`.
+    /// The same with the properties that `configure` makes of the usual ones, and more arguments of `kafka-storage
+    /// format`.
     pub fn start_with(setup: Setup, configure: impl FnOnce(String) -> String, format: &[&str]) -> Result<Self> {
         let libs = jars()?;
         let folder = tempfile::tempdir()?;

@@ -66,8 +66,8 @@ impl Machine {
         machine
     }
 
-    /// Runs `before` and the commands of a section unchanged, until they have printed its text. They get their own network
-    /// namespace, because the pages use fixed ports.
+    /// Runs `before` and the commands of a section unchanged, until they have printed its text. They get their own
+    /// network namespace, because the pages use fixed ports.
     fn follow(&self, before: &str, name: &str, title: &str) {
         let expected = documented(name, title, "text");
         let expected: Vec<&str> = expected.lines().collect();
