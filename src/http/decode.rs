@@ -112,14 +112,14 @@ pub(super) async fn decode(
 }
 
 async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
-    let invalid = |status, sentence: &str| response::failure(status, sentence, "invalid");
+    let invalid = |status, message: &str| response::failure(status, message, "invalid");
     let (head, body) = request.into_parts();
     let (caller, body, _held) = script::receive(shared, client, &head, body).await?;
     let decoder = shared.decoder.clone();
     let decoder = decoder.ok_or_else(|| invalid(StatusCode::NOT_FOUND, "this node has no --registry"))?;
     let too_large = || {
-        let sentence = format!("a request may have {MAX_REQUEST} bytes and {MAX_PARTS} parts at most");
-        invalid(StatusCode::PAYLOAD_TOO_LARGE, &sentence)
+        let message = format!("a request may have {MAX_REQUEST} bytes and {MAX_PARTS} parts at most");
+        invalid(StatusCode::PAYLOAD_TOO_LARGE, &message)
     };
     if body.len() > MAX_REQUEST {
         return Err(too_large());

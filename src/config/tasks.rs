@@ -1,0 +1,116 @@
+//! The subcommands, and their flags.
+
+use super::Certs;
+use super::values::{bare_address, user};
+use clap::{Args, Subcommand};
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+/// Subcommands. To open a folder with the name of a subcommand, write ./ before it.
+#[derive(Clone, Debug, Subcommand)]
+#[allow(missing_docs)]
+pub enum Task {
+    Certs(Certs),
+    Ready(Ready),
+    Status(Status),
+    Check(Check),
+    GiveUp(GiveUp),
+    UnsafeRecover(UnsafeRecover),
+    Connect(Connect),
+}
+
+/// Deliver each record of Kafka topics to your code. Starts tessaridb-connect from this program's folder, or from PATH.
+#[derive(Clone, Debug, Args)]
+#[command(disable_help_flag = true, disable_version_flag = true)]
+pub struct Connect {
+    /// Arguments of tessaridb-connect; --help lists them.
+    #[arg(value_name = "ARGUMENTS", trailing_var_arg = true, allow_hyphen_values = true)]
+    pub arguments: Vec<OsString>,
+}
+
+/// Verify every file in the folder of a stopped node, and change nothing: status 0 if all are sound, 1 if not.
+#[derive(Clone, Debug, Args)]
+pub struct Check {
+    /// Folder of the stopped node.
+    #[arg(value_name = "PATH")]
+    pub path: PathBuf,
+}
+
+/// Give up damaged records of which no sound copy is left, so that consumers go on.
+///
+/// Only batches that can't be read are removed, for good. `check` prints their offsets. Copy the folder first.
+#[derive(Clone, Debug, Args)]
+pub struct GiveUp {
+    /// Folder of the stopped node.
+    #[arg(value_name = "PATH")]
+    pub path: PathBuf,
+
+    /// Full name of the topic.
+    #[arg(long, value_name = "NAME")]
+    pub topic: String,
+
+    /// Number of the partition.
+    #[arg(long, value_name = "NUMBER")]
+    pub partition: u32,
+
+    /// The first offset that may be given up.
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    pub from: i64,
+
+    /// The last offset that may be given up.
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..i64::MAX))]
+    pub to: i64,
+}
+
+/// Continue a store from this stopped node alone, after a majority of its members was lost for good.
+///
+/// UNSAFE: data that only the lost members had is gone, even if it was acknowledged. Without a flag nothing is changed:
+/// the command prints what this node holds of each range, to compare it with other surviving nodes.
+#[derive(Clone, Debug, Args)]
+pub struct UnsafeRecover {
+    /// Folder of the stopped node.
+    #[arg(value_name = "PATH")]
+    pub path: PathBuf,
+
+    /// A member whose folder is lost for good: its name or node id. Can be repeated.
+    #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
+    pub lost: Vec<String>,
+
+    /// Take the write-ahead log and the checkpoint as they are, although the log's end or an anchor is lost. Only for the
+    /// last copy: the writes at the lost end are given up.
+    #[arg(long)]
+    pub accept_files: bool,
+}
+
+/// Check whether a node is ready: status 0 if it is, 1 if it is not or can't be reached.
+///
+/// Needs no user. For health checks in environments without an HTTP client.
+#[derive(Clone, Debug, Args)]
+pub struct Ready {
+    /// HTTP address of the node.
+    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:9080", value_parser = bare_address)]
+    pub at: String,
+
+    /// Use TLS, and trust this authority (PEM file).
+    #[arg(long, value_name = "FILE")]
+    pub tls_authority: Option<PathBuf>,
+}
+
+/// Show the health of a store in one screen.
+///
+/// Ends with status 0 if all is well, 1 if something needs attention, and 2 if the store is down or does not answer.
+#[derive(Clone, Debug, Args)]
+pub struct Status {
+    /// HTTP address of any member.
+    #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_AT", default_value = "127.0.0.1:9080",
+          value_parser = bare_address)]
+    pub at: String,
+
+    /// Use TLS, and trust this authority (PEM file).
+    #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
+    pub tls_authority: Option<PathBuf>,
+
+    /// Sign in as this user, with the password in TESSARIDB_PASSWORD. Without one, a terminal is asked.
+    #[arg(long, value_name = "NAME", env = "TESSARIDB_USER", value_parser = user)]
+    pub user: Option<String>,
+}

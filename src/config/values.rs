@@ -1,0 +1,66 @@
+//! Parses the values of flags. An error says what is expected.
+
+use cluster::catalog::identifier::is_word;
+use cluster::catalog::{ObjectKind, check_name};
+
+pub(super) fn user(text: &str) -> Result<String, String> {
+    let checked = check_name(ObjectKind::User, text);
+    checked.map(|()| text.to_owned()).map_err(|error| error.to_string())
+}
+
+pub(super) fn address(text: &str) -> Result<String, String> {
+    host_port(text).map(|_| text.to_owned())
+}
+
+/// An address for `--at`. Gives a hint if it is a URL.
+pub(super) fn bare_address(text: &str) -> Result<String, String> {
+    match text.split_once("://") {
+        Some(("https", _)) => Err("give HOST:PORT alone; --tls-authority FILE makes it TLS".to_owned()),
+        Some(_) => Err("give HOST:PORT alone".to_owned()),
+        None => address(text),
+    }
+}
+
+/// An address for other hosts: no wildcard, and no port 0.
+pub(super) fn advertised(text: &str) -> Result<(String, u16), String> {
+    let (host, port) = host_port(text)?;
+    let wildcard = host
+        .parse::<std::net::IpAddr>()
+        .is_ok_and(|ip| ip.to_canonical().is_unspecified());
+    if wildcard || port == 0 {
+        return Err(format!(
+            "clients can't connect to {text}: give a host name or IP address, and a port"
+        ));
+    }
+    Ok((host, port))
+}
+
+fn host_port(text: &str) -> Result<(String, u16), String> {
+    let wrong = || format!("{text:?} is not HOST:PORT");
+    let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
+    let port = port.parse().map_err(|_| wrong())?;
+    let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+    if host.is_empty() || host.contains(char::is_whitespace) {
+        return Err(wrong());
+    }
+    Ok((host.to_owned(), port))
+}
+
+pub(super) fn database(text: &str) -> Result<(String, String), String> {
+    let (namespace, database) = text
+        .split_once('.')
+        .ok_or_else(|| format!("{text:?} is not NAMESPACE.DATABASE"))?;
+    check_name(ObjectKind::Namespace, namespace).map_err(|error| error.to_string())?;
+    check_name(ObjectKind::Database, database).map_err(|error| error.to_string())?;
+    Ok((namespace.to_owned(), database.to_owned()))
+}
+
+pub(super) fn parameter(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or_else(|| format!("{text:?} is not NAME=VALUE"))?;
+    if !is_word(name) {
+        return Err(format!("{name:?} is not a parameter name"));
+    }
+    Ok((name.to_owned(), value.to_owned()))
+}
