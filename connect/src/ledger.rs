@@ -46,6 +46,8 @@ pub struct Ledger {
     attempts: BTreeMap<i64, u32>,
     /// All records below this offset were taken.
     next: i64,
+    /// Offset, time and size of the record that was read last.
+    last_read: Option<(i64, i64, usize)>,
 }
 
 impl Ledger {
@@ -109,6 +111,12 @@ impl Ledger {
             self.attempts.retain(|offset, _| self.open.contains_key(offset));
         }
         is_new.then_some(key)
+    }
+
+    /// Notes that a record was read, and returns whether it is the one that was read just before. librdkafka repeats a
+    /// record if a rebalance pauses its partition while the record is handed out. That is no truncation.
+    pub fn repeats(&mut self, offset: i64, time: i64, size: usize) -> bool {
+        self.last_read.replace((offset, time, size)) == self.last_read
     }
 
     /// Where to read from if the record at `offset` comes next, and records from there on were taken before. None: it

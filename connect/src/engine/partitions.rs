@@ -238,10 +238,13 @@ impl Partitions {
                 }
             };
             partition.absent = false;
+            let (key, time) = (record.key.as_deref(), record.timestamp.unwrap_or(0));
+            if partition.ledger.repeats(record.offset, time, record.size()) {
+                continue;
+            }
             if let Some(from) = partition.ledger.rewound(record.offset) {
                 return self.read_again(assignment, from, dispatcher);
             }
-            let (key, time) = (record.key.as_deref(), record.timestamp.unwrap_or(0));
             if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
                 partition.bytes += record.size();
                 let attempts = partition.ledger.attempts(record.offset);

@@ -53,6 +53,18 @@ fn a_log_that_is_read_again_is_read_from_the_lowest_unfinished_record() {
 }
 
 #[test]
+fn a_record_that_the_client_repeats_is_no_truncation() {
+    let mut ledger = Ledger::new(7, Order::Key);
+    assert!(!ledger.repeats(7, 1_000, 20));
+    assert!(ledger.repeats(7, 1_000, 20));
+    assert!(!ledger.repeats(7, 1_001, 20), "another record has taken its offset");
+    assert!(
+        !ledger.restarted_at(7).repeats(7, 1_001, 20),
+        "it is read again on purpose"
+    );
+}
+
+#[test]
 fn metadata_of_another_offset_order_or_program_is_void() {
     let metadata = taken(0..3, 3).metadata();
     let error = |offset, order, text: &str| Ledger::restore(offset, order, text).err();
