@@ -286,8 +286,8 @@ async fn the_partitions_of_a_leader_that_dies_are_refused_and_the_others_are_not
     until("it is waited for", || trio.get(3).broker.local.waiting() > 0).await;
     trio.kill(3).await;
     let first = client.receive::<FetchRequest>(VERSION).await;
-    // The leader may have reported that it has nothing before it died.
-    let answer = if errors(&first).is_empty() {
+    // The leader's ranges stop one by one, and it may have answered before the last did.
+    let answer = if errors(&first).len() < lost.len() {
         client.call(VERSION, &fetch(&topic, &BTreeMap::new())).await
     } else {
         first
