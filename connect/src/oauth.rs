@@ -203,11 +203,12 @@ unsafe fn set_token(client: *mut rd_kafka_t, token: &Result<Token, String>, exte
     }
 }
 
-/// Sends a request, and returns the body of a successful answer. `whom` names the server in errors.
-async fn fetch(request: RequestBuilder, whom: &str) -> Result<Vec<u8>, TokenError> {
-    let unavailable = |e: reqwest::Error| TokenError::Unavailable(format!("{whom}: {}", root_cause(&e.without_url())));
+/// Sends a request, and returns the body of a successful answer. `server` is the name to show in errors.
+async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenError> {
+    let unavailable =
+        |e: reqwest::Error| TokenError::Unavailable(format!("{server}: {}", root_cause(&e.without_url())));
     let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(unavailable)?;
-    let answered = format!("{whom} answered {}", response.status());
+    let answered = format!("{server} answered {}", response.status());
     match response.status().as_u16() {
         200 => {}
         400 | 401 | 403 => return Err(TokenError::Refused(format!("{answered}: check the credentials"))),

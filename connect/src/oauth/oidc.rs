@@ -57,10 +57,10 @@ impl OidcProvider {
             .basic_auth(&self.client_id, Some(secret))
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(ACCEPT, "application/json");
-        let (whom, requested) = (http_client::origin(self.url.as_str()), Timestamp::now());
-        let answer = fetch(request.body(form), &whom).await?;
+        let (server, requested) = (http_client::origin(self.url.as_str()), Timestamp::now());
+        let answer = fetch(request.body(form), &server).await?;
         let (value, expires) = parse(&answer, requested).ok_or_else(|| {
-            TokenError::Unavailable(format!("the answer of {whom} has no access_token with a lifetime"))
+            TokenError::Unavailable(format!("the answer of {server} has no access_token with a lifetime"))
         })?;
         Ok(Token {
             value,
