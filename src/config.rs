@@ -328,37 +328,21 @@ pub struct Script {
 
     /// Format of answers. Default: tables on a terminal, and TessariQL elsewhere.
     #[arg(long, value_enum, value_name = "FORM")]
-    pub format: Option<AnswerFormat>,
+    pub format: Option<shell::Format>,
 
     /// Set a parameter. The value is a TessariQL literal.
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parameter)]
     pub parameters: Vec<(String, String)>,
 }
 
-/// Format of answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum AnswerFormat {
-    /// Tables, with bytes as text where they are text.
-    Table,
-    /// TessariQL, which can be read again.
-    Tessariql,
-}
-
 /// A user name and its password.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct Credentials {
     /// The user.
     pub name: String,
     /// Never a command-line argument: other users of the machine could read it.
+    #[debug(skip)]
     pub password: Zeroizing<String>,
-}
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Config {

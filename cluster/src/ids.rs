@@ -1,29 +1,19 @@
 //! The identities that all modules share. None is ever reused.
 
+use derive_more::{Debug, Display};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// A node's identity: 128 random bits, generated when the node first starts, written as 32 hex digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Display)]
+#[debug("{self}")]
+#[display("{_0:032x}")]
 pub struct NodeId(pub u128);
 
 impl NodeId {
     /// A fresh random identity.
     pub fn random() -> Self {
         Self(uuid::Uuid::new_v4().as_u128())
-    }
-}
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl fmt::Debug for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 
@@ -56,51 +46,36 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-macro_rules! id {
-    ($(#[$doc:meta])* $name:ident($int:ty)) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-        #[serde(transparent)]
-        pub struct $name(pub $int);
+/// One Raft group. 0 is the system range; data ranges count from 1.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct RangeId(pub u32);
 
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Display::fmt(&self.0, f)
-            }
-        }
-    };
-}
+/// A namespace.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct NamespaceId(pub u32);
 
-id!(
-    /// One Raft group. 0 is the system range; data ranges count from 1.
-    RangeId(u32)
-);
-id!(
-    /// A namespace.
-    NamespaceId(u32)
-);
-id!(
-    /// A database, unique over all namespaces.
-    DatabaseId(u32)
-);
-id!(
-    /// One incarnation of a topic, unique over all databases. A recreated topic gets a new one.
-    TopicId(u64)
-);
-id!(
-    /// One declaration of a user. A user declared again under the same name gets a new one.
-    UserId(u64)
-);
-id!(
-    /// A member's broker id in the Kafka protocol.
-    BrokerId(i32)
-);
+/// A database, unique over all namespaces.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct DatabaseId(pub u32);
+
+/// One incarnation of a topic, unique over all databases. A recreated topic gets a new one.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct TopicId(pub u64);
+
+/// One declaration of a user. A user declared again under the same name gets a new one.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct UserId(pub u64);
+
+/// A member's broker id in the Kafka protocol.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct BrokerId(pub i32);
 
 /// The range that holds the catalog.
 pub const SYSTEM_RANGE: RangeId = RangeId(0);
 
 /// One partition of one topic incarnation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Display)]
+#[display("{topic}-{index}")]
 pub struct PartitionId {
     /// The topic incarnation.
     pub topic: TopicId,
@@ -113,11 +88,5 @@ impl PartitionId {
     pub fn new(topic: u64, index: u32) -> Self {
         let topic = TopicId(topic);
         Self { topic, index }
-    }
-}
-
-impl fmt::Display for PartitionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.index)
     }
 }

@@ -18,7 +18,9 @@ use std::sync::Arc;
 ///
 /// The log copies the bytes at most once. Reading returns slices of one buffer. Cloning copies
 /// references only.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("Payload({} bytes in {} parts)", self.size(), parts.len())]
 pub struct Payload {
     /// The command in the machine's encoding; refers to parts by number.
     pub head: Bytes,
@@ -57,18 +59,6 @@ impl Payload {
     /// Bytes of head and parts together.
     pub fn size(&self) -> usize {
         self.head.len() + self.parts.iter().map(Bytes::len).sum::<usize>()
-    }
-}
-
-impl std::fmt::Debug for Payload {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Payload({} bytes in {} parts)", self.size(), self.parts.len())
-    }
-}
-
-impl std::fmt::Display for Payload {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        std::fmt::Debug::fmt(self, f)
     }
 }
 

@@ -122,13 +122,10 @@ from_redb!(
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// The store. Cheap to clone; all clones share the same store.
-#[derive(Clone)]
+/// The store. Share it behind an `Arc`.
+#[derive(derive_more::Debug)]
+#[debug("MetaStore({})", path.display())]
 pub struct MetaStore {
-    inner: Arc<Inner>,
-}
-
-struct Inner {
     files: Arc<dyn FileSystem>,
     path: PathBuf,
     /// `None` after the disk was full: redb then refuses further use and must be reopened. Locked during every read and
@@ -140,12 +137,6 @@ struct Inner {
     closed: AtomicBool,
 }
 
-impl std::fmt::Debug for MetaStore {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "MetaStore({})", self.inner.path.display())
-    }
-}
-
 impl MetaStore {
     /// Verifies and opens the store at `path`, or creates it if there never was one. Blocks on files.
     ///
@@ -154,27 +145,25 @@ impl MetaStore {
     pub fn open(files: Arc<dyn FileSystem>, path: &Path) -> Result<Self, MetaError> {
         let (db, anchor) = file::open(&files, path)?;
         Ok(Self {
-            inner: Arc::new(Inner {
-                files,
-                path: path.to_path_buf(),
-                db: Mutex::new(Some(db)),
-                anchor: Mutex::new(anchor),
-                closed: AtomicBool::default(),
-            }),
+            files,
+            path: path.to_path_buf(),
+            db: Mutex::new(Some(db)),
+            anchor: Mutex::new(anchor),
+            closed: AtomicBool::default(),
         })
     }
 
-    /// Closes the file now, although clones may live on. redb writes when it is closed, so that must not happen after
+    /// Closes the file now, although references may live on. redb writes when it is closed, so that must not happen after
     /// the file was opened again. Blocks.
     pub fn close(&self) {
-        let mut db = self.inner.db.lock();
-        self.inner.closed.store(true, Relaxed);
+        let mut db = self.db.lock();
+        self.closed.store(true, Relaxed);
         db.take();
     }
 
     fn lock(&self) -> io::Result<MutexGuard<'_, Option<Database>>> {
-        let db = self.inner.db.lock();
-        if self.inner.closed.load(Relaxed) {
+        let db = self.db.lock();
+        if self.closed.load(Relaxed) {
             return Err(io::Error::other("it is closed"));
         }
         Ok(db)
@@ -185,7 +174,7 @@ impl MetaStore {
         let mut db = self.lock()?;
         let database = match db.take() {
             Some(database) => database,
-            None => file::reopen(&*self.inner.files, &self.inner.path)?,
+            None => file::reopen(&*self.files, &self.path)?,
         };
         let done = act(&database);
         if !matches!(&done, Err(MetaError::Io(e)) if fs::is_full(e)) {
@@ -199,10 +188,8 @@ impl MetaStore {
     /// # Errors
     /// [`MetaError::Corrupt`] if the file is damaged, missing or outdated.
     pub fn verify(&self) -> Result<(), MetaError> {
-        let Inner {
-            files, path, anchor, ..
-        } = &*self.inner;
-        let (_db, mut anchor) = (self.lock()?, anchor.lock());
+        let (files, path) = (&self.files, &self.path);
+        let (_db, mut anchor) = (self.lock()?, self.anchor.lock());
         if !fs::exists(&**files, path)? {
             return Err(MetaError::corrupt("it is missing"));
         }
@@ -291,7 +278,7 @@ impl MetaStore {
             return Ok(());
         }
         self.with(|db| {
-            let mut anchor = self.inner.anchor.lock();
+            let mut anchor = self.anchor.lock();
             let writes = rows::apply(db, changes, anchor.point())?;
             // The changes are applied, so this must not look like a full disk.
             Ok(anchor.advance(writes, 0).map_err(io::Error::other)?)

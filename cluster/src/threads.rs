@@ -16,7 +16,6 @@ mod simulated;
 pub use simulated::simulate;
 
 use parking_lot::{Condvar, MutexGuard};
-use std::future::Future;
 use std::io;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;

@@ -176,13 +176,7 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
 
 fn judge(access: &ReportedAccess, operations: &[Operation]) -> Finding {
     let names = |operations: Vec<&Operation>| {
-        let names: Vec<&str> = operations
-            .iter()
-            .map(|operation| match operation {
-                Operation::Read => "READ",
-                Operation::Write => "WRITE",
-            })
-            .collect();
+        let names: Vec<String> = operations.iter().map(|o| o.to_string().to_uppercase()).collect();
         names.join(" and ")
     };
     let lacking: Vec<&Operation> = operations

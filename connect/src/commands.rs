@@ -7,7 +7,6 @@ use crate::engine::EngineError;
 use crate::produce::publish_input;
 use crate::redrive::{self, RedriveError};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// `connect check`: prints a line for each thing that the connector needs.
 pub async fn check(config: &ConnectorConfig) -> Result<(), ConnectError> {
@@ -61,12 +60,7 @@ pub async fn produce(config: &ConnectorConfig, topic: String, quiet: bool) -> Re
 pub async fn redrive(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectError> {
     config.kafka.verify()?;
     let config = Arc::new(config);
-    let stop = Arc::new(AtomicBool::new(false));
-    let stopped = stop.clone();
-    tokio::spawn(async move {
-        stop_signal().await;
-        stopped.store(true, Ordering::Relaxed);
-    });
+    let signal = tokio::spawn(stop_signal());
     let work = config.clone();
     let copying = tokio::task::spawn_blocking(move || {
         let list = |letter: &crate::record::Record, origin: &crate::dead_letter::DeadLetterOrigin| {
@@ -82,7 +76,7 @@ pub async fn redrive(config: ConnectorConfig, dry_run: bool) -> Result<(), Conne
                 );
             }
         };
-        redrive::redrive(&work, dry_run, list, || stop.load(Ordering::Relaxed))
+        redrive::redrive(&work, dry_run, list, || signal.is_finished())
     });
     let result = copying
         .await

@@ -219,23 +219,7 @@ pub enum KeyTrace {
 /// Why a connector file is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("cannot read {path}: {source}")]
-    Read {
-        /// The path as it was given.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The file is no valid TOML, or has a wrong type or an unknown key.
-    #[error("{path}: {message}")]
-    Syntax {
-        /// The path as it was given.
-        path: PathBuf,
-        /// What is wrong, and in which line.
-        message: String,
-    },
-    /// The file is well formed, and describes a connector that cannot work.
+    /// The file cannot be read, is no valid TOML, has a wrong type or an unknown key, or describes a connector that cannot work.
     #[error("{0}")]
     Invalid(String),
     /// A secret cannot be read.
@@ -263,34 +247,21 @@ fn not_literal(name: &str, value: &Secret) -> Result<(), ConfigError> {
 impl ConnectorConfig {
     /// Reads and checks the file at `path`. Secrets are read, too, so that a missing one is found now.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
-            path: path.into(),
-            source,
-        })?;
-        let name = path
-            .file_stem()
-            .map_or_else(|| "connector".into(), |s| s.to_string_lossy().into_owned());
-        let mut config = Self::parse(&text, name).map_err(|e| match e {
-            ConfigError::Syntax { message, .. } => ConfigError::Syntax {
-                path: path.into(),
-                message,
-            },
-            other => other,
-        })?;
+        let text =
+            std::fs::read_to_string(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))?;
+        let mut config = Self::parse(&text, path)?;
         config.kafka.resolve()?;
         Ok(config)
     }
 
-    fn parse(text: &str, name: String) -> Result<Self, ConfigError> {
+    fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
         // Without the line itself, which `toml` would show: it may hold a secret.
         let mut config: Self = toml::from_str(text).map_err(|e| {
             let line = e.span().map_or(1, |at| text[..at.start].matches('\n').count() + 1);
-            ConfigError::Syntax {
-                path: PathBuf::new(),
-                message: format!("line {line}: {}", with_hint(e.message())),
-            }
+            invalid(format!("{}: line {line}: {}", path.display(), with_hint(e.message())))
         })?;
-        config.name = name;
+        let name = path.file_stem().map(|stem| stem.to_string_lossy());
+        config.name = name.as_deref().unwrap_or("connector").to_owned();
         config.check()?;
         Ok(config)
     }

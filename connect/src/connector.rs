@@ -16,6 +16,7 @@ use std::time::Duration;
 use tessaridb_registry::Registry;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::task::AbortOnDropHandle;
 
 /// Why a connector ended, or did not begin.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +77,7 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
     };
     let _progress = terminal.map(|terminal| {
         let progress = Progress::new(&terminal, title(&config));
-        AbortOnDrop(tokio::spawn(progress.show(observer.clone())))
+        AbortOnDropHandle::new(tokio::spawn(progress.show(observer.clone())))
     });
     let drain = config.source.as_ref().map_or(Duration::ZERO, |s| s.drain);
     let stopper = engine.stopper();
@@ -108,21 +109,11 @@ type Serving = tokio::task::JoinHandle<std::io::Result<()>>;
 
 /// Waits until the endpoint has answered its last requests.
 async fn ended(endpoint: Option<Serving>) -> Result<(), ConnectError> {
-    match endpoint {
-        Some(endpoint) => match endpoint.await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(e)) => Err(ConnectError::Incomplete(format!("produce.listen: {e}"))),
-            Err(_) => Err(ConnectError::Incomplete("the publishing endpoint failed".into())),
-        },
-        None => Ok(()),
-    }
-}
-
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
+    let Some(endpoint) = endpoint else { return Ok(()) };
+    match endpoint.await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(e)) => Err(ConnectError::Incomplete(format!("produce.listen: {e}"))),
+        Err(_) => Err(ConnectError::Incomplete("the publishing endpoint failed".into())),
     }
 }
 

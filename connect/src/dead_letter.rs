@@ -48,23 +48,14 @@ pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
     Some(origin)
 }
 
-/// Where a record failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where a record failed. Headers and metrics have its name in lower case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Stage {
     /// Its key or value cannot be decoded.
     Decode,
     /// The run refused it, or it failed too often.
     Deliver,
-}
-
-impl Stage {
-    /// The name in headers and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Decode => "decode",
-            Self::Deliver => "deliver",
-        }
-    }
 }
 
 /// Writes dead letters.
@@ -97,7 +88,7 @@ impl DeadLetters {
         add("__connect.errors.partition", record.partition.to_string());
         add("__connect.errors.offset", record.offset.to_string());
         add("__connect.errors.connector.name", self.connector.clone());
-        add("__connect.errors.stage", stage.name().to_owned());
+        add("__connect.errors.stage", <&str>::from(stage).to_owned());
         let reason = failures.map_or_else(String::new, |f| f.reason.clone());
         add("__connect.errors.exception.message", reason);
         add("tessari.group", self.group.clone());

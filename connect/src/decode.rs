@@ -30,7 +30,7 @@ impl Decoder {
             Part::Value => (self.value, &record.value),
         };
         let Some(bytes) = bytes else { return Ok(None) };
-        let refused = |why| CodecError::Record(format!("{}: {why}", part.name()));
+        let refused = |why| CodecError::Record(format!("{part}: {why}"));
         let json = match format {
             Format::Registry => {
                 let registry = self.registry.as_ref();

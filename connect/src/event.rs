@@ -5,9 +5,9 @@
 use crate::decode::Binary;
 use crate::record::Record;
 use bytes::Bytes;
-use serde::ser::{SerializeSeq, SerializeTuple};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use tessaridb_registry::{CodecError, Decoded, SchemaInfo};
 
@@ -146,26 +146,8 @@ pub(crate) struct HeaderList<'a>(pub &'a [(String, Option<Vec<u8>>)]);
 
 impl Serialize for HeaderList<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut list = serializer.serialize_seq(Some(self.0.len()))?;
-        for (name, value) in self.0 {
-            list.serialize_element(&Pair(name, value.as_deref()))?;
-        }
-        list.end()
-    }
-}
-
-struct Pair<'a>(&'a str, Option<&'a [u8]>);
-
-impl Serialize for Pair<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut pair = serializer.serialize_tuple(2)?;
-        pair.serialize_element(self.0)?;
-        match self.1.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
-            None => pair.serialize_element(&None::<()>)?,
-            Some((Ok(text), _)) => pair.serialize_element(text)?,
-            Some((Err(_), bytes)) => pair.serialize_element(&Binary::new(bytes))?,
-        }
-        pair.end()
+        let shown = |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| json!(Binary::new(bytes)), Value::from);
+        serializer.collect_seq(self.0.iter().map(|(name, value)| (name, value.as_deref().map(shown))))
     }
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct TopicDescription {
 }
 
 /// Operations of Kafka's access control, by their codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[repr(u32)]
 pub(crate) enum Operation {
     Read = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ as u32,

@@ -77,7 +77,7 @@ enum LogFormat {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let terminal = std::io::stderr().is_terminal().then(Terminal::default);
-    if let Err(e) = log(&arguments, terminal.as_ref()) {
+    if let Err(e) = log(&arguments, terminal.clone()) {
         return fail(&e, ExitCode::from(2));
     }
     match execute(arguments.command, terminal) {
@@ -103,12 +103,12 @@ fn fail(error: &dyn std::fmt::Display, code: ExitCode) -> ExitCode {
     code
 }
 
-fn log(arguments: &Arguments, terminal: Option<&Terminal>) -> anyhow::Result<()> {
+fn log(arguments: &Arguments, terminal: Option<Terminal>) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&arguments.log).map_err(|e| anyhow::anyhow!("--log {}: {e}", arguments.log))?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter);
     match (arguments.log_format, terminal) {
         (LogFormat::Json, _) => builder.json().with_writer(std::io::stderr).init(),
-        (LogFormat::Text, Some(terminal)) => builder.with_writer(terminal.clone()).init(),
+        (LogFormat::Text, Some(terminal)) => builder.with_writer(move || terminal.clone()).init(),
         (LogFormat::Text, None) => builder.with_ansi(false).with_writer(std::io::stderr).init(),
     }
     Ok(())

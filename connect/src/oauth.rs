@@ -33,6 +33,8 @@ type Properties = BTreeMap<String, Secret>;
 type Subscriber = Box<dyn Fn(&Result<Token, String>) -> bool + Send>;
 
 /// Keeps the Kafka clients of a process supplied with a valid token.
+#[derive(derive_more::Debug)]
+#[debug("Tokens {{ .. }}")]
 pub(crate) struct Tokens {
     provider: Provider,
     /// SASL extensions: names and values in turn.
@@ -69,12 +71,6 @@ enum TokenError {
     /// The provider does not answer as it should.
     #[error("{0}")]
     Unavailable(String),
-}
-
-impl std::fmt::Debug for Tokens {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tokens").finish_non_exhaustive()
-    }
 }
 
 impl Tokens {

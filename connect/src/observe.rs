@@ -50,7 +50,7 @@ impl Attempt<'_> {
 }
 
 /// Collects what the engine reports, and serves it to the log, the page and the metrics.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Observer {
     /// Counters, for the engine to raise.
     pub metrics: Metrics,
@@ -64,10 +64,8 @@ impl Observer {
     /// An observer that has nothing to show yet.
     pub fn new(trace: Option<Trace>) -> Self {
         Self {
-            metrics: Metrics::default(),
-            snapshot: Mutex::default(),
             trace,
-            said: Mutex::new(None),
+            ..Self::default()
         }
     }
 

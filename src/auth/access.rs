@@ -37,6 +37,17 @@ pub enum AccessTarget<'a> {
     Topic(&'a Topic),
 }
 
+impl<'a> AccessTarget<'a> {
+    /// The object that a scope names; `None` if it was dropped.
+    pub fn of_scope(state: &'a CatalogState, scope: Scope) -> Option<Self> {
+        Some(match scope {
+            Scope::Store => Self::Store,
+            Scope::Namespace(id) => Self::Namespace(state.namespace_by_id(id)?),
+            Scope::Database(id) => Self::Database(state.database_by_id(id)?),
+        })
+    }
+}
+
 /// Why a caller may do nothing at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAuthenticated {

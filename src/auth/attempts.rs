@@ -94,13 +94,8 @@ impl Attempts {
             Count::Name => CatalogCommand::CountWrongPassword { name, now_ms },
             Count::Address(address) => CatalogCommand::CountWrongPasswordFrom { name, address, now_ms },
         };
-        if propose(
-            self.catalog.clone(),
-            command,
-            "a wrong password is counted on this node only",
-        )
-        .await
-        {
+        let failure = "a wrong password is counted on this node only";
+        if propose(self.catalog.clone(), command, failure).await {
             self.unrecorded.lock().recorded(&count.key(client));
         }
     }
@@ -112,12 +107,8 @@ impl Attempts {
         let is_first_for_a_while = self.recent.lock().add(client.clone(), now_ms);
         if matches!(count, Count::Name) && self.catalog.view().wrong_passwords(&name).is_some() {
             let command = CatalogCommand::ForgetWrongPasswords { name: name.clone() };
-            propose(
-                self.catalog.clone(),
-                command,
-                "the count of wrong passwords was not reset",
-            )
-            .await;
+            let failure = "the count of wrong passwords was not reset";
+            propose(self.catalog.clone(), command, failure).await;
         }
         let (Some(address), recorded) = (client.address, self.recorded(client)) else {
             return;

@@ -1,7 +1,6 @@
 //! The identity of a caller.
 
 use cluster::ids::UserId;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -39,8 +38,9 @@ pub struct Principal {
 }
 
 /// The interface of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 #[allow(missing_docs)]
+#[display(rename_all = "lowercase")]
 pub enum Surface {
     Kafka,
     Http,
@@ -48,18 +48,6 @@ pub enum Surface {
     Shell,
     /// The node itself, at startup.
     Node,
-}
-
-impl fmt::Display for Surface {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Kafka => "kafka",
-            Self::Http => "http",
-            Self::Resp => "resp",
-            Self::Shell => "shell",
-            Self::Node => "node",
-        })
-    }
 }
 
 /// Origin of a request.

@@ -7,7 +7,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rand::RngCore;
 use ring::digest::{SHA256, digest};
 use std::collections::HashMap;
-use std::fmt;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -20,19 +19,13 @@ const MAX_SESSIONS: usize = 100_000;
 const TOKEN: usize = 43;
 
 /// A new session. Only its hash is kept, so the token can't be read again.
+#[derive(derive_more::Debug)]
 pub struct LoginSession {
     /// 256 random bits, URL-safe base64.
+    #[debug(skip)]
     pub token: Zeroizing<String>,
     /// Expiry, in milliseconds since the epoch.
     pub expires_ms: i64,
-}
-
-impl fmt::Debug for LoginSession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session")
-            .field("expires_ms", &self.expires_ms)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Hash of a token. A memory dump of the node contains no valid token.

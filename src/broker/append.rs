@@ -11,7 +11,6 @@ use cluster::raft::ProposeError;
 use metrics::{BrokerMetrics, InProgress, Timer};
 use record::{Restamped, TimestampType, restamp_time};
 use smallvec::SmallVec;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,8 +1,11 @@
 //! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader.
 
+use super::read::storage;
 use super::{AccessError, LocalReader, PartitionOffsets};
+use bytes::Bytes;
 use cluster::catalog::Topic;
-use partition_log::Offset;
+use partition_log::{Offset, PartitionLog, ReadError};
+use record::{BatchHeader, BatchLimits, find_by_timestamp};
 use std::sync::Arc;
 
 /// What to find.
@@ -55,30 +58,82 @@ pub struct PartitionQuery {
     pub query: OffsetQuery,
 }
 
+impl PartitionQuery {
+    /// A query for the partition `index` of `topic`.
+    pub fn new(topic: &Arc<Topic>, index: u32, query: OffsetQuery) -> Self {
+        let topic = topic.clone();
+        Self { topic, index, query }
+    }
+}
+
 impl LocalReader {
     /// Runs a query on a partition that this node leads.
     pub(super) fn query_offset(&self, partition: &PartitionQuery) -> Result<OffsetQueryResult, AccessError> {
         let PartitionQuery { topic, index, query } = partition;
-        let marks = self.marks(topic, *index)?;
-        let found = match *query {
-            OffsetQuery::Marks => None,
-            OffsetQuery::Earliest => Some((marks.log_start, -1, self.epoch_of_start(topic, *index)?)),
-            OffsetQuery::ByTimestamp(timestamp) => self.offset_by_timestamp(topic, *index, timestamp)?,
-            OffsetQuery::MaxTimestamp => self.offset_of_max_timestamp(topic, *index)?,
-            OffsetQuery::EpochEnd(epoch) => {
+        let led = self.led_partition(topic, *index)?;
+        let marks = led.marks();
+        let found = match (*query, &led.log) {
+            (OffsetQuery::Earliest, log) => {
+                let epoch = log.as_ref().and_then(|log| log.first_epoch());
+                Some((marks.log_start, -1, epoch.unwrap_or(marks.leader_epoch)))
+            }
+            (OffsetQuery::EpochEnd(epoch), _) => {
                 let end = self.epoch_end(topic, *index, epoch)?;
                 end.map(|(epoch, offset)| (offset, -1, epoch))
             }
-            OffsetQuery::AppendTime(offset) => {
+            (OffsetQuery::Marks, _) | (_, None) => None,
+            (OffsetQuery::ByTimestamp(timestamp), Some(log)) => match log.batch_by_timestamp(timestamp)? {
+                Some(offset) => find(log, offset, timestamp)?,
+                None => None,
+            },
+            (OffsetQuery::MaxTimestamp, Some(log)) => {
+                if let Some(offset) = log.batch_with_max_timestamp()?
+                    && let Some((header, _)) = read_batch(log, offset)?
+                {
+                    find(log, offset, header.max_timestamp)?
+                } else {
+                    None
+                }
+            }
+            (OffsetQuery::AppendTime(offset), Some(_)) => {
                 let offset = offset.min(marks.high_watermark - 1).max(marks.log_start);
                 let append_ms = self.append_ms(topic, *index, offset)?;
                 append_ms.map(|append_ms| (offset, append_ms, -1))
             }
-            OffsetQuery::Since(append_ms) => {
-                let found = self.offset_since(topic, *index, append_ms)?;
-                found.map(|offset| (offset, append_ms, -1))
-            }
+            (OffsetQuery::Since(append_ms), Some(log)) => log.offset_since(append_ms)?.map(|at| (at, append_ms, -1)),
         };
         Ok(OffsetQueryResult { marks, found })
     }
+}
+
+/// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses up to a limit.
+fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<(Offset, i64, i32)>, ReadError> {
+    let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
+    // A second batch is needed only if the matching records of the first lie below the log start.
+    while let Some((header, batch)) = read_batch(log, offset)? {
+        let found = find_by_timestamp(&batch, log.log_start(), timestamp, limit);
+        if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {
+            return Ok(Some((offset, timestamp, header.leader_epoch)));
+        }
+        offset = header.base_offset + header.offset_count();
+    }
+    Ok(None)
+}
+
+/// The batch that contains `offset`, or the first stored one if that was deleted. `None` at the end of the log.
+fn read_batch(log: &PartitionLog, mut offset: Offset) -> Result<Option<(BatchHeader, Bytes)>, ReadError> {
+    offset = offset.max(log.log_start());
+    let slice = loop {
+        match log.read(offset, 0) {
+            Err(ReadError::OutOfRange { log_start, .. }) if offset < log_start => offset = log_start,
+            Err(ReadError::OutOfRange { .. }) => return Ok(None),
+            slice => break slice?,
+        }
+    };
+    let batch = slice.load().map_err(|e| storage(offset, e))?;
+    if batch.is_empty() {
+        return Ok(None);
+    }
+    let header = BatchHeader::parse(&batch).map_err(|e| storage(offset, e))?;
+    Ok(Some((header, batch)))
 }

@@ -46,8 +46,7 @@ impl Queries {
         index: u32,
         query: OffsetQuery,
     ) -> Result<OffsetQueryResult, AccessError> {
-        let topic = topic.clone();
-        let mut answers = self.query_offsets(vec![PartitionQuery { topic, index, query }]).await;
+        let mut answers = self.query_offsets(vec![PartitionQuery::new(topic, index, query)]).await;
         answers.pop().unwrap_or(Err(AccessError::NotLeader))
     }
 

@@ -1,29 +1,27 @@
-//! Reads stored bytes and a partition's offsets, and finds offsets by timestamp and epoch.
+//! Reads stored bytes and a partition's offsets, and finds the ends of epochs.
 
 use super::fetch::MAX_COLD_READS;
 use super::machine::MachineParts;
 use super::ranges::Ranges;
 use super::wakeups::{Subscription, Wakeups};
 use super::{AccessError, DiskAccess, PartitionOffsets, ReadLimit};
-use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, PartitionLog, ReadError, Slice};
-use record::{BatchHeader, BatchLimits, find_by_timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Semaphore;
 
 /// A partition that this node leads.
-struct LedPartition {
+pub(super) struct LedPartition {
     /// `None`: the partition never stored a record.
-    log: Option<Arc<PartitionLog>>,
+    pub log: Option<Arc<PartitionLog>>,
     leader_epoch: i32,
 }
 
 impl LedPartition {
-    fn marks(&self) -> PartitionOffsets {
+    pub fn marks(&self) -> PartitionOffsets {
         // Only committed entries are appended, so the high watermark is the log end.
         let (log_start, log_end) = self.log.as_ref().map(|log| log.bounds()).unwrap_or_default();
         PartitionOffsets {
@@ -71,7 +69,7 @@ impl LocalReader {
         self.led_partition(topic, index).is_ok()
     }
 
-    fn led_partition(&self, topic: &Topic, index: u32) -> Result<LedPartition, AccessError> {
+    pub(super) fn led_partition(&self, topic: &Topic, index: u32) -> Result<LedPartition, AccessError> {
         let range = topic.partitions.get(index as usize).ok_or(AccessError::NotLeader)?;
         let term = self.ranges.led_term(*range).ok_or(AccessError::NotLeader)?;
         Ok(LedPartition {
@@ -135,41 +133,6 @@ impl LocalReader {
         Some(log.map_or(0, |log| log.size()))
     }
 
-    /// The first record at or after a timestamp: (offset, its timestamp, leader epoch). Decompresses at most one batch,
-    /// up to a limit.
-    pub fn offset_by_timestamp(
-        &self,
-        topic: &Topic,
-        index: u32,
-        timestamp: i64,
-    ) -> Result<Option<(Offset, i64, i32)>, AccessError> {
-        let Some(log) = self.led_partition(topic, index)?.log else {
-            return Ok(None);
-        };
-        match log.batch_by_timestamp(timestamp)? {
-            Some(offset) => find(&log, offset, timestamp),
-            None => Ok(None),
-        }
-    }
-
-    /// The record with the largest timestamp: (offset, its timestamp, leader epoch).
-    pub fn offset_of_max_timestamp(
-        &self,
-        topic: &Topic,
-        index: u32,
-    ) -> Result<Option<(Offset, i64, i32)>, AccessError> {
-        let Some(log) = self.led_partition(topic, index)?.log else {
-            return Ok(None);
-        };
-        let Some(offset) = log.batch_with_max_timestamp()? else {
-            return Ok(None);
-        };
-        match read_batch(&log, offset)? {
-            Some((header, _)) => find(&log, offset, header.max_timestamp),
-            None => Ok(None),
-        }
-    }
-
     /// Append time of the batch that contains `offset`, in milliseconds since the epoch. Does not read the batch.
     /// `None` outside of the log, and if the index with the time was lost.
     pub fn append_ms(&self, topic: &Topic, index: u32, offset: Offset) -> Result<Option<i64>, AccessError> {
@@ -177,25 +140,6 @@ impl LocalReader {
         Ok(log
             .and_then(|log| log.append_ms(offset))
             .filter(|append_ms| *append_ms < i64::MAX))
-    }
-
-    /// The first offset that was appended at `append_ms` or later.
-    pub(super) fn offset_since(
-        &self,
-        topic: &Topic,
-        index: u32,
-        append_ms: i64,
-    ) -> Result<Option<Offset>, AccessError> {
-        match self.led_partition(topic, index)?.log {
-            Some(log) => Ok(log.offset_since(append_ms)?),
-            None => Ok(None),
-        }
-    }
-
-    /// The epoch of the first stored record, or the current one if there is none.
-    pub(super) fn epoch_of_start(&self, topic: &Topic, index: u32) -> Result<i32, AccessError> {
-        let led = self.led_partition(topic, index)?;
-        Ok(led.log.and_then(|log| log.first_epoch()).unwrap_or(led.leader_epoch))
     }
 
     /// KIP-320: (largest epoch not above `epoch`, its end offset); `None` for an unknown epoch.
@@ -214,44 +158,6 @@ impl LocalReader {
             _ => log.epoch_end(epoch),
         })
     }
-}
-
-/// Finds the first record at or after `timestamp` in the batches from `offset` on.
-fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<(Offset, i64, i32)>, AccessError> {
-    // A second batch is needed only if the matching records of the first lie below the log start.
-    while let Some((header, batch)) = read_batch(log, offset)? {
-        let found = find_by_timestamp(
-            &batch,
-            log.log_start(),
-            timestamp,
-            BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES,
-        );
-        if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {
-            return Ok(Some((offset, timestamp, header.leader_epoch)));
-        }
-        offset = header.base_offset + header.offset_count();
-    }
-    Ok(None)
-}
-
-/// The batch that contains `offset`, or the first stored one if that was deleted. `None` at the end of the log.
-fn read_batch(log: &PartitionLog, mut offset: Offset) -> Result<Option<(BatchHeader, Bytes)>, ReadError> {
-    offset = offset.max(log.log_start());
-    let slice = loop {
-        match log.read(offset, 0) {
-            Err(ReadError::OutOfRange {
-                requested, log_start, ..
-            }) if requested < log_start => offset = log_start,
-            Err(ReadError::OutOfRange { .. }) => return Ok(None),
-            slice => break slice?,
-        }
-    };
-    let batch = slice.load().map_err(|e| storage(offset, e))?;
-    if batch.is_empty() {
-        return Ok(None);
-    }
-    let header = BatchHeader::parse(&batch).map_err(|e| storage(offset, e))?;
-    Ok(Some((header, batch)))
 }
 
 pub(super) fn storage(offset: Offset, why: impl std::fmt::Display) -> ReadError {

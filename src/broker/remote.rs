@@ -154,20 +154,14 @@ impl RemoteReader {
         queries: &[PartitionQuery],
         answers: Vec<Result<OffsetQueryResult, AccessError>>,
     ) -> Vec<Result<OffsetQueryResult, AccessError>> {
-        let request = |at: &usize| {
-            let PartitionQuery { topic, index, query } = &queries[*at];
-            OffsetQuery {
-                topic: topic.id.0,
-                index: *index,
-                find: Some((*query).into()),
-            }
+        let encode = |query: &PartitionQuery| OffsetQuery {
+            topic: query.topic.id.0,
+            index: query.index,
+            find: Some(query.query.into()),
         };
-        let partitions = queries.iter().map(|query| (&query.topic, query.index));
-        let requests = self.unanswered(partitions, &answers).into_iter().map(|(node, places)| {
-            let queries = places.iter().map(request).collect();
-            (node, places, Request::Offsets(OffsetQueries { queries }))
-        });
-        self.fill_in(answers, requests.collect()).await
+        let partitions = queries.iter().map(|query| (&*query.topic, query.index, encode(query)));
+        let request = |queries| Request::Offsets(OffsetQueries { queries });
+        self.fill_in(answers, partitions.collect(), request).await
     }
 
     /// The same for reads of batches.
@@ -176,46 +170,36 @@ impl RemoteReader {
         queries: &[BatchQuery],
         answers: Vec<Result<BatchRun, AccessError>>,
     ) -> Vec<Result<BatchRun, AccessError>> {
-        let request = |at: &usize| BatchRead {
-            topic: queries[*at].topic.id.0,
-            index: queries[*at].index,
-            offset: queries[*at].offset.0,
-            max_bytes: queries[*at].max_bytes as u64,
-            backwards: queries[*at].backwards,
+        let encode = |query: &BatchQuery| BatchRead {
+            topic: query.topic.id.0,
+            index: query.index,
+            offset: query.offset.0,
+            max_bytes: query.max_bytes as u64,
+            backwards: query.backwards,
         };
-        let partitions = queries.iter().map(|query| (&query.topic, query.index));
-        let requests = self.unanswered(partitions, &answers).into_iter().map(|(node, places)| {
-            let reads = places.iter().map(request).collect();
-            (node, places, Request::Batches(BatchReads { reads }))
-        });
-        self.fill_in(answers, requests.collect()).await
+        let partitions = queries.iter().map(|query| (&*query.topic, query.index, encode(query)));
+        let request = |reads| Request::Batches(BatchReads { reads });
+        self.fill_in(answers, partitions.collect(), request).await
     }
 
-    /// The places of the partitions that this node could not answer for, by their leader.
-    fn unanswered<'q, T>(
-        &self,
-        partitions: impl Iterator<Item = (&'q Arc<Topic>, u32)>,
-        answers: &[Result<T, AccessError>],
-    ) -> BTreeMap<NodeId, Vec<usize>> {
-        let mut leaders: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for (place, ((topic, index), answer)) in partitions.zip(answers).enumerate() {
-            if matches!(answer, Err(AccessError::NotLeader))
-                && let Some(node) = self.ranges.remote_leader(topic, index)
-            {
-                leaders.entry(node).or_default().push(place);
-            }
-        }
-        leaders
-    }
-
-    /// Sends the requests, each for the partitions at some places, and replaces the answers there.
-    async fn fill_in<T: PartitionResult>(
+    /// Replaces the answers that this node could not give by those of the partitions' leaders. Each leader gets one
+    /// `request` with the messages of its partitions.
+    async fn fill_in<M, T: PartitionResult>(
         &self,
         mut answers: Vec<Result<T, AccessError>>,
-        requests: Vec<(NodeId, Vec<usize>, Request)>,
+        partitions: Vec<(&Topic, u32, M)>,
+        request: fn(Vec<M>) -> Request,
     ) -> Vec<Result<T, AccessError>> {
-        let calls = requests.into_iter().map(|(node, places, request)| async move {
-            let remote = self.read_remote(node, request, places.len()).await;
+        let mut leaders: BTreeMap<NodeId, (Vec<usize>, Vec<M>)> = BTreeMap::new();
+        for (place, (topic, index, message)) in partitions.into_iter().enumerate() {
+            if matches!(answers[place], Err(AccessError::NotLeader))
+                && let Some(node) = self.ranges.remote_leader(topic, index)
+            {
+                leaders.entry(node).or_default().extend([(place, message)]);
+            }
+        }
+        let calls = leaders.into_iter().map(|(node, (places, messages))| async move {
+            let remote = self.read_remote(node, request(messages), places.len()).await;
             places.into_iter().zip(remote)
         });
         for (place, remote) in join_all(calls).await.into_iter().flatten() {

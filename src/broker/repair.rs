@@ -81,12 +81,9 @@ impl Repairer {
         let Some((_, held)) = holder.filter(|(_, held)| !self.ranges.replicas(held).is_empty()) else {
             return Ok(());
         };
-        let Some(mut repair) = begin(&log, &held, offset).await? else {
+        let Some(repair) = begin(&log, &held, offset).await? else {
             return Ok(());
         };
-        if planted::has(Bug::RepairsWithoutCopy) {
-            (repair, _) = step(repair, Repair::skip_damaged).await?;
-        }
         if self.complete(repair, partition, &held).await? == Attempt::Overtaken {
             // Oldest first, so that the damage is still there if this is interrupted.
             let mut from = log.log_start();
@@ -172,6 +169,9 @@ async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> io
         held.range.request_checkpoint().await;
         return Ok(None);
     };
+    if planted::has(Bug::RepairsWithoutCopy) {
+        return Ok(Some(step(repair, Repair::skip_damaged).await?.0));
+    }
     Ok(Some(repair))
 }
 

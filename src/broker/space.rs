@@ -49,10 +49,7 @@ impl SpaceWatch {
         for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
             let id = log.id();
             match catalog.topic_by_id(id.topic) {
-                Some(topic) => {
-                    let (topic, index, query) = (topic.clone(), id.index, OffsetQuery::Marks);
-                    followed.push((log, PartitionQuery { topic, index, query }));
-                }
+                Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Marks))),
                 None if catalog.was_dropped(id.topic) => log.trim(Offset::MAX),
                 None => {}
             }

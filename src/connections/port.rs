@@ -4,11 +4,10 @@ use super::activity::ConnectionActivity;
 use super::limits::PortLimits;
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
-use metrics::{CloseReason, Collector, PortMetrics};
+use metrics::{CloseReason, Collector};
 use prometheus_client::registry::Registry;
 use socket2::{SockRef, TcpKeepalive};
 use std::fmt::Display;
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,10 +58,11 @@ pub trait Protocol: Send + Sync + 'static {
 }
 
 /// A running port. Dropping it closes the port and its connections.
-pub struct Port<P: Protocol> {
-    /// The state that all its connections share.
-    pub shared: Arc<P>,
-    listener: Arc<Listener<P>>,
+pub struct Port {
+    registry: Arc<ConnectionRegistry>,
+    connections: TaskTracker,
+    stopping: CancellationToken,
+    closing: CancellationToken,
     accepting: JoinHandle<()>,
     address: Option<SocketAddr>,
 }
@@ -75,21 +75,23 @@ struct Listener<P> {
     closing: CancellationToken,
 }
 
-impl<P: Protocol> Port<P> {
+impl Port {
     /// Serves the connections that `listener` accepts and `acceptor` opens. Needs a tokio runtime.
-    pub fn open(listener: TcpListener, acceptor: Acceptor, shared: Arc<P>, limits: PortLimits) -> Self {
+    pub fn open(listener: TcpListener, acceptor: Acceptor, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
         let state = Arc::new(Listener {
-            protocol: shared.clone(),
+            protocol,
             acceptor,
             registry: Arc::new(ConnectionRegistry::new(limits)),
             connections: TaskTracker::new(),
             closing: CancellationToken::new(),
         });
         Self {
-            shared,
+            registry: state.registry.clone(),
+            connections: state.connections.clone(),
+            stopping: state.protocol.stopping().clone(),
+            closing: state.closing.clone(),
             address: listener.local_addr().ok(),
-            accepting: tokio::spawn(state.clone().accept_all(listener)),
-            listener: state,
+            accepting: tokio::spawn(state.accept_all(listener)),
         }
     }
 
@@ -103,13 +105,7 @@ impl<P: Protocol> Port<P> {
 
     /// The number of open connections.
     pub fn connections(&self) -> usize {
-        self.listener.registry.metrics().connections.get() as usize
-    }
-
-    /// A function that returns the port's metrics with their present values.
-    pub fn metrics(&self) -> impl Fn() -> PortMetrics + Send + Sync + 'static + use<P> {
-        let connections = self.listener.registry.clone();
-        move || connections.metrics().clone()
+        self.registry.metrics().connections.get() as usize
     }
 
     /// Registers the connection metrics and those that `register` adds. The port's name is the prefix of all of them.
@@ -118,17 +114,17 @@ impl<P: Protocol> Port<P> {
         name: &'static str,
         register: impl Fn(&mut Registry) + Send + Sync + 'static,
     ) -> Collector {
-        let metrics = self.metrics();
+        let registry = self.registry.clone();
         Box::new(move |to| {
             let to = to.sub_registry_with_prefix(name);
-            metrics().register(to);
+            registry.metrics().clone().register(to);
             register(to);
         })
     }
 
     /// Measures the bytes received and sent since the start.
     pub fn traffic(&self) -> TrafficMeter {
-        let connections = self.listener.registry.clone();
+        let connections = self.registry.clone();
         Box::new(move || connections.traffic())
     }
 
@@ -138,28 +134,22 @@ impl<P: Protocol> Port<P> {
         self.accepting.abort();
         // The listener is closed once the task has ended.
         let _ = (&mut self.accepting).await;
-        let Listener {
-            registry,
-            connections,
-            closing,
-            ..
-        } = &*self.listener;
-        connections.close();
-        self.shared.stopping().cancel();
+        self.connections.close();
+        self.stopping.cancel();
         // A connection ends its requests within `drain`, too, and needs some time for the last response.
-        let drain = registry.limits.drain + Duration::from_secs(1);
-        if tokio::time::timeout(drain, connections.wait()).await.is_err() {
-            closing.cancel();
-            connections.wait().await;
+        let drain = self.registry.limits.drain + Duration::from_secs(1);
+        if tokio::time::timeout(drain, self.connections.wait()).await.is_err() {
+            self.closing.cancel();
+            self.connections.wait().await;
         }
     }
 }
 
-impl<P: Protocol> Drop for Port<P> {
+impl Drop for Port {
     fn drop(&mut self) {
         self.accepting.abort();
-        self.shared.stopping().cancel();
-        self.listener.closing.cancel();
+        self.stopping.cancel();
+        self.closing.cancel();
     }
 }
 

@@ -8,6 +8,7 @@ use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use ql::Code;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -77,7 +78,7 @@ impl RecordDecoder {
             let decoded = async {
                 let part = if encoded.is_key { Part::Key } else { Part::Value };
                 let header = encoded.schema_header.as_deref().map(from_hex).transpose()?;
-                let headers = [(format!("__{}_schema_id", part.name()), header)];
+                let headers = [(format!("__{part}_schema_id"), header)];
                 let decoded = self
                     .registry
                     .decode(topic, part, &from_hex(&encoded.bytes)?, &headers)
@@ -133,7 +134,7 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     let rights = access_rights(&view, &caller.subject).ok();
     let topic = (view.topic(&request.namespace, &request.database, &request.topic))
         .filter(|topic| rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic))))
-        .ok_or_else(|| response::failure(StatusCode::FORBIDDEN, "this user may read no such topic", "forbidden"))?;
+        .ok_or_else(|| response::refusal(Code::Forbidden, "this user may read no such topic"))?;
     let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
 
     let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIME);
@@ -143,11 +144,9 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
         let _turn = turn;
         runtime.block_on(decoder.decode_all(&name, request.parts, deadline))
     });
-    let failed = |_| response::failure(StatusCode::INTERNAL_SERVER_ERROR, "decoding failed", "internal");
-    Ok(response::json(
-        StatusCode::OK,
-        &json!({ "parts": decoded.await.map_err(failed)? }),
-    ))
+    let failed = |_| response::refusal(Code::Internal, "decoding failed");
+    let parts = decoded.await.map_err(failed)?;
+    Ok(response::json(StatusCode::OK, &json!({ "parts": parts })))
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, String> {

@@ -33,7 +33,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use connections::{Port, PortLimits, TrafficMeter};
+use connections::{Port, PortLimits};
 pub use decode::RecordDecoder;
 use metrics::{Collector, HttpMetrics};
 use ql::exec::Scripts;
@@ -50,7 +50,9 @@ pub type ReadinessCheck = Arc<dyn Fn() -> Result<Option<String>, String> + Send 
 
 /// The running HTTP port of a node. Dropping it closes the port and its connections.
 pub struct Server {
-    port: Port<server::HttpPort>,
+    /// Its listener and its connections.
+    pub port: Port,
+    shared: Arc<server::HttpPort>,
 }
 
 /// What the web console needs of its node.
@@ -80,18 +82,8 @@ impl Server {
     /// Answers requests on `listener`. Until [`Self::set_ready`], it says why the node is not ready.
     pub fn start(listener: TcpListener, acceptor: Acceptor, limits: PortLimits, reason: NotReadyReason) -> Self {
         let shared = Arc::new(server::HttpPort::new(&limits, reason));
-        let port = Port::open(listener, acceptor, shared, limits);
-        Self { port }
-    }
-
-    /// Counts the bytes that the port receives and sends.
-    pub fn traffic(&self) -> TrafficMeter {
-        self.port.traffic()
-    }
-
-    /// Closes the port after the requests in progress.
-    pub async fn stop(self) {
-        self.port.stop().await;
+        let port = Port::open(listener, acceptor, shared.clone(), limits);
+        Self { port, shared }
     }
 
     /// The node is ready: runs scripts with `scripts`, signs users in with `auth`, answers `/ready` with `ready`, and
@@ -133,7 +125,7 @@ impl Server {
                 response::failure(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", "invalid")
             })
             .with_state(Arc::new(context));
-        self.port.shared.router.send_replace(Some(router));
+        self.shared.router.send_replace(Some(router));
     }
 }
 
@@ -173,11 +165,7 @@ async fn read_metrics(
         })])
     });
     let Ok(printed) = printed.await else {
-        return response::failure(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "the metrics can't be read",
-            "internal",
-        );
+        return response::refusal(ql::Code::Internal, "the metrics can't be read");
     };
     let text = HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
     // With many partitions, they take some MiB.

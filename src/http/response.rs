@@ -34,20 +34,17 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, text: bool) -> Respo
             ([(header::CONTENT_TYPE, plain)], out).into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
-        Err(error) => {
-            let code = error.code();
-            let response = failure(status_of(code), &error.to_string(), code.as_str());
-            match code {
-                Code::Unauthenticated => with_challenge(response),
-                _ => response,
-            }
-        }
+        Err(error) => refusal(error.code(), &error.to_string()),
     }
 }
 
-pub(super) fn with_challenge(mut response: Response) -> Response {
-    let basic = HeaderValue::from_static("Basic realm=\"tessaridb\", charset=\"UTF-8\"");
-    response.headers_mut().insert(header::WWW_AUTHENTICATE, basic);
+/// An error with the usual status of its class.
+pub(super) fn refusal(code: Code, error: &str) -> Response {
+    let mut response = failure(status_of(code), error, code.into());
+    if code == Code::Unauthenticated {
+        let basic = HeaderValue::from_static("Basic realm=\"tessaridb\", charset=\"UTF-8\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, basic);
+    }
     response
 }
 

@@ -14,7 +14,7 @@ use cluster::catalog::identifier::is_word;
 use connections::{BytePermit, ResponsePermit};
 use http_body_util::BodyExt;
 use metrics::InProgress;
-use ql::{Error, ErrorKind, Parameters};
+use ql::{Code, Error, ErrorKind, Parameters};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -100,10 +100,7 @@ pub(super) async fn charge(client: &HttpClient, response: Response) -> Response 
 /// the body stalls, and sooner if others wait for its memory.
 async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, BytePermit), Response> {
     let refusal = |status, message: &str| response::failure(status, message, "invalid");
-    let no_memory = |_| {
-        let message = "no memory for the script in time; try again later";
-        response::failure(StatusCode::SERVICE_UNAVAILABLE, message, "unavailable")
-    };
+    let no_memory = |_| response::refusal(Code::Unavailable, "no memory for the script in time; try again later");
     let deadline = time::Instant::now() + BODY_TIME;
     let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
     let (mut script, mut capacity) = (BytesMut::new(), READ_AHEAD);
@@ -186,7 +183,7 @@ async fn run(
         Err(ErrorKind::Internal("the script ended early".to_owned()).into())
     });
     if let Err(error) = &result
-        && error.code() == ql::Code::Internal
+        && error.code() == Code::Internal
     {
         tracing::error!(%error, "a script failed");
     }

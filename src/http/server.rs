@@ -4,7 +4,7 @@
 use super::script::discard;
 use super::{console, health, response};
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
@@ -111,11 +111,7 @@ async fn not_started(State(reason): State<NotReadyReason>, request: Request) -> 
     if !request.headers().contains_key(header::EXPECT) {
         discard(request.into_body()).await;
     }
-    response::failure(
-        StatusCode::SERVICE_UNAVAILABLE,
-        &format!("{}; try again", reason.text()),
-        "unavailable",
-    )
+    response::refusal(ql::Code::Unavailable, &format!("{}; try again", reason.text()))
 }
 
 /// The ready node can answer the next request only on a new connection.

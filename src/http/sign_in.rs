@@ -4,12 +4,13 @@
 
 use super::server::HttpClient;
 use super::{HttpContext, rebinding, response};
-use auth::{Caller, Origin, SignInError, Subject, Surface, access_rights};
+use auth::{Caller, Origin, Principal, SignInError, Subject, Surface, access_rights};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ql::Code;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -66,14 +67,10 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::Parts) -> Result<Caller, Response> {
     if !request.method.is_safe() && is_cross_origin(&request.headers) {
         let message = "pages of other sites may not run scripts; a proxy must pass the header Host on";
-        return Err(response::failure(StatusCode::FORBIDDEN, message, "forbidden"));
+        return Err(response::refusal(Code::Forbidden, message));
     }
     if let Err(lags) = shared.auth.wait_for_rights().await {
-        return Err(response::failure(
-            StatusCode::SERVICE_UNAVAILABLE,
-            &lags.to_string(),
-            "unavailable",
-        ));
+        return Err(response::refusal(Code::Unavailable, &lags.to_string()));
     }
     let (origin, view) = (origin(request), shared.auth.view());
     if view.is_open() {
@@ -81,12 +78,12 @@ pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::
             let message = format!(
                 "a store without users runs no scripts for pages of {name}; if that is a name of this node, add it to --serve-names"
             );
-            return Err(response::failure(StatusCode::FORBIDDEN, &message, "forbidden"));
+            return Err(response::refusal(Code::Forbidden, &message));
         }
         return Ok(Caller::new(Subject::Anonymous, origin));
     }
     let subject = match credentials(&request.headers) {
-        Credentials::Basic(pair) => basic(shared, &pair, &origin).await?,
+        Credentials::Basic(pair) => Subject::User(basic(shared, &pair, &origin).await?),
         Credentials::Bearer(token) => match shared.auth.session(&token) {
             Some(principal) => Subject::User(principal),
             None => return Err(unauthenticated("the session is unknown or has ended; sign in again")),
@@ -101,14 +98,14 @@ pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::
 }
 
 /// `name:password` (RFC 7617: the name has no colon, the password may).
-async fn basic(shared: &HttpContext, pair: &[u8], origin: &Origin) -> Result<Subject, Response> {
+async fn basic(shared: &HttpContext, pair: &[u8], origin: &Origin) -> Result<Principal, Response> {
     let split = pair.iter().position(|byte| *byte == b':');
     let Some((name, password)) = split.map(|at| (&pair[..at], &pair[at + 1..])) else {
         return Err(unauthenticated("invalid Basic credentials: they must be name:password"));
     };
     let name = String::from_utf8_lossy(name);
     let signed_in = shared.auth.sign_in(&name, password, origin).await;
-    signed_in.map(Subject::User).map_err(|error| refusal(&error))
+    signed_in.map_err(|error| refusal(&error))
 }
 
 /// `POST /session`: exchanges a name and a password for a token.
@@ -123,12 +120,9 @@ pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Reques
     let Credentials::Basic(pair) = credentials(&request.headers) else {
         return unauthenticated("to open a session, send Basic credentials");
     };
-    let subject = match basic(&shared, &pair, &origin(&request)).await {
-        Ok(subject) => subject,
+    let principal = match basic(&shared, &pair, &origin(&request)).await {
+        Ok(principal) => principal,
         Err(refusal) => return refusal,
-    };
-    let Subject::User(principal) = subject else {
-        return unauthenticated("sign in first");
     };
     let user = principal.name.clone();
     let session = shared.auth.open_session(principal);
@@ -161,7 +155,7 @@ fn refusal(error: &SignInError) -> Response {
         SignInError::Throttled { .. } | SignInError::Crowded => {
             response::failure(StatusCode::TOO_MANY_REQUESTS, &message, "throttled")
         }
-        SignInError::Busy => response::failure(StatusCode::SERVICE_UNAVAILABLE, &message, "unavailable"),
+        SignInError::Busy => response::refusal(Code::Unavailable, &message),
     };
     if let Some(seconds) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
@@ -170,5 +164,5 @@ fn refusal(error: &SignInError) -> Response {
 }
 
 fn unauthenticated(message: &str) -> Response {
-    response::with_challenge(response::failure(StatusCode::UNAUTHORIZED, message, "unauthenticated"))
+    response::refusal(Code::Unauthenticated, message)
 }

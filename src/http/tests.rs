@@ -411,7 +411,7 @@ async fn readiness_fails_before_the_node_stops() {
             break;
         }
     }
-    let stopped = tokio::spawn(node.server.stop());
+    let stopped = tokio::spawn(node.server.port.stop());
     node.fake.gate.add_permits(1);
     assert_eq!(waiting.await.unwrap().0, 200);
     stopped.await.unwrap();

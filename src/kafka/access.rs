@@ -51,15 +51,6 @@ fn bits(operations: &[(bool, &[i8])]) -> i32 {
         .fold(0, |bits, code| bits | 1 << code)
 }
 
-/// What a scope covers, if it still exists.
-pub(super) fn target(state: &CatalogState, scope: Scope) -> Option<AccessTarget<'_>> {
-    Some(match scope {
-        Scope::Store => AccessTarget::Store,
-        Scope::Namespace(id) => AccessTarget::Namespace(state.namespace_by_id(id)?),
-        Scope::Database(id) => AccessTarget::Database(state.database_by_id(id)?),
-    })
-}
-
 /// The caller's rights in one view of the catalog.
 pub(crate) struct Access<'s> {
     call: &'s KafkaCall,
@@ -203,7 +194,7 @@ impl<'s> Access<'s> {
 
     /// True if the caller has the right to `action` on anything in the namespace, or in the store.
     pub(crate) fn may_somewhere(&self, action: Action, namespace: Option<NamespaceId>) -> bool {
-        let on = target(self.state, namespace.map_or(Scope::Store, Scope::Namespace));
+        let on = AccessTarget::of_scope(self.state, namespace.map_or(Scope::Store, Scope::Namespace));
         let access_rights = self.access_rights.as_ref().zip(on);
         access_rights.is_some_and(|(access_rights, on)| access_rights.may_within(action, on))
     }

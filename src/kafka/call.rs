@@ -24,7 +24,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use metrics::KafkaMetrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -188,9 +188,4 @@ impl KafkaCall {
         let members = self.broker().routes().members();
         Brokers::new(state, self.shared.node, members, configured, self.peer.local)
     }
-}
-
-pub(crate) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -4,10 +4,11 @@
 //! that request before the topic exists. Here the answer has the topic, so that the first write succeeds.
 
 use super::access::Access;
-use super::call::{KafkaCall, now_ms};
+use super::call::KafkaCall;
 use auth::Action;
 use auth::topic_names::TopicPath;
 use cluster::catalog::{Acknowledge, CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
+use cluster::clock::own_ms;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
 use std::collections::{BTreeSet, HashMap};
@@ -69,7 +70,7 @@ pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, 
         if_not_exists: if_exists == IfExists::Keep,
         spec,
         uuid: Uuid::new_v4(),
-        now_ms: now_ms(),
+        now_ms: own_ms(),
     });
     CatalogCommand::Batch(commands).on_behalf_of(Some(access.requester()))
 }

@@ -1,20 +1,11 @@
 //! SASL PLAIN (RFC 4616): one token, `[authzid] NUL authcid NUL passwd`, all UTF-8.
 
-use std::fmt;
-
 /// A name and a password, as sent. `Debug` omits the password.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, derive_more::Debug)]
 pub(super) struct Plain<'t> {
     pub name: &'t str,
+    #[debug(skip)]
     pub password: &'t [u8],
-}
-
-impl fmt::Debug for Plain<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plain")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
-    }
 }
 
 const FORM: &str = "invalid SASL PLAIN token: it must be [authorization id] NUL name NUL password, in UTF-8";

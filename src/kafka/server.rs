@@ -12,7 +12,7 @@ use auth::Auth;
 use broker::Broker;
 use cluster::ids::NodeId;
 use connections::rate_limited_log::RateLimitedLog;
-use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrafficMeter};
+use connections::{CloseReason, ConnectionActivity, Port, Protocol};
 use consumer_groups::Coordinator;
 use metrics::{Collector, KafkaMetrics};
 use std::net::SocketAddr;
@@ -30,7 +30,9 @@ const INVALID_NAMES: Duration = Duration::from_secs(600);
 
 /// A running Kafka port. Dropping it closes the port and its connections.
 pub struct KafkaServer {
-    pub(crate) port: Port<KafkaContext>,
+    /// Its listener and its connections.
+    pub port: Port,
+    shared: Arc<KafkaContext>,
 }
 
 impl KafkaServer {
@@ -62,29 +64,19 @@ impl KafkaServer {
             broker,
             groups,
             auth,
-            watch: CatalogWatch::new(),
+            watch: CatalogWatch::default(),
             config,
         });
         forwarding::serve_members(&shared);
         let watching = watch::watch_catalog(shared.clone());
         tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
-        let port = Port::open(listener, acceptor, shared, limits);
-        Self { port }
-    }
-
-    /// Counts the bytes that the port receives and sends.
-    pub fn traffic(&self) -> TrafficMeter {
-        self.port.traffic()
-    }
-
-    /// Closes the port after the requests in progress.
-    pub async fn stop(self) {
-        self.port.stop().await;
+        let port = Port::open(listener, acceptor, shared.clone(), limits);
+        Self { port, shared }
     }
 
     /// Registers the port's metrics.
     pub fn collector(&self) -> Collector {
-        let metrics = self.port.shared.metrics.clone();
+        let metrics = self.shared.metrics.clone();
         self.port.collector_with("kafka", move |to| metrics.register(to))
     }
 }

@@ -131,22 +131,11 @@ impl SignIn {
     /// connection belongs to another user and must close.
     pub(crate) fn succeeded(&self, subject: Subject, now: Instant) -> Option<i64> {
         let mut stage = self.stage.lock();
-        let (began, other) = match (&*stage, &subject) {
-            (Stage::Exchange { again: None, began, .. }, _) => (*began, false),
-            (
-                Stage::Exchange {
-                    again: Some(before),
-                    began,
-                    ..
-                },
-                Subject::User(user),
-            ) => (*began, user.id != before.id),
-            _ => (now, true),
+        let is_same = |before: &Principal| matches!(&subject, Subject::User(user) if user.id == before.id);
+        let began = match std::mem::replace(&mut *stage, Stage::Closed) {
+            Stage::Exchange { again, began, .. } if again.as_ref().is_none_or(is_same) => began,
+            _ => return None,
         };
-        if other {
-            *stage = Stage::Closed;
-            return None;
-        }
         *stage = Stage::In {
             subject,
             began,

@@ -13,19 +13,13 @@ use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
 /// The connections with a signed-in user, and the subscription for catalog changes.
+#[derive(Default)]
 pub(crate) struct CatalogWatch {
     signed_in: Mutex<HashMap<usize, Weak<KafkaPeer>>>,
     changes: watch::Sender<()>,
 }
 
 impl CatalogWatch {
-    pub(crate) fn new() -> Self {
-        Self {
-            signed_in: Mutex::default(),
-            changes: watch::Sender::new(()),
-        }
-    }
-
     /// Fires when topics, users or grants change.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
@@ -61,11 +55,7 @@ pub(crate) async fn watch_catalog(shared: Arc<KafkaContext>) {
     let catalog = shared.broker.catalog();
     let mut versions = catalog.changed();
     let mut before = catalog.view();
-    loop {
-        if versions.changed().await.is_err() {
-            // The catalog is closed, as the node stops.
-            return;
-        }
+    while versions.changed().await.is_ok() {
         let now = catalog.view();
         let users = !now.has_users_of(&before);
         if users {

@@ -4,7 +4,6 @@ use bytes::Buf;
 use cluster::fs::File;
 use connections::ConnectionActivity;
 use partition_log::Piece;
-use std::future::Future;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 #[cfg(target_os = "linux")]

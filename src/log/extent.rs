@@ -96,13 +96,8 @@ impl PartitionLog {
     }
 
     fn damaged_extent(&self, extent: Extent, error: &io::Error) -> ReadError {
-        let path = self
-            .shared
-            .config
-            .extents
-            .as_ref()
-            .map(|all| all.data_path(extent.segment));
-        let path = path.unwrap_or_default();
+        let extents = self.shared.config.extents.as_ref();
+        let path = extents.map(|all| all.data_path(extent.segment)).unwrap_or_default();
         ReadError::Storage {
             file: path.file_name().unwrap_or_default().display().to_string(),
             position: extent.position.into(),

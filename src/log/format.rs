@@ -2,7 +2,7 @@
 
 use super::Offset;
 use bytes::Buf;
-use cluster::ids::{PartitionId, TopicId};
+use cluster::ids::PartitionId;
 use crc_fast::crc32_iscsi;
 
 /// Size of the file header. Batches or index entries follow.
@@ -53,6 +53,15 @@ impl SegmentId {
     /// A segment that appends have written.
     pub fn appended(base: Offset) -> Self {
         Self { base, rewrite: None }
+    }
+
+    /// One of its files.
+    pub fn file(self, partition: PartitionId, kind: FileKind) -> FileId {
+        FileId {
+            partition,
+            segment: self,
+            kind,
+        }
     }
 }
 
@@ -109,23 +118,16 @@ impl FileId {
             .into_iter()
             .find(|kind| kind.extension() == extension)?;
         let mut parts = stem.split('-');
-        let id = Self {
-            partition: PartitionId {
-                topic: TopicId(parts.next()?.parse().ok()?),
-                index: parts.next()?.parse().ok()?,
-            },
-            segment: SegmentId {
-                base: Offset(parts.next()?.parse().ok()?),
-                rewrite: match parts.next() {
-                    Some(end) => Some(Rewrite {
-                        end: Offset(end.parse().ok()?),
-                        generation: parts.next()?.parse().ok()?,
-                    }),
-                    None => None,
-                },
-            },
-            kind,
+        let partition = PartitionId::new(parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let base = Offset(parts.next()?.parse().ok()?);
+        let rewrite = match parts.next() {
+            Some(end) => Some(Rewrite {
+                end: Offset(end.parse().ok()?),
+                generation: parts.next()?.parse().ok()?,
+            }),
+            None => None,
         };
+        let id = SegmentId { base, rewrite }.file(partition, kind);
         (parts.next().is_none() && id.name() == name).then_some(id)
     }
 
@@ -209,7 +211,7 @@ mod tests {
     fn names_are_read_back_and_others_refused() {
         let id = FileId {
             partition: PartitionId {
-                topic: TopicId(7),
+                topic: cluster::ids::TopicId(7),
                 index: 3,
             },
             segment: SegmentId::appended(Offset(42)),

@@ -2,6 +2,7 @@
 
 use super::files::FileCache;
 use super::format::{ENTRY_LEN, FILE_HEADER, FileId, IndexEntry};
+use super::transfer::malformed;
 use std::io;
 
 /// Finds the boundary between the entries for which `before` holds and those for which it does not. Returns the entries
@@ -31,8 +32,6 @@ pub(super) fn entry(files: &FileCache, id: FileId, n: u64) -> io::Result<IndexEn
     files
         .open(id)?
         .read_exact_at(&mut bytes, FILE_HEADER + n * ENTRY_LEN as u64)?;
-    IndexEntry::decode(&bytes).ok_or_else(|| {
-        let why = format!("{}: wrong checksum of entry {n}", files.path(id).display());
-        io::Error::new(io::ErrorKind::InvalidData, why)
-    })
+    let damaged = || malformed(format!("{}: wrong checksum of entry {n}", files.path(id).display()));
+    IndexEntry::decode(&bytes).ok_or_else(damaged)
 }

@@ -33,7 +33,7 @@ pub const COMPACTED_SEGMENT_BYTES: u64 = 64 << 20;
 /// All partition logs of a node.
 pub struct Logs {
     pub(super) shared: Arc<LogContext>,
-    partitions: Arc<Partitions>,
+    pub(super) partitions: Arc<Partitions>,
     /// What clients wrote to and read from partitions that have moved to other members since.
     moved: Mutex<HashMap<PartitionId, ClientTraffic>>,
     threads: Mutex<Option<Threads>>,
@@ -152,11 +152,6 @@ impl Logs {
     /// Measures the writes of batches to their files.
     pub fn write_timer(&self) -> Arc<WriteTimer> {
         self.shared.timer.clone()
-    }
-
-    /// The offset below which a partition needs no extents.
-    pub(super) fn first_needed_extent(&self, id: PartitionId) -> Offset {
-        first_needed_extent(&self.partitions, id)
     }
 
     /// Removes a partition and deletes its files in the background. Readers that hold pieces are not affected. The same
@@ -312,7 +307,8 @@ pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result
     })
 }
 
-fn first_needed_extent(partitions: &Partitions, id: PartitionId) -> Offset {
+/// The offset below which a partition needs no extents.
+pub(super) fn first_needed_extent(partitions: &Partitions, id: PartitionId) -> Offset {
     let partitions = partitions.read();
     partitions.get(&id).map_or(Offset::MAX, |log| log.first_needed_extent())
 }

@@ -375,11 +375,7 @@ impl PartitionLog {
     }
 
     pub(super) fn file(&self, segment: SegmentId, kind: FileKind) -> FileId {
-        FileId {
-            partition: self.id,
-            segment,
-            kind,
-        }
+        segment.file(self.id, kind)
     }
 }
 

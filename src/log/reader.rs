@@ -249,10 +249,8 @@ impl PartitionLog {
         let damaged = |damage| self.damaged(view.id, damage);
         // The batch's checksum leaves this field out.
         if let Some(epoch) = view.epochs.at(batch.base).filter(|epoch| *epoch != batch.leader_epoch) {
-            let (position, why) = (
-                batch.position,
-                format!("leader epoch {}, expected {epoch}", batch.leader_epoch),
-            );
+            let position = batch.position;
+            let why = format!("leader epoch {}, expected {epoch}", batch.leader_epoch);
             return Err(damaged(Damage { position, why }));
         }
         if let Some(reference) = &batch.reference {
@@ -334,12 +332,8 @@ impl PartitionLog {
 
     pub(super) fn open_segment(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
         let file = self.shared.files.open(self.file(id, FileKind::Segment));
-        file.map_err(|error| self.io_error(id, &error))
-    }
-
-    fn io_error(&self, id: SegmentId, error: &std::io::Error) -> ReadError {
-        let (position, why) = (0, error.to_string());
-        self.damaged(id, Damage { position, why })
+        let file = file.map_err(|error| error.to_string());
+        file.map_err(|why| self.damaged(id, Damage { position: 0, why }))
     }
 
     /// The error for a record whose segment file is missing.

@@ -13,6 +13,7 @@ use super::format::{CompactionMarks, ENTRY_LEN, FILE_HEADER, FileId, FileKind, I
 use super::partition::PartitionLogState;
 use super::scan::{BatchScanner, Damage};
 use super::segment::{Segment, SegmentTimes};
+use super::transfer::malformed;
 use super::{LogCheckpoint, Offset, index};
 use cluster::ids::PartitionId;
 use std::cmp::Reverse;
@@ -24,6 +25,12 @@ use std::io;
 struct SegmentFiles {
     segment: Option<u64>,
     index: Option<u64>,
+}
+
+impl SegmentFiles {
+    fn entries(self) -> u64 {
+        self.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64
+    }
 }
 
 /// The files in the directory.
@@ -72,7 +79,7 @@ impl Listing {
     ) -> io::Result<PartitionLogState> {
         let (log_start, log_end) = (checkpoint.log_start, checkpoint.log_end);
         if log_start > log_end || checkpoint.segment.is_some_and(|s| s >= log_end) {
-            return Err(corrupt(format!("invalid checkpoint of partition {partition}")));
+            return Err(malformed(format!("invalid checkpoint of partition {partition}")));
         }
         let mut state = PartitionLogState {
             log_start,
@@ -104,19 +111,16 @@ impl Listing {
             }
             // An index without its segment stays: an operator may bring the segment back.
             let Some(len) = lens.segment else { continue };
-            let id = segment_file(partition, name);
-            let indexed = lens.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64;
+            let id = name.file(partition, FileKind::Segment);
+            let indexed = lens.entries();
             let mut segment = if is_active {
                 if len > checkpoint.segment_len {
                     files.cut(id, checkpoint.segment_len)?;
                 }
                 let end = (checkpoint.segment_len, log_end);
                 let opened = if len < checkpoint.segment_len {
-                    Err(damaged(
-                        files,
-                        id,
-                        &format!("{len} bytes, but its checkpoint has {}", checkpoint.segment_len),
-                    ))
+                    let why = format!("{len} bytes, but its checkpoint has {}", checkpoint.segment_len);
+                    Err(damaged(files, id, &why))
                 } else {
                     open_active(files, id, end, checkpoint.last_append_ms, indexed, index_interval)
                 };
@@ -145,7 +149,8 @@ impl Listing {
                 .rewrite
                 .map_or(newest.base != base, |rewrite| rewrite.end != log_end)
         {
-            let error = damaged(files, segment_file(partition, SegmentId::appended(base)), "missing");
+            let file = SegmentId::appended(base).file(partition, FileKind::Segment);
+            let error = damaged(files, file, "missing");
             tracing::error!(%partition, %error, "the newest segment is lost: appends go to a new one");
             // If a rewrite has replaced it, the lost file is that one.
             let base = newest.rewrite.map_or(base, |rewrite| rewrite.end);
@@ -187,7 +192,7 @@ fn remove_replaced(
     let mut found = found.into_iter().peekable();
     while let Some((id, lens)) = found.next() {
         if let Some(rewrite) = id.rewrite.filter(|_| lens.segment.is_some() && id.base >= replaced_to) {
-            let file = segment_file(partition, id);
+            let file = id.file(partition, FileKind::Segment);
             let replaces = found.peek().is_some_and(|(next, _)| next.base < rewrite.end);
             if replaces && !is_complete(files, file, lens) {
                 tracing::warn!(
@@ -218,9 +223,8 @@ fn remove_replaced(
 
 /// Whether a closed segment has its header, and the length that its index says.
 fn is_complete(files: &FileCache, id: FileId, lens: SegmentFiles) -> bool {
-    let entries = lens.index.unwrap_or(0).saturating_sub(FILE_HEADER) / ENTRY_LEN as u64;
-    let kind = FileKind::Index;
-    let last = index::entry(files, FileId { kind, ..id }, entries.saturating_sub(1));
+    let index_id = id.segment.file(id.partition, FileKind::Index);
+    let last = index::entry(files, index_id, lens.entries().saturating_sub(1));
     files.open(id).is_ok() && last.is_ok_and(|last| Some(last.position) == lens.segment)
 }
 
@@ -233,31 +237,14 @@ fn read_marks(files: &FileCache, id: FileId) -> io::Result<CompactionMarks> {
 fn remove(files: &FileCache, partition: PartitionId, segment: SegmentId, lens: SegmentFiles) -> io::Result<()> {
     for (kind, len) in [(FileKind::Segment, lens.segment), (FileKind::Index, lens.index)] {
         if len.is_some() {
-            files.remove(FileId {
-                partition,
-                segment,
-                kind,
-            })?;
+            files.remove(segment.file(partition, kind))?;
         }
     }
     Ok(())
 }
 
-fn segment_file(partition: PartitionId, segment: SegmentId) -> FileId {
-    let kind = FileKind::Segment;
-    FileId {
-        partition,
-        segment,
-        kind,
-    }
-}
-
 fn damaged(files: &FileCache, id: FileId, why: &str) -> io::Error {
-    corrupt(format!("{}: {why}", files.path(id).display()))
-}
-
-fn corrupt(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+    malformed(format!("{}: {why}", files.path(id).display()))
 }
 
 /// Opens the active segment, which ends at this position and offset. Truncates its index, and scans the batches after
@@ -272,10 +259,7 @@ fn open_active(
 ) -> io::Result<Segment> {
     let mut segment = Segment::found(id.segment.base, end.0, indexed);
     segment.closed = false;
-    let index_id = FileId {
-        kind: FileKind::Index,
-        ..id
-    };
+    let index_id = id.segment.file(id.partition, FileKind::Index);
     let last = truncate_index(files, index_id, &mut segment)?.filter(|last| last.append_ms == last_append_ms);
     let last = last.ok_or_else(|| damaged(files, index_id, "missing, damaged or too short"))?;
     segment.first_append_ms = index::entry(files, index_id, 0).ok().map(|first| first.append_ms);

@@ -4,7 +4,7 @@
 //! * A damaged list of extents is rebuilt from the references in the segments.
 
 use super::format::{CompactionMarks, FILE_HEADER};
-use super::logs::{Logs, sync_extents};
+use super::logs::{Logs, first_needed_extent, sync_extents};
 use super::partition::PartitionLog;
 use super::scan::BatchScanner;
 use super::{Compaction, Offset};
@@ -26,7 +26,9 @@ impl Logs {
         let Some(extents) = &self.shared.config.extents else {
             return Vec::new();
         };
-        let pinned = extents.pinned(&|id| self.first_needed_extent(id).0).into_iter();
+        let pinned = extents
+            .pinned(&|id| first_needed_extent(&self.partitions, id).0)
+            .into_iter();
         let plan = pinned.filter_map(|(id, pinned)| {
             let log = self.get(id)?;
             let offsets = log.plan_relocation(Offset(pinned.last_offset), pinned.bytes / GAIN)?;
@@ -67,11 +69,9 @@ impl Logs {
 
     /// Closes the files with extents that no reader holds, so that the scrubber finds them by their names.
     pub fn close_extent_files(&self) {
-        self.shared
-            .config
-            .extents
-            .iter()
-            .for_each(|extents| extents.close_files());
+        if let Some(extents) = &self.shared.config.extents {
+            extents.close_files();
+        }
     }
 }
 

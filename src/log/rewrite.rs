@@ -125,14 +125,12 @@ impl SegmentDraft {
             shared.files.rename(draft, name)?;
             self.committed = true;
             shared.files.sync_dir().inspect_err(|error| shared.fail(error))?;
-            self.replace().ok_or_else(|| {
-                self.committed = false;
-                shared
-                    .files
-                    .remove(name)
-                    .err()
-                    .unwrap_or_else(|| io::ErrorKind::Interrupted.into())
-            })
+            if let Some(saved) = self.replace() {
+                return Ok(saved);
+            }
+            self.committed = false;
+            shared.files.remove(name)?;
+            Err(io::ErrorKind::Interrupted.into())
         })
     }
 

@@ -1,11 +1,10 @@
 //! State that all partition logs of a node share: files, the limit on unwritten bytes, and the queues of the background
 //! threads.
 
-use super::LogConfig;
-use super::Offset;
 use super::files::FileCache;
 use super::format::SegmentId;
 use super::partition::PartitionLog;
+use super::{LogConfig, Offset};
 use arc_swap::ArcSwap;
 use cluster::fs::WriteTimer;
 use cluster::ids::{PartitionId, TopicId};

@@ -82,10 +82,7 @@ impl PartitionLog {
             });
             self.unless_removed(id, scanned)?;
         }
-        match max {
-            Some(max) => self.find_timestamp(max),
-            None => Ok(None),
-        }
+        max.map_or(Ok(None), |max| self.find_timestamp(max))
     }
 
     /// The first offset whose batch was appended at `append_ms` or later; `None` if all are older. Batches whose append
@@ -128,10 +125,8 @@ impl PartitionLog {
             }
             state.view(offset)
         };
-        let (entry, next) = match view {
-            Some(view) => self.search(&view, |entry| entry.offset <= offset),
-            None => (None, None),
-        };
+        let found = view.map(|view| self.search(&view, |entry| entry.offset <= offset));
+        let (entry, next) = found.unwrap_or_default();
         let until = next.map_or(offset + 1, |next| next.offset);
         Some((entry.map_or(i64::MAX, |entry| entry.append_ms), until))
     }

@@ -13,10 +13,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 use std::fmt::{self, Write};
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
+use strum::{IntoStaticStr, VariantNames};
 
 /// Registers metrics with their present values.
 pub type Collector = Box<dyn Fn(&mut Registry) + Send + Sync>;
@@ -184,10 +184,7 @@ metrics! {
         /// Connections accepted.
         connections_accepted: Counter,
         /// Connections refused or closed by the node, by reason.
-        connections_closed: ByLabel<Counter> = counters("reason", &[
-            "connections", "address", "unauthenticated", "sign_in_time", "no_tls", "tls_unasked", "handshake", "frame", "request",
-            "half_frame", "slow_reader", "idle",
-        ]),
+        connections_closed: ByLabel<Counter> = counters("reason", CloseReason::VARIANTS),
         /// Bytes of requests.
         received_bytes: Counter,
         /// Bytes of responses.
@@ -243,16 +240,8 @@ pub fn escape(text: &str) -> Arc<str> {
 }
 
 /// A histogram of durations. Clones share the measurements.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, derive_more::Deref)]
 pub struct Durations(pub Arc<DurationHistogram>);
-
-impl Deref for Durations {
-    type Target = DurationHistogram;
-
-    fn deref(&self) -> &DurationHistogram {
-        &self.0
-    }
-}
 
 impl TypedMetric for Durations {
     const TYPE: MetricType = MetricType::Histogram;
@@ -282,7 +271,8 @@ impl EncodeLabelValue for ApiName {
 }
 
 /// Why a port closed or refused a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case")]
 pub enum CloseReason {
     /// Too many connections in total.
     Connections,
@@ -295,6 +285,7 @@ pub enum CloseReason {
     /// A client without TLS on a port with TLS.
     NoTls,
     /// A TLS client on an HTTP port without TLS. On other ports, its first bytes count as an invalid frame.
+    #[strum(serialize = "tls_unasked")]
     UnexpectedTls,
     /// The TLS handshake failed.
     Handshake,
@@ -313,21 +304,7 @@ pub enum CloseReason {
 impl CloseReason {
     /// Counts a connection in `connections_closed`.
     pub fn count(self, closed: &ByLabel<Counter>) {
-        let label = match self {
-            Self::Connections => "connections",
-            Self::Address => "address",
-            Self::Unauthenticated => "unauthenticated",
-            Self::SignInTime => "sign_in_time",
-            Self::NoTls => "no_tls",
-            Self::UnexpectedTls => "tls_unasked",
-            Self::Handshake => "handshake",
-            Self::Frame => "frame",
-            Self::Request => "request",
-            Self::HalfFrame => "half_frame",
-            Self::SlowReader => "slow_reader",
-            Self::Idle => "idle",
-        };
-        closed.get_or_create(&[("reason", label)]).inc();
+        closed.get_or_create(&[("reason", self.into())]).inc();
     }
 }
 

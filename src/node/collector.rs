@@ -11,7 +11,7 @@ impl Node {
     pub(super) fn collector(&self, budget: &MemoryBudget) -> Collector {
         let (broker, auth, host) = (self.broker.clone(), self.auth.clone(), self.host.clone());
         let (logs, groups, budget) = (self.logs.clone(), self.groups.clone(), budget.clone());
-        let (meter, times) = (self.load.clone(), host.log_times());
+        let (meter, times) = (self.load.clone(), host.wal().times());
         let node = NodeMetrics {
             write_ahead_log_write_seconds: Durations(times.writes),
             write_ahead_log_sync_seconds: Durations(times.syncs),
@@ -38,7 +38,7 @@ impl Node {
                     .get_or_create(&[("for", peers)])
                     .set(expiry.seconds());
             }
-            node.write_ahead_log_bytes.set(host.log_span() as i64);
+            node.write_ahead_log_bytes.set(host.wal().span() as i64);
             let [arriving, requests, responses] = budget.usage();
             for (name, (used, limit)) in [
                 ("arriving_requests", arriving),

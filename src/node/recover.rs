@@ -201,8 +201,7 @@ impl<'a> Recovery<'a> {
     }
 
     fn name(&self, node: NodeId) -> String {
-        let name = self.catalog.state().member(node).and_then(|member| member.name.clone());
-        let name = name.unwrap_or_else(|| node.to_string());
+        let name = self.catalog.state().member_name(node);
         if node == self.node {
             format!("{name} (this node)")
         } else {

@@ -1,10 +1,10 @@
 //! TessariQL from the command line, on a running node or on the folder of a stopped one.
 
 use super::{Node, runtime};
-use crate::config::{self, AnswerFormat, Config};
+use crate::config::{self, Config};
 use anyhow::Context;
 use auth::{Caller, Origin, Subject, Surface};
-use shell::{Format, Remote, ScriptTarget, Shell, ShellOutcome, ask_password, can_ask};
+use shell::{Remote, ScriptTarget, Shell, ShellOutcome, ask_password, can_ask};
 use std::sync::Arc;
 
 /// Runs TessariQL on the node at `--at`, or on the store at PATH.
@@ -19,12 +19,8 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
         user,
         ..
     } = &config.script;
-    let format = format.map(|format| match format {
-        AnswerFormat::Table => Format::Table,
-        AnswerFormat::Tessariql => Format::Tessariql,
-    });
     let run = |target| {
-        let shell = Shell::new(target, parameters.clone()).with_format(format);
+        let shell = Shell::new(target, parameters.clone()).with_format(*format);
         shell.run(execute.clone(), file.as_deref())
     };
     let password = config::password(user.as_deref(), can_ask())?;

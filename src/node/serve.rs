@@ -12,8 +12,8 @@ use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
-use connections::MemoryBudget;
-use futures::future::OptionFuture;
+use connections::{MemoryBudget, Port};
+use futures::future::{OptionFuture, join_all};
 use http_api::NotReadyReason;
 use kafka::KafkaServer;
 use resp::RespServer;
@@ -112,13 +112,10 @@ async fn serve_once(
         tasks.spawn(advertise::warn(node.broker.catalog().clone(), node.id));
     }
 
-    let (links, mut fatal) = (node.cluster_links.as_ref(), node.host.fatal());
+    let links = node.cluster_links.as_ref();
     let end = tokio::select! {
         signal = next(signals) => { tracing::info!(signal, "stopping"); Ok(StopReason::Signal) }
-        reason = fatal.wait_for(Option::is_some) => {
-            let why = reason.ok().and_then(|reason| reason.clone()).unwrap_or_default();
-            Err(anyhow::anyhow!("this node no longer writes: {why}"))
-        }
+        why = node.host.failed() => Err(anyhow::anyhow!("this node no longer writes: {why}")),
         Some(end) = OptionFuture::from(links.map(|links| links.stop_reason(node.folder_damage.clone()))) => end,
     };
     servers.ready.send_replace(false);
@@ -216,7 +213,7 @@ impl ClientPorts {
         let tls = self.tls.as_ref();
         let (broker, engine, auth) = (&node.broker, &node.engine, &node.auth);
         let mut collectors = vec![node.collector(&self.budget)];
-        let (mut kafka_server, mut resp_server) = (None, None);
+        let (mut ports, has_kafka) = (Vec::new(), self.kafka.is_some());
         if let Some(port) = self.kafka {
             let server = KafkaServer::start(
                 listen(port)?,
@@ -228,8 +225,7 @@ impl ClientPorts {
                 auth.clone(),
             );
             collectors.push(server.collector());
-            node.load.add_port(server.traffic());
-            kafka_server = Some(server);
+            ports.push(server.port);
         }
         if let Some(port) = self.resp {
             let server = RespServer::start(
@@ -241,16 +237,17 @@ impl ClientPorts {
                 auth.clone(),
             );
             collectors.push(server.collector());
-            node.load.add_port(server.traffic());
-            resp_server = Some(server);
+            ports.push(server.port);
         }
+        let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
+        all.for_each(|port| node.load.add_port(port.traffic()));
         let ready = watch::Sender::new(false);
-        if let Some(server) = &self.http {
-            node.load.add_port(server.traffic());
+        if let Some(server) = self.http {
             let readiness = node.readiness(ready.subscribe());
             let named = vec![node.named_collector(config.metrics_partitions)];
             let console = settings::console(config)?;
             server.set_ready(engine.clone(), auth.clone(), console, readiness, collectors, named);
+            ports.push(server.port);
         }
         let [http, kafka, resp] = self
             .addresses
@@ -267,9 +264,8 @@ impl ClientPorts {
         );
         ready.send_replace(true);
         Ok(ClientServers {
-            http: self.http,
-            kafka: kafka_server,
-            resp: resp_server,
+            ports,
+            has_kafka,
             ready,
             _tls: self.tls,
         })
@@ -301,9 +297,8 @@ impl Node {
 
 /// The running protocol servers.
 struct ClientServers {
-    http: Option<http_api::Server>,
-    kafka: Option<KafkaServer>,
-    resp: Option<RespServer>,
+    ports: Vec<Port>,
+    has_kafka: bool,
     /// What `/ready` answers.
     ready: watch::Sender<bool>,
     /// Reads a changed certificate again until it is dropped.
@@ -314,15 +309,11 @@ impl ClientServers {
     /// Closes the ports after the requests in progress.
     async fn stop(self, node: &Node) {
         node.engine.stop_waiting();
-        if self.kafka.is_some() {
+        if self.has_kafka {
             // Close the groups first: members that wait for a rebalance would delay the stop.
             node.groups.close();
         }
-        tokio::join!(
-            OptionFuture::from(self.kafka.map(KafkaServer::stop)),
-            OptionFuture::from(self.resp.map(RespServer::stop)),
-            OptionFuture::from(self.http.map(http_api::Server::stop)),
-        );
+        join_all(self.ports.into_iter().map(Port::stop)).await;
     }
 }
 

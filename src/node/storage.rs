@@ -47,7 +47,7 @@ impl Storage {
             ranges::remove_rest(&host, &meta).await?;
             check_is_current(&host, &meta, dir)?;
             let log_config = LogConfig {
-                extents: Some(host.extents()),
+                extents: Some(host.wal().extents()),
                 ..log_config
             };
             let logs = Logs::open(files, log_config, log_checkpoints(&meta)?)?;

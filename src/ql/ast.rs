@@ -7,7 +7,6 @@ use cluster::catalog::{
     Acknowledge, Privileges, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
 use jiff::Timestamp;
-use std::fmt;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -288,7 +287,8 @@ pub struct Grant {
 }
 
 /// A text that never appears in messages, logs or printed statements. It is zeroed on drop.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{}", Self::REDACTED)]
 pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
@@ -303,11 +303,5 @@ impl SecretText {
     /// The secret itself.
     pub fn expose(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Debug for SecretText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(Self::REDACTED)
     }
 }

@@ -12,8 +12,9 @@ pub struct Span {
     pub end: usize,
 }
 
-/// The class of an error, as seen by HTTP clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The class of an error, as seen by HTTP clients. Responses have its name in lower case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Code {
     /// The script is wrong. Repeating it fails again.
     Invalid,
@@ -29,21 +30,6 @@ pub enum Code {
     Unavailable,
     /// An internal error.
     Internal,
-}
-
-impl Code {
-    /// The code in the response.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Invalid => "invalid",
-            Self::Unauthenticated => "unauthenticated",
-            Self::Forbidden => "forbidden",
-            Self::Retry => "retry",
-            Self::Conflict => "conflict",
-            Self::Unavailable => "unavailable",
-            Self::Internal => "internal",
-        }
-    }
 }
 
 /// The kind of an error, with the names of the objects concerned. The message of each kind says what it means.

@@ -344,7 +344,7 @@ impl ScriptSession {
                 namespace: namespace(id),
                 database: None,
             },
-            Scope::Database(id) => rights::database_by_id(view, id).map_or_else(Self::default, |database| Self {
+            Scope::Database(id) => view.database_by_id(id).map_or_else(Self::default, |database| Self {
                 namespace: namespace(database.namespace),
                 database: Some(database.name.clone()),
             }),
@@ -378,8 +378,4 @@ fn check_writable(broker: &Broker) -> Result<(), ErrorKind> {
         return Err(ErrorKind::NotWritable);
     }
     Ok(())
-}
-
-fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
 }

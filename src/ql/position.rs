@@ -2,10 +2,9 @@
 
 use crate::value::Value;
 use partition_log::Offset;
-use std::fmt;
 
 /// The number of a message in its partition. A reader's position is that of the last message it has read, or 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 pub struct MessagePosition(pub u64);
 
 impl MessagePosition {
@@ -28,11 +27,5 @@ impl MessagePosition {
 impl From<MessagePosition> for Value {
     fn from(position: MessagePosition) -> Self {
         position.0.into()
-    }
-}
-
-impl fmt::Display for MessagePosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

@@ -4,9 +4,7 @@ use super::ast::*;
 use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
-use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, Privileges, ReplicaChange, Role, Roles, ScopeName, TopicChange,
-};
+use cluster::catalog::{Acknowledge, Cleanup, CleanupChange, Privileges, ReplicaChange, Roles, ScopeName, TopicChange};
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
@@ -243,12 +241,12 @@ impl Display for Administration {
                     Credential::Password(_) => "PASSWORD",
                     Credential::Hash(_) => "PASSHASH",
                 };
-                write!(f, " ROLE {} {secret} '{}'", role_name(*role), SecretText::REDACTED)
+                write!(f, " ROLE {} {secret} '{}'", <&str>::from(role), SecretText::REDACTED)
             }
             Self::AlterUser { name, change } => {
                 write!(f, "ALTER USER {} SET ", Identifier(name))?;
                 match change {
-                    AlterUserClause::Role(role) => write!(f, "ROLE {}", role_name(*role)),
+                    AlterUserClause::Role(role) => write!(f, "ROLE {}", <&str>::from(role)),
                     AlterUserClause::Password(_) => write!(f, "PASSWORD '{}'", SecretText::REDACTED),
                 }
             }
@@ -273,15 +271,6 @@ impl Display for TopicName {
             write!(f, "{}.{}.", Identifier(namespace), Identifier(database))?;
         }
         write!(f, "{}", Identifier(&self.name))
-    }
-}
-
-/// The role's name in TessariQL.
-pub(super) fn role_name(role: Role) -> &'static str {
-    match role {
-        Role::Viewer => "viewer",
-        Role::Editor => "editor",
-        Role::Owner => "owner",
     }
 }
 

@@ -11,7 +11,7 @@ use uuid::Uuid;
 pub type Object = BTreeMap<String, Value>;
 
 /// A value. `Display` prints source that parses to the same value.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, derive_more::From)]
 pub enum Value {
     /// Absent: a field that is `NONE` does not exist.
     #[default]
@@ -21,12 +21,14 @@ pub enum Value {
     /// `true` or `false`.
     Bool(bool),
     /// An integer.
+    #[from(i64, u32)]
     Int(i64),
     /// A binary floating-point number; never NaN or infinite if it comes from source.
     Float(f64),
     /// An exact decimal of up to 28 digits.
     Decimal(Decimal),
     /// A text.
+    #[from(String, &str)]
     String(String),
     /// A byte string.
     Bytes(Bytes),
@@ -85,6 +87,28 @@ impl Value {
         )
     }
 
+    /// The field of an object; `NONE` if it has none, or is no object.
+    pub fn field(&self, name: &str) -> &Self {
+        match self {
+            Self::Object(fields) => fields.get(name).unwrap_or(&Self::None),
+            _ => &Self::None,
+        }
+    }
+
+    /// The items of an array; none for other values.
+    pub fn items(&self) -> &[Self] {
+        if let Self::Array(items) = self { items } else { &[] }
+    }
+
+    /// The text of a string.
+    pub fn as_str(&self) -> Option<&str> {
+        if let Self::String(text) = self {
+            Some(text)
+        } else {
+            None
+        }
+    }
+
     /// Removes fields that are `NONE`, at any depth.
     pub fn prune(&mut self) {
         match self {
@@ -112,30 +136,6 @@ impl Value {
 pub fn prune(fields: &mut Object) {
     fields.retain(|_, value| *value != Value::None);
     fields.values_mut().for_each(Value::prune);
-}
-
-impl From<&str> for Value {
-    fn from(text: &str) -> Self {
-        Self::String(text.to_owned())
-    }
-}
-
-impl From<String> for Value {
-    fn from(text: String) -> Self {
-        Self::String(text)
-    }
-}
-
-impl From<i64> for Value {
-    fn from(number: i64) -> Self {
-        Self::Int(number)
-    }
-}
-
-impl From<u32> for Value {
-    fn from(number: u32) -> Self {
-        Self::Int(i64::from(number))
-    }
 }
 
 impl From<u64> for Value {

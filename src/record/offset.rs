@@ -1,10 +1,9 @@
 //! The offset of a record.
 
-use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
 /// A Kafka offset: a record's number in its partition, from 0. The difference of two is a count of offsets.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct Offset(pub i64);
 
 impl Offset {
@@ -57,11 +56,5 @@ impl Sub for Offset {
 
     fn sub(self, earlier: Self) -> i64 {
         self.0 - earlier.0
-    }
-}
-
-impl fmt::Display for Offset {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

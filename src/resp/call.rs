@@ -7,11 +7,11 @@ use super::keys::{Key, shown};
 use super::reply::RespVersion;
 use super::transaction::Transaction;
 use super::watch::CatalogChanges;
-use auth::topic_names::{NameError, TopicAccessError, TopicNames};
-use auth::{AccessRights, Action, Auth, NotAuthenticated, Origin, Subject, Surface};
+use auth::topic_names::{NameError, TopicAccessError};
+use auth::{Action, Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
-use connections::{BytePool, DenialLog, ResponseMemory, ResponseQuota};
+use connections::{DenialLog, MemoryBudget, ResponseQuota};
 use metrics::RespMetrics;
 use parking_lot::Mutex;
 use ql::exec::MessageWriter;
@@ -23,17 +23,11 @@ use tokio_util::sync::CancellationToken;
 /// State shared by all connections of the port.
 pub(crate) struct RespContext {
     pub config: RespConfig,
-    /// Resolves topic names.
-    pub names: TopicNames,
     pub broker: Arc<Broker>,
     /// Appends messages, as CREATE does.
     pub writer: Arc<MessageWriter>,
     pub auth: Arc<Auth>,
-    /// Memory for incomplete commands.
-    pub arriving: Arc<BytePool>,
-    /// Memory for complete commands.
-    pub memory: Arc<BytePool>,
-    pub answers: Arc<ResponseMemory>,
+    pub budget: MemoryBudget,
     pub changes: CatalogChanges,
     pub metrics: RespMetrics,
     /// Number of connections so far.
@@ -108,7 +102,7 @@ impl RespPeer {
 
     /// Resolves once the signed-in user is dropped or its password changes.
     pub async fn ended(&self, shared: &RespContext) {
-        let mut users = shared.changes.users();
+        let mut users = shared.changes.users.subscribe();
         loop {
             users.mark_unchanged();
             if auth::access_rights(&shared.view(), &self.subject()).err() == Some(NotAuthenticated::UserChanged) {
@@ -164,18 +158,13 @@ impl RespCall<'_> {
         let view = self.shared.view();
         let subject = self.peer.subject();
         let access_rights = auth::access_rights(&view, &subject)?;
-        self.topic_in(&view, &access_rights, action, key)
-    }
-
-    fn topic_in(
-        &self,
-        view: &CatalogState,
-        access_rights: &AccessRights<'_>,
-        action: Action,
-        key: &[u8],
-    ) -> Result<Option<Arc<Topic>>, RespError> {
         let name = Key::parse(key)?.name;
-        match self.shared.names.resolve(view, Some(access_rights), action, name) {
+        match self
+            .shared
+            .config
+            .names
+            .resolve(&view, Some(&access_rights), action, name)
+        {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),
             Err(TopicAccessError::Name(error)) => Err(error.into()),

@@ -14,7 +14,7 @@ pub(crate) fn count_done(metrics: &RespMetrics, command: usize, since: Instant, 
     let durations = metrics.command_seconds.get_or_create(&[("command", name)]);
     durations.observe(since.elapsed());
     if let Some(word) = refused {
-        metrics.errors.get_or_create(&[("error", word.as_str())]).inc();
+        metrics.errors.get_or_create(&[("error", word.into())]).inc();
     }
 }
 

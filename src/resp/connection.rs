@@ -197,7 +197,11 @@ impl RespConnection<'_> {
         if self.buffer.len() >= self.buffer_size {
             let more = self.buffer_size * 2;
             self.activity.frame_paused();
-            self.shared.arriving.grow(&mut self.part, more - self.buffer_size).await;
+            self.shared
+                .budget
+                .arriving
+                .grow(&mut self.part, more - self.buffer_size)
+                .await;
             self.activity.set_frame_length(more);
             self.buffer_size = more;
         }
@@ -241,7 +245,8 @@ impl RespConnection<'_> {
         let queued = self.session.transaction.as_ref().filter(|_| known.is_exec());
         let weight = command.weight() + queued.map_or(0, Transaction::bytes);
         let mut held = BytePermit::default();
-        self.while_answering(shared.memory.grow(&mut held, weight)).await?;
+        self.while_answering(shared.budget.memory.grow(&mut held, weight))
+            .await?;
         if known.is_append() {
             let begun = dispatch::begin(&shared, &peer, &known, &command);
             let answer = self.while_answering(begun).await?;

@@ -60,18 +60,12 @@ pub enum ProtocolError {
 }
 
 /// A command with its arguments. They may be secrets, so `Debug` shows only their number.
+#[derive(derive_more::Debug)]
+#[debug("Command {{ arguments: {}, .. }}", arguments.len())]
 pub struct Command {
     bytes: Bytes,
     /// Start and end of each argument in `bytes`.
     arguments: Vec<(u32, u32)>,
-}
-
-impl std::fmt::Debug for Command {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Command")
-            .field("arguments", &self.arguments.len())
-            .finish_non_exhaustive()
-    }
 }
 
 impl Command {

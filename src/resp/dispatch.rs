@@ -34,13 +34,9 @@ pub(crate) struct KnownCommand {
 
 impl KnownCommand {
     pub(crate) fn of(command: &Command) -> Self {
-        match find(command.name()) {
-            Some((number, row)) => Self { number, row: Some(row) },
-            None => Self {
-                number: UNKNOWN,
-                row: None,
-            },
-        }
+        let (number, row) = find(command.name()).unzip();
+        let number = number.unwrap_or(UNKNOWN);
+        Self { number, row }
     }
 
     /// True if the next command may begin before this one is answered.
@@ -159,33 +155,20 @@ pub(crate) async fn execute(
     }
 }
 
-/// Runs a queued command of EXEC. `before` is the size of the response so far.
-pub(crate) async fn execute_queued(
+/// Runs a command other than XADD and EXEC. Within EXEC, `exec_bytes` is the size of the response so far.
+pub(crate) async fn run(
     shared: &Arc<RespContext>,
     peer: &Arc<RespPeer>,
     session: &mut RespSession,
     known: &KnownCommand,
     command: &Command,
     permit: &mut ResponsePermit,
-    before: usize,
+    exec_bytes: Option<usize>,
 ) -> Reply {
     let most = shared.config.answer_bytes;
-    if before < most {
-        run(shared, peer, session, known, command, permit, Some(before)).await
-    } else {
-        RespError::invalid(format!("not run: the replies of this transaction exceed {most} bytes")).into()
+    if exec_bytes.is_some_and(|before| before >= most) {
+        return RespError::invalid(format!("not run: the replies of this transaction exceed {most} bytes")).into();
     }
-}
-
-async fn run(
-    shared: &Arc<RespContext>,
-    peer: &Arc<RespPeer>,
-    session: &mut RespSession,
-    known: &KnownCommand,
-    command: &Command,
-    permit: &mut ResponsePermit,
-    one_of_many: Option<usize>,
-) -> Reply {
     let answered = async {
         let row = known.admit(shared, peer, command)?;
         let call = RespCall {
@@ -193,7 +176,7 @@ async fn run(
             peer,
             name: row.name,
             number: known.number,
-            exec_bytes: one_of_many,
+            exec_bytes,
         };
         answer(&call, session, row.kind, command, permit).await
     };

@@ -16,7 +16,8 @@ use ql::{Code, ErrorKind};
 use std::fmt;
 
 /// The first word of an error. Clients tell errors apart by it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "UPPERCASE")]
 pub(crate) enum ErrorWord {
     Err,
     NoAuth,
@@ -28,32 +29,12 @@ pub(crate) enum ErrorWord {
     ExecAbort,
 }
 
-impl ErrorWord {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Err => "ERR",
-            Self::NoAuth => "NOAUTH",
-            Self::WrongPass => "WRONGPASS",
-            Self::NoPerm => "NOPERM",
-            Self::NoProto => "NOPROTO",
-            Self::ReadOnly => "READONLY",
-            Self::TryAgain => "TRYAGAIN",
-            Self::ExecAbort => "EXECABORT",
-        }
-    }
-}
-
 /// The error reply of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{} {why}", <&str>::from(word))]
 pub(crate) struct RespError {
     pub(crate) word: ErrorWord,
     why: String,
-}
-
-impl fmt::Display for RespError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.word.as_str(), self.why)
-    }
 }
 
 impl From<cluster::catalog::CatalogLags> for RespError {

@@ -9,10 +9,10 @@ use super::keys::Key;
 use super::number::integer;
 use super::reply::Reply;
 use super::session::unknown_subcommand;
-use super::stream::{EncodedEntries, EntryRange, StreamPartition};
+use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader};
 use super::table::CommandKind;
 use auth::Action;
-use broker::{OffsetQuery, PartitionOffsets, PartitionQuery};
+use broker::{OffsetQuery, PartitionQuery};
 use connections::ResponsePermit;
 use partition_log::Offset;
 
@@ -51,16 +51,8 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
     };
     let mut queries = Vec::with_capacity(indexes.len());
     for index in indexes {
-        let stream = StreamPartition {
-            topic: topic.clone(),
-            index,
-        };
-        stream.wait_for_leader(call.shared).await?;
-        queries.push(PartitionQuery {
-            topic: topic.clone(),
-            index,
-            query: OffsetQuery::Marks,
-        });
+        wait_for_leader(call, &topic, index).await?;
+        queries.push(PartitionQuery::new(&topic, index, OffsetQuery::Marks));
     }
     let mut length = 0;
     for result in call.shared.broker.queries.query_offsets(queries).await {
@@ -68,17 +60,6 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
         length += marks.high_watermark - marks.log_start;
     }
     Ok(Reply::Int(length))
-}
-
-async fn marks(call: &RespCall<'_>, stream: &StreamPartition) -> Result<PartitionOffsets, RespError> {
-    stream.wait_for_leader(call.shared).await?;
-    let result = call
-        .shared
-        .broker
-        .queries
-        .query_offset(&stream.topic, stream.index, OffsetQuery::Marks)
-        .await?;
-    Ok(result.marks)
 }
 
 /// XRANGE key start end [COUNT n], and XREVRANGE key end start [COUNT n].
@@ -112,7 +93,7 @@ pub(crate) async fn xrange(
     let Some(stream) = stream.filter(|_| count > 0) else {
         return Ok(Reply::Array(Vec::new()));
     };
-    let now = marks(call, &stream).await?;
+    let now = stream.marks(call).await?;
     let (from, to) = (from.max(now.log_start), to.min(now.high_watermark));
     let bytes = call.answer_bytes();
     let span = EntryRange {
@@ -191,7 +172,7 @@ pub(crate) async fn xinfo(
     let topic = call.declared(Action::Read, raw)?;
     let index = Key::parse(raw)?.stream_of(&topic)?;
     let stream = StreamPartition { topic, index };
-    let now = marks(call, &stream).await?;
+    let now = stream.marks(call).await?;
     let (start, end) = (now.log_start, now.high_watermark);
     let first = entry(call, &stream, (start, end), 0, permit).await?;
     let last = entry(call, &stream, (end - 1, end), first.size(), permit).await?;

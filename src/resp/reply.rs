@@ -11,7 +11,7 @@ pub(crate) enum RespVersion {
     Three,
 }
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub(crate) enum Reply {
     /// A simple string such as `+OK`.
     Simple(&'static str),
@@ -24,6 +24,7 @@ pub(crate) enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// An encoded reply that is the same in both versions.
     Written(Vec<u8>),
+    #[from]
     Refused(RespError),
 }
 
@@ -66,12 +67,6 @@ impl Reply {
             (Self::Written(bytes), _) => out.extend_from_slice(bytes),
             (Self::Refused(refusal), _) => line(out, b'-', &refusal.to_string()),
         }
-    }
-}
-
-impl From<RespError> for Reply {
-    fn from(refusal: RespError) -> Self {
-        Self::Refused(refusal)
     }
 }
 

@@ -7,7 +7,7 @@ use super::decode::ProtocolError;
 use super::watch::{self, CatalogChanges};
 use auth::Auth;
 use broker::Broker;
-use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream, TrafficMeter};
+use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream};
 use metrics::{Collector, RespMetrics};
 use ql::exec::MessageWriter;
 use std::net::SocketAddr;
@@ -19,7 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 /// A running RESP port. Dropping it closes the port and its connections.
 pub struct RespServer {
-    pub(crate) port: Port<RespContext>,
+    /// Its listener and its connections.
+    pub port: Port,
+    pub(crate) shared: Arc<RespContext>,
 }
 
 impl RespServer {
@@ -34,14 +36,11 @@ impl RespServer {
     ) -> Self {
         let limits = config.port.clone();
         let shared = Arc::new(RespContext {
-            names: config.names.clone(),
             broker,
             writer,
             auth,
-            arriving: limits.budget.arriving.clone(),
-            memory: limits.budget.memory.clone(),
-            answers: limits.budget.answers.clone(),
-            changes: CatalogChanges::new(),
+            budget: limits.budget.clone(),
+            changes: CatalogChanges::default(),
             metrics: RespMetrics::default(),
             clients: AtomicU64::new(0),
             stopping: CancellationToken::new(),
@@ -49,23 +48,13 @@ impl RespServer {
         });
         let watching = watch::watch_catalog(shared.clone());
         tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
-        let port = Port::open(listener, acceptor, shared, limits);
-        Self { port }
-    }
-
-    /// Counts the bytes that the port receives and sends.
-    pub fn traffic(&self) -> TrafficMeter {
-        self.port.traffic()
-    }
-
-    /// Closes the port after the requests in progress.
-    pub async fn stop(self) {
-        self.port.stop().await;
+        let port = Port::open(listener, acceptor, shared.clone(), limits);
+        Self { port, shared }
     }
 
     /// Registers the port's metrics.
     pub fn collector(&self) -> Collector {
-        let metrics = self.port.shared.metrics.clone();
+        let metrics = self.shared.metrics.clone();
         self.port.collector_with("resp", move |to| metrics.register(to))
     }
 }
@@ -91,7 +80,7 @@ impl Protocol for RespContext {
         _local: SocketAddr,
         activity: Arc<ConnectionActivity>,
     ) -> RespEnd {
-        let peer = RespPeer::new(remote, self.answers.quota(remote.ip().to_canonical()));
+        let peer = RespPeer::new(remote, self.budget.answers.quota(remote.ip().to_canonical()));
         let stream = TrackedStream::new(stream, activity.clone());
         connection::serve(stream, self, Arc::new(peer), activity).await
     }

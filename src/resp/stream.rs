@@ -1,10 +1,11 @@
 //! Reads stream entries from a partition's stored batches, on whichever member leads it.
 
-use super::call::{RespCall, RespContext};
+use super::call::RespCall;
 use super::entries;
 use super::errors::RespError;
 use super::id::Ids;
 use super::reply::array;
+use broker::{OffsetQuery, PartitionOffsets};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
@@ -81,30 +82,29 @@ impl EncodedEntries {
     }
 }
 
+/// Waits briefly until the partition has a leader: a new topic may have none for a moment.
+pub(crate) async fn wait_for_leader(call: &RespCall<'_>, topic: &Topic, index: u32) -> Result<(), RespError> {
+    let range = topic.partitions.get(index as usize);
+    let range = range.ok_or_else(|| RespError::try_again("the topic has changed"))?;
+    call.shared.broker.ranges.led(*range).await?;
+    Ok(())
+}
+
 impl StreamPartition {
     pub(crate) fn partition(&self) -> PartitionId {
-        PartitionId {
-            topic: self.topic.id,
-            index: self.index,
-        }
+        PartitionId::new(self.topic.id.0, self.index)
     }
 
     pub(crate) fn ids(&self) -> Ids {
         Ids::new(&self.topic, self.index)
     }
 
-    /// Waits briefly until the partition has a leader: a new topic may have none for a moment.
-    pub(crate) async fn wait_for_leader(&self, shared: &RespContext) -> Result<(), RespError> {
-        match self.topic.partitions.get(self.index as usize) {
-            Some(range) => shared
-                .broker
-                .ranges
-                .led(*range)
-                .await
-                .map(drop)
-                .map_err(RespError::from),
-            None => Err(RespError::try_again("the topic has changed")),
-        }
+    /// The partition's offsets, according to its leader.
+    pub(crate) async fn marks(&self, call: &RespCall<'_>) -> Result<PartitionOffsets, RespError> {
+        wait_for_leader(call, &self.topic, self.index).await?;
+        let queries = &call.shared.broker.queries;
+        let found = queries.query_offset(&self.topic, self.index, OffsetQuery::Marks).await;
+        Ok(found?.marks)
     }
 
     /// Reads a span. `before` is the size of the response so far. The memory for the entries is added to `permit`.

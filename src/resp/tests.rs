@@ -126,7 +126,7 @@ async fn one_member_appends_to_and_reads_the_streams_of_all() {
             .await;
     }
     client.ask(&format!("XLEN {}", topic.full_name()), ":12").await;
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,7 +153,7 @@ async fn blocked_reads_wake_for_appends_on_any_member() {
         })
         .await;
     }
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +175,7 @@ async fn a_read_that_waits_ends_with_its_client_and_with_the_port() {
     let mut stays = Client::new(&server).await;
     stays.send(&wait).await;
     until("it waits", || broker.local.waiting() > 0).await;
-    server.stop().await;
+    server.port.stop().await;
     stays.answer("*-1").await;
     stays.is_closed().await;
 }
@@ -217,7 +217,7 @@ async fn appends_sent_together_are_stored_and_answered_in_order() {
                 .await;
         }
     }
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -266,5 +266,5 @@ async fn an_invalid_command_closes_only_its_connection() {
     for client in &mut open {
         client.ask("PING", "+PONG").await;
     }
-    server.stop().await;
+    server.port.stop().await;
 }

@@ -22,7 +22,8 @@ use connections::{BytePermit, ResponsePermit};
 use std::sync::Arc;
 use std::time::Instant;
 
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Transaction {{ commands: {}, .. }}", commands.len())]
 pub(crate) struct Transaction {
     commands: Vec<(KnownCommand, Command)>,
     /// Memory used by the commands, in bytes.
@@ -31,13 +32,6 @@ pub(crate) struct Transaction {
     held: BytePermit,
     /// A command was refused, so EXEC will run none.
     is_refused: bool,
-}
-
-impl std::fmt::Debug for Transaction {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut shown = f.debug_struct("Transaction");
-        shown.field("commands", &self.commands.len()).finish_non_exhaustive()
-    }
 }
 
 impl Transaction {
@@ -66,7 +60,7 @@ impl Transaction {
         match self.check(shared, peer, &known, &command) {
             Ok(bytes) if !self.is_refused => {
                 let more = bytes.saturating_sub(READ_AHEAD) - self.bytes.saturating_sub(READ_AHEAD);
-                shared.arriving.grow(&mut self.held, more).await;
+                shared.budget.arriving.grow(&mut self.held, more).await;
                 self.bytes = bytes;
                 self.commands.push((known, command));
                 Reply::Simple("QUEUED")
@@ -150,7 +144,7 @@ pub(crate) async fn exec(
         let since = Instant::now();
         let replies = match run {
             [(known, command)] if !known.is_append() => {
-                vec![dispatch::execute_queued(shared, peer, session, known, command, permit, out.len()).await]
+                vec![dispatch::run(shared, peer, session, known, command, permit, Some(out.len())).await]
             }
             appends => append_together(shared, peer, appends).await,
         };

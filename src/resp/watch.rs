@@ -5,28 +5,12 @@ use super::call::RespContext;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+#[derive(Default)]
 pub(crate) struct CatalogChanges {
-    users: watch::Sender<()>,
-    any: watch::Sender<()>,
-}
-
-impl CatalogChanges {
-    pub(crate) fn new() -> Self {
-        Self {
-            users: watch::Sender::new(()),
-            any: watch::Sender::new(()),
-        }
-    }
-
     /// Fires when users or rights change.
-    pub(crate) fn users(&self) -> watch::Receiver<()> {
-        self.users.subscribe()
-    }
-
+    pub users: watch::Sender<()>,
     /// Fires when users, rights or topics change.
-    pub(crate) fn any(&self) -> watch::Receiver<()> {
-        self.any.subscribe()
-    }
+    pub any: watch::Sender<()>,
 }
 
 /// Watches all changes of the catalog, as long as it exists.

@@ -8,7 +8,6 @@ use super::reply::Reply;
 use super::stream::StreamPartition;
 use super::trim::Trim;
 use auth::Action;
-use broker::OffsetQuery;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use partition_log::Offset;
@@ -16,7 +15,6 @@ use ql::exec::{Prepared, too_large};
 use ql::json::byte_name;
 use ql::{Object, Value};
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
 
 /// A validated and encoded entry, ready to be appended.
@@ -46,8 +44,7 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
                 trim = Some(clause);
                 at = next;
             }
-            b"maxlen" | b"minid" => return Err(RespError::syntax()),
-            b"keepref" | b"delref" | b"acked" => return Err(RespError::syntax()),
+            b"maxlen" | b"minid" | b"keepref" | b"delref" | b"acked" => return Err(RespError::syntax()),
             b"*" => break,
             _ => {
                 return Err(RespError::invalid("the store assigns the ids: use * as the id of XADD"));
@@ -58,12 +55,10 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
     if fields.len() == 0 || !fields.len().is_multiple_of(2) {
         return Err(RespError::invalid("wrong number of arguments for 'xadd' command"));
     }
-    let Some(topic) = call.topic(Action::Write, raw)? else {
-        return if declared_only {
-            Ok(None)
-        } else {
-            Err(auth::topic_names::NameError::Unknown.into())
-        };
+    let topic = match call.topic(Action::Write, raw)? {
+        Some(topic) => topic,
+        None if declared_only => return Ok(None),
+        None => return Err(auth::topic_names::NameError::Unknown.into()),
     };
     let partition = match trim {
         None => key.partition_of(&topic)?,
@@ -178,17 +173,12 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     trim.check(&topic)?;
     let index = key.stream_of(&topic)?;
     let stream = StreamPartition { topic, index };
-    stream.wait_for_leader(call.shared).await?;
-    let broker = &call.shared.broker;
-    let marks = broker
-        .queries
-        .query_offset(&stream.topic, index, OffsetQuery::Marks)
-        .await?
-        .marks;
+    let marks = stream.marks(call).await?;
     let Some(to) = trim.start(stream.ids(), (marks.log_start, marks.high_watermark)) else {
         return Ok(Reply::Int(0));
     };
-    let now = broker.deleter.delete_records(&stream.topic, index, Some(to)).await?;
+    let deleter = &call.shared.broker.deleter;
+    let now = deleter.delete_records(&stream.topic, index, Some(to)).await?;
     Ok(Reply::Int((now - marks.log_start).max(0)))
 }
 

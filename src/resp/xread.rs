@@ -9,20 +9,20 @@
 use super::call::RespCall;
 use super::decode::Command;
 use super::errors::RespError;
-use super::id::{Id, Ids};
+use super::id::Id;
 use super::keys::Key;
 use super::number::integer;
 use super::read::count;
 use super::reply::{Reply, RespVersion, bulk};
-use super::stream::{EncodedEntries, EntryRange, StreamPartition};
+use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader};
 use auth::Action;
-use broker::OffsetQuery;
 use cluster::ids::PartitionId;
 use connections::ResponsePermit;
+use futures::future::OptionFuture;
 use partition_log::Offset;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// Maximum number of keys of an XREAD.
 pub(crate) const MOST_KEYS: usize = 1000;
@@ -141,7 +141,7 @@ pub(crate) async fn xread(
             at: None,
         })
         .collect();
-    let mut changes = shared.changes.any();
+    let mut changes = shared.changes.any.subscribe();
     let mut first = true;
     loop {
         changes.mark_unchanged();
@@ -177,16 +177,9 @@ pub(crate) async fn xread(
             // Topics or rights may have changed.
             _ = changes.changed() => {}
             _ = routes.changed() => {}
-            () = until(deadline) => {}
+            Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
             () = shared.stopping.cancelled() => {}
         }
-    }
-}
-
-async fn until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        None => std::future::pending().await,
     }
 }
 
@@ -200,28 +193,16 @@ impl StreamCursor<'_> {
         };
         let index = key.stream_of(&topic)?;
         let known = self.at.as_ref().filter(|(stream, _)| stream.topic.id == topic.id);
+        let stream = StreamPartition { topic, index };
         let next = match (known, self.start) {
             (Some((_, next)), _) => *next,
-            (None, Start::After(id)) => Ids::new(&topic, index).after(id),
+            (None, Start::After(id)) => stream.ids().after(id),
             // The topic was declared after the command arrived, so all its entries are new.
             (None, Start::New | Start::Last) if !first => Offset(0),
-            (None, Start::New | Start::Last) => {
-                let stream = StreamPartition {
-                    topic: topic.clone(),
-                    index,
-                };
-                stream.wait_for_leader(call.shared).await?;
-                let result = call
-                    .shared
-                    .broker
-                    .queries
-                    .query_offset(&topic, index, OffsetQuery::Marks)
-                    .await?;
-                let end = result.marks.high_watermark;
-                if self.start == Start::New { end } else { end - 1 }
-            }
+            (None, Start::New) => stream.marks(call).await?.high_watermark,
+            (None, Start::Last) => stream.marks(call).await?.high_watermark - 1,
         };
-        self.at = Some((StreamPartition { topic, index }, next.max(Offset(0))));
+        self.at = Some((stream, next.max(Offset(0))));
         Ok(())
     }
 }
@@ -245,7 +226,7 @@ async fn read<'c>(
             break;
         }
         let Some((stream, next)) = &mut place.at else { continue };
-        stream.wait_for_leader(shared).await?;
+        wait_for_leader(call, &stream.topic, stream.index).await?;
         let span = EntryRange {
             from: *next,
             to: Offset::MAX,

@@ -35,9 +35,9 @@ fn part(line: &str) -> Part<'_> {
     parse_literal(line).map_or(Part::Other(line), Part::Value)
 }
 
-/// The first value of an answer.
-pub(super) fn value(answer: &str) -> Option<Value> {
-    parts(answer).find_map(|part| match part {
+/// The values of an answer.
+pub(super) fn values(answer: &str) -> impl Iterator<Item = Value> {
+    parts(answer).filter_map(|part| match part {
         Part::Value(value) => Some(value),
         _ => None,
     })
@@ -119,7 +119,7 @@ mod tests {
                 Part::Other("5: later"),
             ]
         );
-        assert_eq!(value(answer), Some(Value::Array(vec![Value::Int(1)])));
+        assert_eq!(values(answer).next(), Some(Value::Array(vec![Value::Int(1)])));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use super::answer::{Part, ReadAnswer, parts};
 use super::place::split_span;
+use super::store::JSON;
 use super::table::message;
 use super::text::{harmless, shown};
 use super::{ScriptTarget, Shell, StoreError};
@@ -138,7 +139,7 @@ impl Shell {
             remote.open_session();
         }
         // Only JSON has the positions where the next read continues.
-        let mut answer = match self.execute_with(ScriptTarget::execute_json, &follow.first) {
+        let mut answer = match self.execute_with(JSON, &follow.first) {
             Err(StoreError::Interrupted) => return Ok(()),
             answer => answer?,
         };
@@ -164,7 +165,7 @@ impl Shell {
     fn until_answered(&mut self, script: &str, errors: &mut impl Write) -> Result<String, StoreError> {
         let mut reported = false;
         loop {
-            let error = match self.execute_with(ScriptTarget::execute_json, script) {
+            let error = match self.execute_with(JSON, script) {
                 Err(error @ (StoreError::Temporary(_) | StoreError::Unusable(_))) => error,
                 // Its place would be one in `script`, which the user does not know.
                 Err(StoreError::Failed(message)) => {

@@ -109,18 +109,15 @@ impl Shell {
     fn greeting(&self) -> Result<String, StoreError> {
         self.contact()?;
         // Any user may ask this.
-        let store = answer::value(&self.ask("INFO FOR STORE")?);
-        let version = store.and_then(|store| field(store, "version"));
-        let version = version.map_or_else(String::new, |version| format!(", version {}", shown(&version)));
-        // Not for a user who may not know: the audit log records refusals.
-        let node = if self.is_limited() {
-            None
-        } else {
-            self.ask("INFO FOR NODE").ok().and_then(|node| answer::value(&node))
+        let version = match self.info("INFO FOR STORE")?.field("version") {
+            Value::None => String::new(),
+            version => format!(", version {}", shown(version)),
         };
-        let members = match node.and_then(|node| field(node, "members")) {
-            Some(Value::Array(members)) if members.len() > 1 => format!(", one of {} members", members.len()),
-            _ => String::new(),
+        // Not for a user who may not know: the audit log records refusals.
+        let node = (!self.is_limited()).then(|| self.info("INFO FOR NODE").unwrap_or_default());
+        let members = match node.unwrap_or_default().field("members").items().len() {
+            0 | 1 => String::new(),
+            count => format!(", one of {count} members"),
         };
         let greeting = format!("Connected to tessaridb at {}{version}{members}.", self.store.name());
         Ok(harmless(&greeting).into_owned())
@@ -132,7 +129,7 @@ impl Shell {
             return false;
         };
         let user = remote.user().map(|name| format!("INFO FOR USER {}", Identifier(&name)));
-        let user = user.and_then(|script| answer::value(&self.ask(&script).ok()?));
+        let user = user.and_then(|script| self.info(&script).ok());
         matches!(user, Some(Value::Object(user)) if user.contains_key("on") || user.contains_key("grants"))
     }
 
@@ -179,29 +176,16 @@ impl Shell {
 
     /// All namespaces with their databases.
     fn databases(&self) -> Result<String, StoreError> {
-        let store = answer::value(&self.ask("INFO FOR STORE")?);
-        let Some(Value::Array(namespaces)) = store.and_then(|store| field(store, "namespaces")) else {
+        let store = self.info("INFO FOR STORE")?;
+        let Value::Array(namespaces) = store.field("namespaces") else {
             return Ok(String::new());
         };
         let mut script = String::new();
-        for namespace in &namespaces {
-            if let Value::String(name) = namespace {
-                script += &format!("USE NAMESPACE {}; INFO FOR NAMESPACE; ", Identifier(name));
-            }
+        for name in namespaces.iter().filter_map(Value::as_str) {
+            script += &format!("USE NAMESPACE {}; INFO FOR NAMESPACE; ", Identifier(name));
         }
         let answer = self.ask(&script)?;
-        let values = answer::parts(&answer).filter_map(|part| match part {
-            answer::Part::Value(value) => Some(value),
-            _ => None,
-        });
-        Ok(format!("{}\n", Value::Array(values.collect())))
-    }
-}
-
-fn field(value: Value, name: &str) -> Option<Value> {
-    match value {
-        Value::Object(mut fields) => fields.remove(name),
-        _ => None,
+        Ok(format!("{}\n", Value::Array(answer::values(&answer).collect())))
     }
 }
 

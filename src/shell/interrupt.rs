@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, LazyLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often a wait looks whether it should end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -52,12 +52,15 @@ impl Drop for Interrupts {
     }
 }
 
+/// Runs `work`, and waits for it at most `time`.
+pub(super) fn run_within<T: Send + 'static>(time: Duration, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let end = Instant::now() + time;
+    run_unless(|| Instant::now() > end, work)
+}
+
 /// Runs `work` on another thread. If `given_up` says so before it ends, this returns `None`: `work` runs on, but nobody
 /// waits for it.
-pub(super) fn run_unless<T: Send + 'static>(
-    given_up: impl Fn() -> bool,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Option<T> {
+fn run_unless<T: Send + 'static>(given_up: impl Fn() -> bool, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (sender, receiver) = channel();
     thread::spawn(move || sender.send(work()));
     loop {

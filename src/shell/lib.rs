@@ -35,13 +35,13 @@ pub use store::{ScriptTarget, StoreError};
 pub use view::Format;
 
 use follow::Follow;
-use interrupt::{Interrupts, run_unless};
+use interrupt::{Interrupts, run_within};
 use selection::Selection;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use store::{Execute, ParameterSources};
+use std::time::Duration;
+use store::{ParameterSources, TEXT};
 use view::View;
 
 /// How often a wrong password can be corrected.
@@ -139,12 +139,12 @@ impl Shell {
 
     /// Runs a script with the selection of the previous one.
     fn execute(&mut self, script: &str) -> Result<String, StoreError> {
-        self.execute_with(ScriptTarget::execute, script)
+        self.execute_with(TEXT, script)
     }
 
-    fn execute_with(&mut self, execute: Execute, script: &str) -> Result<String, StoreError> {
+    fn execute_with(&mut self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         let prefix = self.selected.prefix();
-        let answer = self.ask_with(execute, &format!("{prefix}{script}"));
+        let answer = self.ask_with(accept, &format!("{prefix}{script}"));
         if answer.is_ok() {
             self.selected.follow(script, &self.parameters);
         }
@@ -157,31 +157,35 @@ impl Shell {
 
     /// Waits until the store answers, and signs in if it wants that.
     fn contact(&self) -> Result<(), StoreError> {
-        let (store, end) = (self.store.clone(), Instant::now() + CONTACT_TIME);
-        let request = move || store.execute("", &ParameterSources::new());
-        match run_unless(move || Instant::now() > end, request) {
+        let store = self.store.clone();
+        match run_within(CONTACT_TIME, move || store.execute(TEXT, "", &ParameterSources::new())) {
             None => {
                 let message = format!("{}: no answer in {} seconds", self.store.name(), CONTACT_TIME.as_secs());
                 Err(StoreError::Unusable(message))
             }
-            Some(answer) => self.signed_in(answer, ScriptTarget::execute, "").map(drop),
+            Some(answer) => self.signed_in(answer, TEXT, "").map(drop),
         }
+    }
+
+    /// The answer to an `INFO` statement.
+    fn info(&self, script: &str) -> Result<ql::Value, StoreError> {
+        Ok(answer::values(&self.ask(script)?).next().unwrap_or_default())
     }
 
     /// Runs a script as it is. Asks for a password if the store wants one and there is a terminal.
     fn ask(&self, script: &str) -> Result<String, StoreError> {
-        self.ask_with(ScriptTarget::execute, script)
+        self.ask_with(TEXT, script)
     }
 
-    fn ask_with(&self, execute: Execute, script: &str) -> Result<String, StoreError> {
-        self.signed_in(self.send(execute, script), execute, script)
+    fn ask_with(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
+        self.signed_in(self.send(accept, script), accept, script)
     }
 
     /// The answer to a script, or that to the same script after a sign-in.
     fn signed_in(
         &self,
         mut answer: Result<String, StoreError>,
-        execute: Execute,
+        accept: &'static str,
         script: &str,
     ) -> Result<String, StoreError> {
         for _ in 0..SIGN_INS {
@@ -191,17 +195,17 @@ impl Shell {
             if !self.sign_in(why) {
                 break;
             }
-            answer = self.send(execute, script);
+            answer = self.send(accept, script);
         }
         answer
     }
 
-    fn send(&self, execute: Execute, script: &str) -> Result<String, StoreError> {
+    fn send(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         match &self.interrupts {
-            None => execute(&self.store, script, &self.parameters),
+            None => self.store.execute(accept, script, &self.parameters),
             Some(interrupts) => {
                 let (store, parameters, script) = (self.store.clone(), self.parameters.clone(), script.to_owned());
-                let answer = interrupts.run(move || execute(&store, &script, &parameters));
+                let answer = interrupts.run(move || store.execute(accept, &script, &parameters));
                 answer.unwrap_or(Err(StoreError::Interrupted))
             }
         }
@@ -219,13 +223,9 @@ impl Shell {
         let Some(user) = remote.user().or_else(prompt::ask_user) else {
             return false;
         };
-        match ask_password(&user) {
-            Some(password) => {
-                remote.sign_in(&user, &password);
-                true
-            }
-            None => false,
-        }
+        ask_password(&user)
+            .map(|password| remote.sign_in(&user, &password))
+            .is_some()
     }
 
     fn close(&self) {

@@ -1,13 +1,13 @@
 //! Names that exist in the store, for completion.
 
 use super::answer;
-use super::interrupt::run_unless;
+use super::interrupt::run_within;
 use super::selection::Selection;
-use super::store::ScriptTarget;
+use super::store::{ScriptTarget, TEXT};
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a completion may take. Without an answer, there is none.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -30,10 +30,10 @@ impl Names {
                 let script = format!("{}INFO FOR NAMESPACE", select.unwrap_or_default());
                 quoted(self.list(&script, "databases"))
             }
-            "<user>" => quoted(names(self.ask("INFO FOR USERS"))),
-            "<member>" => quoted(names(self.field("INFO FOR NODE", "members"))),
+            "<user>" => quoted(names(&self.ask("INFO FOR USERS"))),
+            "<member>" => quoted(names(self.ask("INFO FOR NODE").field("members"))),
             "<group>" => {
-                let groups = names(self.ask("INFO FOR GROUPS"));
+                let groups = names(&self.ask("INFO FOR GROUPS"));
                 groups.into_iter().map(|name| Value::String(name).to_string()).collect()
             }
             _ => Vec::new(),
@@ -72,50 +72,26 @@ impl Names {
     }
 
     fn list(&self, script: &str, field: &str) -> Vec<String> {
-        let texts = items(self.field(script, field)).into_iter().filter_map(text);
-        texts.collect()
+        texts(self.ask(script).field(field).items().iter())
     }
 
-    fn field(&self, script: &str, field: &str) -> Option<Value> {
-        match self.ask(script)? {
-            Value::Object(mut fields) => fields.remove(field),
-            _ => None,
-        }
-    }
-
-    /// The answer to an `INFO` statement. `None` after an error, such as a missing right.
-    fn ask(&self, script: &str) -> Option<Value> {
+    /// The answer to an `INFO` statement. `NONE` after an error, such as a missing right.
+    fn ask(&self, script: &str) -> Value {
         let (store, script) = (self.store.clone(), format!("{}{script}", self.selected.prefix()));
-        let end = Instant::now() + PATIENCE;
-        let answer = run_unless(
-            move || Instant::now() > end,
-            move || store.execute(&script, &BTreeMap::new()),
-        );
-        answer::value(&answer?.ok()?)
+        let answer = run_within(PATIENCE, move || store.execute(TEXT, &script, &BTreeMap::new()));
+        answer
+            .and_then(|answer| answer::values(&answer.ok()?).next())
+            .unwrap_or_default()
     }
 }
 
-fn items(list: Option<Value>) -> Vec<Value> {
-    match list {
-        Some(Value::Array(items)) => items,
-        _ => Vec::new(),
-    }
-}
-
-fn text(value: Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text),
-        _ => None,
-    }
+fn texts<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<String> {
+    values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// The names of objects that have one.
-fn names(list: Option<Value>) -> Vec<String> {
-    let name = |item| match item {
-        Value::Object(mut fields) => fields.remove("name").and_then(text),
-        _ => None,
-    };
-    items(list).into_iter().filter_map(name).collect()
+fn names(list: &Value) -> Vec<String> {
+    texts(list.items().iter().map(|item| item.field("name")))
 }
 
 /// With backticks where a statement needs them.

@@ -1,12 +1,12 @@
 //! The health of a store in one screen: `tessaridb status`, and `\status` in the shell.
 
-use super::interrupt::run_unless;
+use super::interrupt::run_within;
 use super::table::Row;
 use super::text::{harmless, shown};
-use super::{Shell, StoreError, answer};
+use super::{Shell, StoreError};
 use ql::Value;
 use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a node has to answer. It may wait for other members.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -25,38 +25,33 @@ pub(super) struct Health {
 impl Shell {
     /// Prints the health of the store, and returns the exit status for scripts.
     pub fn status(self) -> u8 {
-        // This may ask for a password, which takes as long as it takes.
-        if let Err(error) = self.contact() {
-            eprintln!("{}", harmless(&error.to_string()));
-            return DOWN;
-        }
-        let end = Instant::now() + PATIENCE;
-        match run_unless(move || Instant::now() > end, move || self.health()) {
-            Some(Ok(health)) => {
+        // The contact may ask for a password, which takes as long as it takes.
+        let health = self.contact().and_then(|()| {
+            let late = || StoreError::Unusable(format!("no answer within {} seconds", PATIENCE.as_secs()));
+            run_within(PATIENCE, move || self.health()).ok_or_else(late)?
+        });
+        match health {
+            Ok(health) => {
                 print!("{}", health.text);
                 health.status
             }
-            Some(Err(error)) => {
+            Err(error) => {
                 eprintln!("{}", harmless(&error.to_string()));
-                DOWN
-            }
-            None => {
-                eprintln!("no answer within {} seconds", PATIENCE.as_secs());
                 DOWN
             }
         }
     }
 
     pub(super) fn health(&self) -> Result<Health, StoreError> {
-        let health = answer::value(&self.ask("INFO FOR HEALTH")?).unwrap_or_default();
+        let health = self.info("INFO FOR HEALTH")?;
         // The members are known to users of the whole store only.
-        let node = self.ask("INFO FOR NODE").ok().and_then(|node| answer::value(&node));
+        let node = self.info("INFO FOR NODE");
         Ok(self.screen(&health, &node.unwrap_or_default()))
     }
 
     fn screen(&self, health: &Value, node: &Value) -> Health {
-        let members: Vec<Row> = items(node, "members").iter().map(member).collect();
-        let (state, problems) = (text(health, "state"), items(health, "problems"));
+        let members: Vec<Row> = node.field("members").items().iter().map(member).collect();
+        let (state, problems) = (text(health, "state"), health.field("problems").items());
         let (status, state) = match state.as_str() {
             "ok" => (0, "all is well"),
             "degraded" => (1, "something needs attention"),
@@ -77,27 +72,13 @@ impl Shell {
     }
 }
 
-fn field<'v>(value: &'v Value, name: &str) -> &'v Value {
-    match value {
-        Value::Object(fields) => fields.get(name).unwrap_or(&Value::None),
-        _ => &Value::None,
-    }
-}
-
-fn items<'v>(value: &'v Value, name: &str) -> &'v [Value] {
-    match field(value, name) {
-        Value::Array(items) => items,
-        _ => &[],
-    }
-}
-
 fn text(value: &Value, name: &str) -> String {
-    shown(field(value, name))
+    shown(value.field(name))
 }
 
 /// What matters of a member.
 fn member(member: &Value) -> Row {
-    let load = field(member, "load");
+    let load = member.field("load");
     // A single node has no name.
     let name = match text(member, "name") {
         name if name.is_empty() => text(member, "node").chars().take(8).collect(),
@@ -107,26 +88,26 @@ fn member(member: &Value) -> Row {
         (Some(free), Some(size)) => Value::from(format!("{free} of {size}")),
         _ => Value::None,
     };
-    let uptime = match field(load, "uptime") {
+    let uptime = match load.field("uptime") {
         Value::Duration(uptime) => Value::from(age(uptime.as_secs())),
         Value::Int(seconds) => Value::from(age(seconds.unsigned_abs())),
         _ => Value::None,
     };
-    let scrub = match ["scrub_percent", "repaired_segments"].map(|name| field(load, name)) {
+    let scrub = match ["scrub_percent", "repaired_segments"].map(|name| load.field(name)) {
         [Value::Int(percent), Value::Int(0)] => Value::from(format!("{percent} %")),
         [Value::Int(percent), Value::Int(repaired)] => Value::from(format!("{percent} %, {repaired} repaired")),
         _ => Value::None,
     };
     [
         ("member", Value::from(name)),
-        ("state", field(member, "state").clone()),
-        ("leads", field(member, "leading").clone()),
-        ("lag", field(member, "lag").clone()),
+        ("state", member.field("state").clone()),
+        ("leads", member.field("leading").clone()),
+        ("lag", member.field("lag").clone()),
         ("free disk", disk),
         ("scrub", scrub),
         ("memory", bytes(load, "memory").map_or(Value::None, Value::from)),
         ("up", uptime),
-        ("version", field(load, "version").clone()),
+        ("version", load.field("version").clone()),
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into()
@@ -134,7 +115,7 @@ fn member(member: &Value) -> Row {
 
 /// A number of bytes, such as `52.1 GiB`.
 fn bytes(load: &Value, name: &str) -> Option<String> {
-    let Value::Int(bytes) = field(load, name) else {
+    let Value::Int(bytes) = load.field(name) else {
         return None;
     };
     let (mut number, mut unit) = (*bytes as f64, "B");

@@ -4,7 +4,6 @@ use super::remote::Remote;
 use auth::Caller;
 use ql::exec::{Outcome, Scripts};
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -60,51 +59,38 @@ impl From<ql::Error> for StoreError {
 /// Parameter values as TessariQL literals, by name.
 pub(super) type ParameterSources = BTreeMap<String, String>;
 
-/// A way to run a script: [`ScriptTarget::execute`] or [`ScriptTarget::execute_json`].
-pub(super) type Execute = fn(&ScriptTarget, &str, &ParameterSources) -> Result<String, StoreError>;
+/// The media type of answers in TessariQL.
+pub(super) const TEXT: &str = "text/plain";
+/// That of answers in JSON, which has more about reads and less about types.
+pub(super) const JSON: &str = "application/json";
 
 impl ScriptTarget {
-    /// Runs a script and returns its results in TessariQL. Blocks.
-    pub(super) fn execute(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
-        if let Self::Remote(remote) = self {
-            return remote.execute(script, parameters, "text/plain");
-        }
-        let mut text = String::new();
-        for outcome in &self.outcomes(script, parameters)? {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{outcome}");
-        }
-        Ok(text)
-    }
-
-    /// The same in JSON, which has more about reads and less about types.
-    pub(super) fn execute_json(&self, script: &str, parameters: &ParameterSources) -> Result<String, StoreError> {
-        match self {
-            Self::Remote(remote) => remote.execute(script, parameters, "application/json"),
-            Self::Local { .. } => {
-                let results = self.outcomes(script, parameters)?;
-                Ok(serde_json::json!({ "results": results }).to_string())
-            }
-        }
-    }
-
-    /// Runs a script on a local store.
-    fn outcomes(&self, script: &str, parameters: &ParameterSources) -> Result<Vec<Outcome>, StoreError> {
-        let Self::Local {
-            scripts,
-            caller,
-            runtime,
-            ..
-        } = self
-        else {
-            return Ok(Vec::new());
+    /// Runs a script and returns its results as [`TEXT`] or [`JSON`]. Blocks.
+    pub(super) fn execute(
+        &self,
+        accept: &str,
+        script: &str,
+        parameters: &ParameterSources,
+    ) -> Result<String, StoreError> {
+        let (scripts, caller, runtime) = match self {
+            Self::Remote(remote) => return remote.execute(script, parameters, accept),
+            Self::Local {
+                scripts,
+                caller,
+                runtime,
+                ..
+            } => (scripts.clone(), caller.clone(), runtime),
         };
         let parameters = ql::parse_parameters(parameters.clone())?;
-        let (scripts, caller, script) = (scripts.clone(), caller.clone(), script.to_owned());
+        let script = script.to_owned();
         // A task, because the shell may close the store while a thread still waits here.
         let running = runtime.spawn(async move { scripts.execute(caller, script.into(), parameters).await });
         let ended = |error: JoinError| StoreError::Unusable(format!("the script ended early: {error}"));
-        Ok(runtime.block_on(running).map_err(ended)??)
+        let results = runtime.block_on(running).map_err(ended)??;
+        Ok(match accept {
+            JSON => serde_json::json!({ "results": results }).to_string(),
+            _ => results.iter().map(Outcome::to_string).collect(),
+        })
     }
 
     /// The folder or the address.

@@ -79,7 +79,7 @@ fn stores(runtime: &Runtime, fake: &Arc<Fake>, stop: &CancellationToken) -> [Scr
     let stop = stop.clone();
     runtime.spawn(async move {
         stop.cancelled().await;
-        server.stop().await;
+        server.port.stop().await;
     });
     let local = ScriptTarget::Local {
         path: "data".into(),

@@ -7,9 +7,9 @@ use super::text::harmless;
 use std::io::{IsTerminal, stderr, stdout};
 
 /// The format of answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Tables.
+    /// Tables, with bytes as text where they are text.
     Table,
     /// TessariQL, which can be read again.
     Tessariql,

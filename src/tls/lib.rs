@@ -30,8 +30,8 @@ use rustls::{ServerConfig, version};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Interval between two reads of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The certificate of a node, reloaded on change. All ports share it. Dropping it stops the reloading.
 pub struct NodeCertificate {
     certificates: Arc<Certificates<CertifiedKey>>,
-    watching: JoinHandle<()>,
+    _watching: AbortOnDropHandle<()>,
 }
 
 impl NodeCertificate {
@@ -54,8 +54,10 @@ impl NodeCertificate {
     /// The pair can't be used now.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         let certificates = Arc::new(Certificates::open(&[certificate, key])?);
-        let watching = tokio::spawn(watch(certificates.clone()));
-        Ok(Self { certificates, watching })
+        Ok(Self {
+            _watching: AbortOnDropHandle::new(tokio::spawn(watch(certificates.clone()))),
+            certificates,
+        })
     }
 
     /// The acceptor for a port. `protocol` is the port's name in ALPN, if it has one.
@@ -85,16 +87,10 @@ impl NodeCertificate {
     }
 }
 
-impl Drop for NodeCertificate {
-    fn drop(&mut self) {
-        self.watching.abort();
-    }
-}
-
 /// The certificate and the authority for connections between members. They are reloaded like a [`NodeCertificate`].
 pub struct MemberCertificate {
     certificates: Arc<Certificates<PeerCredentials>>,
-    watching: JoinHandle<()>,
+    _watching: AbortOnDropHandle<()>,
 }
 
 impl MemberCertificate {
@@ -104,8 +100,10 @@ impl MemberCertificate {
     /// They can't be used now.
     pub fn open(certificate: &Path, key: &Path, authority: &Path) -> Result<Self, CertificateError> {
         let certificates = Arc::new(Certificates::open(&[certificate, key, authority])?);
-        let watching = tokio::spawn(watch(certificates.clone()));
-        Ok(Self { certificates, watching })
+        Ok(Self {
+            _watching: AbortOnDropHandle::new(tokio::spawn(watch(certificates.clone()))),
+            certificates,
+        })
     }
 
     /// Mutual TLS with whatever is current.
@@ -116,12 +114,6 @@ impl MemberCertificate {
     /// When the certificate or the authority expires.
     pub fn expiry(&self) -> Expiry {
         self.certificates.expiry.clone()
-    }
-}
-
-impl Drop for MemberCertificate {
-    fn drop(&mut self) {
-        self.watching.abort();
     }
 }
 

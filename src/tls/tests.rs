@@ -121,7 +121,7 @@ async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
     copy("a", &pem);
     copy("a", &key);
     let tls = NodeCertificate::open(&pem, &key).unwrap();
-    tls.watching.abort();
+    tls._watching.abort();
     let server_tls = tls.acceptor(None).unwrap();
     let der = |node: &str| {
         let path = dir.path().join(node).with_extension("pem");
@@ -160,7 +160,7 @@ async fn half_written_files_are_not_reported() {
     let dir = issued(&["a", "b"]);
     let (pem, key) = (dir.path().join("a.pem"), dir.path().join("a.key"));
     let tls = NodeCertificate::open(&pem, &key).unwrap();
-    tls.watching.abort();
+    tls._watching.abort();
     let (whole, other) = (fs::read(&pem).unwrap(), fs::read(dir.path().join("b.pem")).unwrap());
     for half in 0..3 {
         fs::write(&pem, &whole[..half * 40]).unwrap();

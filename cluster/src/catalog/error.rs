@@ -4,30 +4,18 @@ use super::names::MAX_NAME;
 use crate::ids::NodeId;
 use crate::raft::ProposeError;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// The kind of a named object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
+#[display(rename_all = "lowercase")]
 pub enum ObjectKind {
     Namespace,
     Database,
     Topic,
     User,
     Replica,
-}
-
-impl fmt::Display for ObjectKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ObjectKind::Namespace => "namespace",
-            ObjectKind::Database => "database",
-            ObjectKind::Topic => "topic",
-            ObjectKind::User => "user",
-            ObjectKind::Replica => "replica",
-        })
-    }
 }
 
 /// Why a command was refused. Nothing was changed.

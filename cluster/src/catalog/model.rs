@@ -5,7 +5,6 @@ use crate::ids::{DatabaseId, NamespaceId, NodeId, RangeId, TopicId, UserId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -187,8 +186,9 @@ pub enum Scope {
 }
 
 /// A user's rights. Each role includes the rights of those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "lowercase")]
 pub enum Role {
     /// May read.
     Viewer,
@@ -216,8 +216,9 @@ impl Privileges {
 }
 
 /// A password's hash in PHC form. `Debug` does not show it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 #[serde(transparent)]
+#[debug("********")]
 pub struct PasswordHash(Arc<str>);
 
 impl PasswordHash {
@@ -229,12 +230,6 @@ impl PasswordHash {
     /// The hash.
     pub fn expose(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Debug for PasswordHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("********")
     }
 }
 

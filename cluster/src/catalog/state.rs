@@ -197,6 +197,12 @@ impl CatalogState {
         self.databases.values().find(|d| d.id == id)
     }
 
+    /// The member's name, or its node id if it has none.
+    pub fn member_name(&self, node: NodeId) -> String {
+        let name = self.member(node).and_then(|member| member.name.clone());
+        name.unwrap_or_else(|| node.to_string())
+    }
+
     /// The databases of a namespace, by name.
     pub fn databases(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Database>> {
         self.databases

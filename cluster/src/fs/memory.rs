@@ -8,7 +8,6 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +17,8 @@ use std::time::Duration;
 /// An in-memory file system. Clones share the same files, so that a test can keep one and give the other to the store.
 ///
 /// [`MemoryFs::crash`] simulates a power failure: existing handles fail, and unsynced bytes and names are partly lost.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("MemoryFs")]
 pub struct MemoryFs {
     state: Arc<Mutex<State>>,
     /// The life of the process that uses this clone. `None` for the test's own, which outlives crashes.
@@ -65,12 +65,6 @@ struct Faults {
     /// Whether writes may be short.
     short_writes: bool,
     off: bool,
-}
-
-impl fmt::Debug for MemoryFs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("MemoryFs")
-    }
 }
 
 impl MemoryFs {

@@ -258,7 +258,7 @@ impl ClusterView {
 
     /// Number of ranges that a node leads, as far as known.
     pub fn led(&self, node: NodeId) -> usize {
-        let status_report = self.reports.get(&node).filter(|_| self.live.contains(&node));
+        let status_report = self.recent(node);
         let newest = |(range, report): &(&RangeId, &RangeReport)| {
             self.range(**range).is_some_and(|newest| newest.term == report.term)
         };

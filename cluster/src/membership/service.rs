@@ -11,7 +11,7 @@ use crate::peer::proto::gossip_client::GossipClient;
 use crate::peer::proto::gossip_server::{Gossip, GossipServer};
 use crate::peer::proto::{self, AdoptReply, AdoptRequest, HostPort, WatchStatusRequest, node_bytes, node_id};
 use crate::peer::{CallingNode, Class, PeerError, PeerServer, Peers};
-use crate::raft::{DiskState, StateDigest};
+use crate::raft::StateDigest;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use std::time::Duration;
@@ -146,12 +146,7 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
             .map(|(member, why)| (member.0, why.clone()))
             .collect(),
         load: status_report.load.clone(),
-        disk: match status_report.disk {
-            DiskState::Sound => proto::DiskState::Sound,
-            DiskState::Full => proto::DiskState::Full,
-            DiskState::Slow => proto::DiskState::Slow,
-        }
-        .into(),
+        disk: status_report.disk.into(),
         catalog_version: status_report.catalog.version,
         rights_version: status_report.catalog.rights_version,
         digests: status_report.digests.iter().map(digest).collect(),
@@ -162,11 +157,7 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
     if status_report.led.len().max(status_report.digests.len()) > MAX_RANGES {
         return Err(Status::invalid_argument("too many ranges in a status report"));
     }
-    let disk = match status_report.disk() {
-        proto::DiskState::Sound => DiskState::Sound,
-        proto::DiskState::Full => DiskState::Full,
-        proto::DiskState::Slow => DiskState::Slow,
-    };
+    let disk = status_report.disk();
     let digest = |proto::RangeDigest { range, index, hash }| (RangeId(range), StateDigest { index, hash });
     let kafka = status_report.kafka.map(|at| match u16::try_from(at.port) {
         Ok(port) => Ok((at.host, port)),
@@ -218,6 +209,7 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::DiskState;
 
     #[test]
     fn a_status_report_survives_encoding() {

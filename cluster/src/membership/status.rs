@@ -42,10 +42,7 @@ fn no_majority(state: &CatalogState, seen: &ClusterView, alive: impl Fn(&NodeId)
             voters.filter_map(|member| member.node).collect()
         }
     };
-    let name = |node: &NodeId| {
-        let row = state.member(*node).and_then(|member| member.name.clone());
-        row.unwrap_or_else(|| node.to_string())
-    };
+    let name = |node: &NodeId| state.member_name(*node);
     let missing: Vec<String> = voters.iter().filter(|node| !alive(node)).map(name).collect();
     let voters = voters.len();
     (missing.len() * 2 >= voters && !missing.is_empty()).then_some(NoMajority { missing, voters })

@@ -85,7 +85,7 @@ fn concurrent_writers_survive_a_full_disk() {
     files.set_capacity(files.used());
     std::thread::scope(|threads| {
         for writer in 0..4u8 {
-            let store = store.clone();
+            let store = &store;
             threads.spawn(move || {
                 for _ in 0..20 {
                     let big = vec![Change::put("t", [writer], vec![0; 8 << 20])];

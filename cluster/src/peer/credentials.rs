@@ -19,17 +19,13 @@ fn invalid(error: impl fmt::Display) -> CredentialsError {
 }
 
 /// A node's certificate and key, and the certificate authority of the store.
+#[derive(derive_more::Debug)]
+#[debug("PeerCredentials(..)")]
 pub struct PeerCredentials {
     pub(super) client: ClientTlsConfig,
     pub(super) server: Arc<ServerConfig>,
     chain: Vec<CertificateDer<'static>>,
     verifier: Arc<dyn ClientCertVerifier>,
-}
-
-impl fmt::Debug for PeerCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PeerCredentials(..)")
-    }
 }
 
 impl PeerCredentials {

@@ -224,9 +224,13 @@ impl Peers {
         };
         #[cfg(feature = "testing")]
         if let Transport::Simulated(carrier) = &self.inner.transport {
-            let line =
-                super::simulated_network::PeerConnection::simulated(carrier.clone(), self.inner.node, address, class);
-            return Ok(InterceptedService::new(line, introduce));
+            let link = super::simulated_network::SimulatedLink {
+                carrier: carrier.clone(),
+                from: self.inner.node,
+                to: address.to_owned(),
+                class,
+            };
+            return Ok(InterceptedService::new(Line::Simulated(link), introduce));
         }
         let bad = |why: String| PeerError::Address {
             address: address.into(),
@@ -256,7 +260,7 @@ impl Peers {
         }
         let channel = endpoint.connect_lazy();
         #[cfg(feature = "testing")]
-        let channel = super::simulated_network::PeerConnection::from(channel);
+        let channel = Line::Real(channel);
         Ok(InterceptedService::new(channel, introduce))
     }
 

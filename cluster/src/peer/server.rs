@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
@@ -52,8 +52,8 @@ pub struct PeerServer {
 
 /// A running server. Stops when dropped.
 pub struct Serving {
-    stop: CancellationToken,
-    task: JoinHandle<()>,
+    stop: DropGuard,
+    task: AbortOnDropHandle<()>,
 }
 
 impl PeerServer {
@@ -138,6 +138,7 @@ impl PeerServer {
                 } => {}
             }
         });
+        let (stop, task) = (stop.drop_guard(), AbortOnDropHandle::new(task));
         Serving { stop, task }
     }
 }
@@ -170,17 +171,10 @@ fn encrypted(
 
 impl Serving {
     /// Accepts no more calls and waits briefly for running ones. Streams are cut.
-    pub async fn stop(mut self) {
-        self.stop.cancel();
-        if let Err(error) = (&mut self.task).await {
+    pub async fn stop(self) {
+        drop(self.stop);
+        if let Err(error) = self.task.await {
             tracing::warn!(%error, "the peer server did not stop cleanly");
         }
-    }
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        self.stop.cancel();
-        self.task.abort();
     }
 }

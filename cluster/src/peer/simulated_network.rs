@@ -4,8 +4,6 @@ use super::Class;
 use crate::ids::NodeId;
 use futures::future::BoxFuture;
 use std::fmt::Debug;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::Status;
@@ -45,10 +43,8 @@ impl SimulatedServer {
 
     /// Handles a call, within the node's runtime.
     pub async fn answer(mut self, request: http::Request<Body>) -> http::Response<Body> {
-        match self.routes.call(request).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        }
+        let Ok(response) = self.routes.call(request).await;
+        response
     }
 }
 
@@ -56,29 +52,15 @@ impl SimulatedServer {
 #[derive(Clone, Debug)]
 pub(crate) enum PeerConnection {
     Real(Channel),
-    Simulated {
-        carrier: Arc<dyn SimulatedNetwork>,
-        from: NodeId,
-        to: String,
-        class: Class,
-    },
+    Simulated(SimulatedLink),
 }
 
-impl PeerConnection {
-    pub fn simulated(carrier: Arc<dyn SimulatedNetwork>, from: NodeId, to: &str, class: Class) -> Self {
-        Self::Simulated {
-            carrier,
-            from,
-            to: to.to_owned(),
-            class,
-        }
-    }
-}
-
-impl From<Channel> for PeerConnection {
-    fn from(channel: Channel) -> Self {
-        Self::Real(channel)
-    }
+#[derive(Clone, Debug)]
+pub(crate) struct SimulatedLink {
+    pub carrier: Arc<dyn SimulatedNetwork>,
+    pub from: NodeId,
+    pub to: String,
+    pub class: Class,
 }
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -86,12 +68,12 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 impl Service<http::Request<Body>> for PeerConnection {
     type Response = http::Response<Body>;
     type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<http::Response<Body>, BoxError>> + Send>>;
+    type Future = BoxFuture<'static, Result<http::Response<Body>, BoxError>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         match self {
             Self::Real(channel) => Service::poll_ready(channel, cx).map_err(Into::into),
-            Self::Simulated { .. } => Poll::Ready(Ok(())),
+            Self::Simulated(_) => Poll::Ready(Ok(())),
         }
     }
 
@@ -101,13 +83,8 @@ impl Service<http::Request<Body>> for PeerConnection {
                 let call = Service::call(channel, request);
                 Box::pin(async move { Ok(call.await?) })
             }
-            Self::Simulated {
-                carrier,
-                from,
-                to,
-                class,
-            } => {
-                let call = carrier.call(*from, to, *class, request);
+            Self::Simulated(link) => {
+                let call = link.carrier.call(link.from, &link.to, link.class, request);
                 Box::pin(async move { Ok(call.await?) })
             }
         }

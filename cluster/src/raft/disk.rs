@@ -11,17 +11,7 @@ use crate::fs::WriteTimer;
 use crate::ids::RangeId;
 use std::sync::Arc;
 
-/// The condition of a member's disks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum DiskState {
-    /// They take writes.
-    #[default]
-    Sound,
-    /// One has less free space than the headroom.
-    Full,
-    /// One hangs, or takes very long for each write.
-    Slow,
-}
+pub use crate::peer::proto::DiskState;
 
 impl RangeHost {
     /// Adds a writer besides the write-ahead log, which may use another disk.

@@ -286,14 +286,11 @@ impl RangeHost {
     }
 
     async fn wait_for_lead(&self, range: &Range) -> Result<(), HostError> {
-        let (mut leadership, mut fatal) = (range.leadership(), self.fatal());
+        let mut leadership = range.leadership();
         tokio::select! {
             _ = leadership.wait_for(|now| now.here) => Ok(()),
             () = self.inner.stop.cancelled() => Err(HostError::Stopping(range.id())),
-            why = fatal.wait_for(Option::is_some) => {
-                let why = why.ok().and_then(|why| why.clone());
-                Err(HostError::Raft(range.id(), why.as_deref().unwrap_or("stopped").into()))
-            }
+            why = self.failed() => Err(HostError::Raft(range.id(), why)),
         }
     }
 
@@ -354,19 +351,15 @@ impl RangeHost {
         self.inner.log.wal.clone()
     }
 
-    /// Bytes of the write-ahead log on disk, from the oldest entry that is still needed.
-    pub fn log_span(&self) -> u64 {
-        self.inner.log.wal.span()
-    }
-
-    /// How long the write-ahead log's writes and syncs take.
-    pub fn log_times(&self) -> wal::WalTimes {
-        self.inner.log.wal.times()
-    }
-
     /// Why this node no longer writes, if it doesn't: a sync failed or a state machine panicked.
     pub fn fatal(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.inner.fatal.subscribe()
+    }
+
+    /// Resolves with the reason once this node no longer writes.
+    pub async fn failed(&self) -> String {
+        let why = self.fatal().wait_for(Option::is_some).await.map(|why| why.clone());
+        why.ok().flatten().as_deref().unwrap_or("stopped").to_owned()
     }
 
     /// Stops all ranges, then the log. Acknowledged writes are already durable.

@@ -2,7 +2,6 @@
 
 use crate::ids::{NodeId, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 /// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,19 +21,13 @@ pub struct MemberStatus {
 }
 
 /// Too few members are reachable to elect leaders or to store anything.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{} of {voters} members are unreachable: {}", missing.len(), missing.join(", "))]
 pub struct NoMajority {
     /// Names of the unreachable voters, or their node ids if they have no name.
     pub missing: Vec<String>,
     /// Number of voters.
     pub voters: usize,
-}
-
-impl fmt::Display for NoMajority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (missing, names) = (self.missing.len(), self.missing.join(", "));
-        write!(f, "{missing} of {} members are unreachable: {names}", self.voters)
-    }
 }
 
 impl MemberStatus {

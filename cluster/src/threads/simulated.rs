@@ -8,7 +8,6 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use parking_lot::MutexGuard;
 use std::cell::Cell;
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::ptr;
 use std::task::{Context, Poll};

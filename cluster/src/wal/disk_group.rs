@@ -5,6 +5,7 @@ use super::memory_log::{EntryRecord, SharedLog};
 use std::collections::BTreeMap;
 
 /// The log of a group on disk. It lacks the jobs that are still queued.
+#[derive(Default)]
 pub(super) struct DiskGroup {
     /// The same log in memory.
     pub log: SharedLog,
@@ -17,15 +18,6 @@ pub(super) struct DiskGroup {
 }
 
 impl DiskGroup {
-    pub fn new(log: SharedLog) -> Self {
-        Self {
-            log,
-            state: GroupLogState::default(),
-            segments: BTreeMap::new(),
-            last_append: 0,
-        }
-    }
-
     /// Records that the segment of an entry is needed.
     pub fn add_entry(&mut self, record: &EntryRecord) {
         let end = self.segments.entry(record.seq).or_default();

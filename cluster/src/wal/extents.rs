@@ -28,9 +28,9 @@ use crate::threads::WakeSignal;
 use list::ListSum;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::{fmt, io};
 use sums::Sums;
 
 /// Number of files that stay open after their last reader.
@@ -50,6 +50,8 @@ pub struct Extent {
 }
 
 /// The extents of a node.
+#[derive(derive_more::Debug)]
+#[debug("Extents({})", dir.display())]
 pub struct Extents {
     fs: Arc<dyn FileSystem>,
     wal_dir: PathBuf,
@@ -349,11 +351,5 @@ impl Extents {
         let mut claims = list::read(&*self.fs, &path, seq, sum)?;
         claims.truncate(sum.rows as usize);
         Ok(claims)
-    }
-}
-
-impl fmt::Debug for Extents {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Extents({})", self.dir.display())
     }
 }

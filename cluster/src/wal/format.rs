@@ -6,6 +6,7 @@ use super::{Body, Entry, GroupLogState, LogId, Vote};
 use crate::fs;
 use crate::ids::NodeId;
 use crate::machine::Payload;
+use crate::planted::{self, Bug};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::sync::Arc;
@@ -278,7 +279,7 @@ pub(super) fn decode_entry(body: &Bytes) -> Option<Entry> {
 impl GroupLogState {
     pub(super) fn encode(&self) -> [u8; STATE_LEN] {
         let mut b = [0; STATE_LEN];
-        if let Some(vote) = self.vote {
+        if let Some(vote) = self.vote.filter(|_| !planted::has(Bug::ForgottenVote)) {
             b[0] |= 1;
             b[8..16].copy_from_slice(&vote.term.to_le_bytes());
             b[16..32].copy_from_slice(&vote.node.0.to_le_bytes());

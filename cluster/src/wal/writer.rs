@@ -171,17 +171,8 @@ impl Writer {
 
     /// Adds the records of a job.
     fn add(&mut self, job: Job) -> io::Result<()> {
-        let Job {
-            group: id,
-            log,
-            mut state,
-            operation,
-            ..
-        } = job;
-        if planted::has(Bug::ForgottenVote) {
-            state.vote = None;
-        }
-        match operation {
+        let (id, log, state) = (job.group, job.log, job.state);
+        match job.operation {
             LogOperation::Append(entries) => {
                 for entry in &entries {
                     let record = self.add_entry(id, entry)?;
@@ -213,7 +204,10 @@ impl Writer {
     }
 
     fn group(&mut self, id: RangeId, log: &SharedLog) -> &mut DiskGroup {
-        self.groups.entry(id).or_insert_with(|| DiskGroup::new(log.clone()))
+        self.groups.entry(id).or_insert_with(|| DiskGroup {
+            log: log.clone(),
+            ..DiskGroup::default()
+        })
     }
 
     /// Offset at which the batch begins.
@@ -255,10 +249,7 @@ impl Writer {
     fn flush(&mut self) -> io::Result<()> {
         let (begin, end) = (self.batch_begin(), self.end());
         if end > begin {
-            if planted::has(Bug::AckBeforeSync) {
-                self.done.drain(..).for_each(|done| done(Ok(())));
-                threads::sleep(Duration::from_millis(400));
-            }
+            before_sync(&mut self.done);
             self.shared.timer.begin();
             self.pad(end.next_multiple_of(PAGE))?;
             self.write_pages(&[])?;
@@ -332,5 +323,13 @@ impl Drop for Writer {
         for done in self.done.drain(..).chain(queued) {
             done(Err(error.clone()));
         }
+    }
+}
+
+/// The place of [`Bug::AckBeforeSync`]. Gets the jobs that wait for the next sync.
+fn before_sync(waiting: &mut Vec<OnDurable>) {
+    if planted::has(Bug::AckBeforeSync) {
+        waiting.drain(..).for_each(|done| done(Ok(())));
+        threads::sleep(Duration::from_millis(400));
     }
 }

@@ -11,7 +11,8 @@
 use uuid::Uuid;
 
 /// Whether bytes are a record's key or its value. The two have schemas of their own.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Part {
     /// The key.
     Key,
@@ -20,22 +21,14 @@ pub enum Part {
 }
 
 impl Part {
-    /// `key` or `value`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::Value => "value",
-        }
-    }
-
     /// Its subject in a topic, as Confluent's serializers name it by default.
     pub(crate) fn subject(self, topic: &str) -> String {
-        [topic, "-", self.name()].concat()
+        format!("{topic}-{self}")
     }
 }
 
 /// Identifies a schema in a registry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum SchemaId {
     /// A number that the registry gave: 1 to 2,147,483,647.
     Number(u32),
@@ -49,15 +42,6 @@ impl SchemaId {
         match self {
             Self::Number(id) => [&[0x00], &id.to_be_bytes()[..]].concat(),
             Self::Guid(guid) => [&[0x01], &guid.as_bytes()[..]].concat(),
-        }
-    }
-}
-
-impl std::fmt::Display for SchemaId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Number(id) => id.fmt(f),
-            Self::Guid(guid) => guid.fmt(f),
         }
     }
 }
@@ -154,19 +138,9 @@ pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), Strin
 }
 
 /// A zigzag varint of up to 64 bits, as Avro and Confluent's frames have them, and the bytes behind it.
-pub(crate) fn varint(bytes: &[u8]) -> Option<(i64, &[u8])> {
-    let mut value = 0u64;
-    for (i, byte) in bytes.iter().enumerate().take(10) {
-        let bits = u64::from(byte & 0x7f);
-        if i == 9 && bits > 1 {
-            return None;
-        }
-        value |= bits << (7 * i);
-        if byte & 0x80 == 0 {
-            return Some(((value >> 1) as i64 ^ -((value & 1) as i64), &bytes[i + 1..]));
-        }
-    }
-    None
+pub(crate) fn varint(mut bytes: &[u8]) -> Option<(i64, &[u8])> {
+    let value = prost::encoding::decode_varint(&mut bytes).ok()?;
+    Some(((value >> 1) as i64 ^ -((value & 1) as i64), bytes))
 }
 
 /// Appends a zigzag varint.

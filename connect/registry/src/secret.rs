@@ -4,20 +4,23 @@ use serde::Deserialize;
 use std::path::PathBuf;
 
 /// A value that may be secret. `Debug` shows where it comes from, never the value.
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Deserialize, derive_more::Debug)]
 #[serde(untagged, expecting = "expected text, { file = \"PATH\" } or { env = \"NAME\" }")]
 pub enum Secret {
     /// The content of a file, without the line break at its end.
+    #[debug("{{ file = {file:?} }}")]
     File {
         /// Where it is.
         file: PathBuf,
     },
     /// The value of an environment variable.
+    #[debug("{{ env = {env:?} }}")]
     Env {
         /// The variable's name.
         env: String,
     },
     /// The text itself. Not for passwords.
+    #[debug("\"..\"")]
     Literal(String),
 }
 
@@ -49,16 +52,6 @@ impl Secret {
                     path: file.clone(),
                     source,
                 }),
-        }
-    }
-}
-
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::File { file } => write!(f, "{{ file = {file:?} }}"),
-            Self::Env { env } => write!(f, "{{ env = {env:?} }}"),
-            Self::Literal(_) => f.write_str("\"..\""),
         }
     }
 }

@@ -102,13 +102,7 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
         )
     };
     let topics = missing.topics.iter().map(|(topic, operations)| {
-        let operations: String = operations
-            .iter()
-            .map(|operation| match operation {
-                Operation::Read => "--operation Read ",
-                Operation::Write => "--operation Write ",
-            })
-            .collect();
+        let operations: String = operations.iter().map(|o| format!("--operation {o} ")).collect();
         command(
             &format!("{operations}--operation Describe"),
             format!("--topic {}", quoted(topic)),
@@ -125,13 +119,7 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
 /// `--kafka-database`, which has to be selected first.
 fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
-        let names: Vec<&str> = operations
-            .iter()
-            .map(|operation| match operation {
-                Operation::Read => "read",
-                Operation::Write => "write",
-            })
-            .collect();
+        let names: Vec<String> = operations.iter().map(|o| o.to_string().to_lowercase()).collect();
         let topic = if is_full_name(name) {
             name.replace('.', "`.`")
         } else {

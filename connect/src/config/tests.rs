@@ -11,14 +11,14 @@ url = "http://127.0.0.1:8080/runs"
 "#;
 
 fn refusal(text: &str) -> String {
-    ConnectorConfig::parse(text, "t".into())
+    ConnectorConfig::parse(text, Path::new("t"))
         .expect_err("accepted")
         .to_string()
 }
 
 #[test]
 fn defaults_need_only_brokers_group_topics_and_a_run() {
-    let config = ConnectorConfig::parse(SMALLEST, "t".into()).unwrap();
+    let config = ConnectorConfig::parse(SMALLEST, Path::new("t")).unwrap();
     let source = config.source.unwrap();
     assert_eq!(
         (source.concurrency, source.order, source.from),
@@ -44,7 +44,7 @@ fn properties_that_guarantees_depend_on_cannot_be_changed() {
     let text = SMALLEST.replace("group.id", "isolation.level = \"read_uncommitted\"\ngroup.id");
     assert!(refusal(&text).contains("always read_committed"));
     let text = SMALLEST.replace("group.id", "enable.idempotence = true\ngroup.id");
-    ConnectorConfig::parse(&text, "t".into()).unwrap();
+    ConnectorConfig::parse(&text, Path::new("t")).unwrap();
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn a_publishing_endpoint_that_others_reach_needs_a_token() {
 #[test]
 fn secrets_are_not_shown() {
     let text = format!("{SMALLEST}headers.x-tenant = \"s3cret\"\n");
-    let config = ConnectorConfig::parse(&text, "t".into()).unwrap();
+    let config = ConnectorConfig::parse(&text, Path::new("t")).unwrap();
     assert!(!format!("{config:?}").contains("s3cret"));
     for wrong in [
         "header.authorization = \"s3cret\"",
@@ -82,7 +82,7 @@ fn secrets_are_not_shown() {
 #[test]
 fn an_unknown_client_property_is_refused_with_the_nearest_name() {
     let text = SMALLEST.replace("group.id", "sasl.mechansm = \"PLAIN\"\ngroup.id");
-    let mut config = ConnectorConfig::parse(&text, "t".into()).unwrap();
+    let mut config = ConnectorConfig::parse(&text, Path::new("t")).unwrap();
     config.kafka.resolve().unwrap();
     let refusal = config.kafka.verify().unwrap_err().to_string();
     assert!(refusal.contains("did you mean sasl.mechanism"), "{refusal}");

@@ -17,7 +17,7 @@ pub enum Blame {
 }
 
 /// What the run has accepted and refused. Pure: times are given to it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Refusals {
     limit: u32,
     accepted: u64,
@@ -32,9 +32,7 @@ impl Refusals {
     pub fn new(limit: u32) -> Self {
         Self {
             limit,
-            accepted: 0,
-            in_a_row: 0,
-            fault: None,
+            ..Self::default()
         }
     }
 

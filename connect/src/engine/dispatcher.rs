@@ -169,7 +169,7 @@ impl Dispatcher {
             }
             StepOutcome::Buried => {
                 if let ItemStep::DeadLetter(stage) = job.item.step {
-                    self.environment.observer.metrics.dead_letter(stage.name());
+                    self.environment.observer.metrics.dead_letter(stage.into());
                 }
                 self.finish(&job, partition);
             }

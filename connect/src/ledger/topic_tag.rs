@@ -1,10 +1,9 @@
 //! Names the topic that a commit belongs to. Kafka stores commits by topic name, which a later topic can reuse.
 
-use std::fmt;
-
 /// Hashes of a cluster's id and a topic's id. It ends the metadata of a commit, as `@` and 16 hexadecimal digits.
 /// A node recognises the groups of connectors by it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("@{cluster:08x}{topic:08x}")]
 pub struct TopicTag {
     cluster: u32,
     topic: u32,
@@ -35,11 +34,5 @@ impl TopicTag {
         let (cluster, topic) = digits.split_at_checked(8).filter(|(_, topic)| topic.len() == 8)?;
         let (cluster, topic) = (hash(cluster)?, hash(topic)?);
         Some((rest, Self { cluster, topic }))
-    }
-}
-
-impl fmt::Display for TopicTag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "@{:08x}{:08x}", self.cluster, self.topic)
     }
 }

@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tracing_subscriber::fmt::MakeWriter;
 
 /// Standard error, shared between log lines and progress.
 #[derive(Debug, Clone, Default)]
@@ -20,24 +19,13 @@ impl Terminal {
 }
 
 /// Writes log lines above the progress.
-#[derive(Debug)]
-pub struct AboveProgress(Terminal);
-
-impl Write for AboveProgress {
+impl Write for Terminal {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.0.suspend(|| std::io::stderr().write(bytes))
+        self.0.suspend(|| std::io::stderr().write(bytes))
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
         std::io::stderr().flush()
-    }
-}
-
-impl<'a> MakeWriter<'a> for Terminal {
-    type Writer = AboveProgress;
-
-    fn make_writer(&'a self) -> Self::Writer {
-        AboveProgress(self.clone())
     }
 }
 

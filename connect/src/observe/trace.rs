@@ -6,7 +6,6 @@ use crate::decode::text_or_binary;
 use crate::deliver::Verdict;
 use crate::engine::StepOutcome;
 use crate::event::HeaderList;
-use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -26,7 +25,7 @@ pub struct Trace {
     lost: AtomicU64,
     key: KeyTrace,
     hasher: RandomState,
-    writer: Mutex<Option<std::thread::JoinHandle<()>>>,
+    writer: Option<std::thread::JoinHandle<()>>,
 }
 
 /// The key stays text, so that its numbers keep all their digits.
@@ -52,10 +51,8 @@ impl Trace {
         let writer = std::thread::spawn(move || {
             let mut output = BufWriter::new(output);
             while let Ok(line) = queue.recv() {
-                let mut next = Some(line);
-                while let Some(line) = next {
+                for line in std::iter::once(line).chain(queue.try_iter()) {
                     let _ = writeln!(output, "{line}");
-                    next = queue.try_recv().ok();
                 }
                 let _ = output.flush();
             }
@@ -65,7 +62,7 @@ impl Trace {
             lost: AtomicU64::new(0),
             key: config.key,
             hasher: RandomState::new(),
-            writer: Mutex::new(Some(writer)),
+            writer: Some(writer),
         }))
     }
 
@@ -121,7 +118,7 @@ impl Drop for Trace {
     fn drop(&mut self) {
         let (closed, _) = sync_channel(0);
         self.lines = closed;
-        if let Some(writer) = self.writer.lock().take() {
+        if let Some(writer) = self.writer.take() {
             let _ = writer.join();
         }
     }

@@ -55,7 +55,7 @@ impl Encoder {
             };
             *bytes = match registry.encode(topic, *part, json, message).await {
                 Ok(frame) => Bytes::from(frame),
-                Err(CodecError::Record(why)) => return Err(PublishError::Invalid(format!("{}: {why}", part.name()))),
+                Err(CodecError::Record(why)) => return Err(PublishError::Invalid(format!("{part}: {why}"))),
                 Err(e @ CodecError::Registry(_)) => return Err(PublishError::Unavailable(e.to_string())),
             };
         }

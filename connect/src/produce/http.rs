@@ -13,7 +13,7 @@ use axum::http::header::{CONTENT_TYPE, HOST, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use futures::{StreamExt, TryStreamExt, future};
+use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -73,17 +73,11 @@ impl PublishEndpoint {
         let routes = Router::new()
             .route("/topics/{topic}", post(publish))
             .with_state(Arc::new(self));
-        let (stopping, mut stopped) = tokio::sync::watch::channel(false);
-        let server = axum::serve(listener, routes).with_graceful_shutdown(async move {
-            stop.await;
-            let _ = stopping.send(true);
-        });
+        let stop = stop.shared();
+        let server = axum::serve(listener, routes).with_graceful_shutdown(stop.clone());
         tokio::select! {
             result = server => result,
-            () = async {
-                let _ = stopped.wait_for(|stopped| *stopped).await;
-                tokio::time::sleep(DRAIN).await;
-            } => Ok(()),
+            () = stop.then(|()| tokio::time::sleep(DRAIN)) => Ok(()),
         }
     }
 
@@ -229,15 +223,12 @@ fn is_local(headers: &HeaderMap) -> bool {
 fn respond(answer: &Answer) -> Response {
     let status = StatusCode::from_u16(answer.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = (status, [(CONTENT_TYPE, "application/json")], answer.line()).into_response();
+    let headers = response.headers_mut();
     match answer.status() {
-        401 => drop(
-            response
-                .headers_mut()
-                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
-        ),
-        429 | 503 => drop(response.headers_mut().insert(RETRY_AFTER, 1.into())),
-        _ => {}
-    }
+        401 => headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
+        429 | 503 => headers.insert(RETRY_AFTER, 1.into()),
+        _ => None,
+    };
     response
 }
 

@@ -36,6 +36,8 @@ pub struct Stored {
 ///
 /// A producer that reports a fatal error is replaced. Records that it had not finished are answered by their own
 /// outcome.
+#[derive(derive_more::Debug)]
+#[debug("Publisher {{ .. }}")]
 pub struct Publisher {
     kafka: KafkaProperties,
     current: RwLock<Arc<Client>>,
@@ -43,12 +45,6 @@ pub struct Publisher {
 
 type Client = ThreadedProducer<Callbacks>;
 type Outcome = Result<Stored, PublishError>;
-
-impl std::fmt::Debug for Publisher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Publisher").finish_non_exhaustive()
-    }
-}
 
 /// The outcome of a record, once it is known.
 #[derive(Debug)]

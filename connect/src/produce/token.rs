@@ -17,17 +17,11 @@ pub(super) struct BearerToken {
     known: Mutex<Known>,
 }
 
+#[derive(derive_more::Debug)]
 struct Known {
+    #[debug(skip)]
     token: String,
     read: Instant,
-}
-
-impl std::fmt::Debug for Known {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Known")
-            .field("read", &self.read)
-            .finish_non_exhaustive()
-    }
 }
 
 impl BearerToken {

@@ -89,24 +89,24 @@ impl From<Find> for OffsetQuery {
 impl From<&AccessError> for ReadFailure {
     fn from(error: &AccessError) -> Self {
         let mut failure = Self::default();
-        failure.set_reason(match error {
+        let reason = match error {
             AccessError::NotLeader => Reason::NotLeader,
             AccessError::FencedEpoch => Reason::FencedEpoch,
             AccessError::UnknownEpoch => Reason::UnknownEpoch,
-            AccessError::Read(ReadError::OutOfRange { .. }) => Reason::OutOfRange,
-            AccessError::Read(ReadError::Storage { .. }) => Reason::Storage,
-        });
-        match error {
             AccessError::Read(ReadError::OutOfRange {
                 requested,
                 log_start,
                 log_end,
-            }) => (failure.requested, failure.log_start, failure.log_end) = (requested.0, log_start.0, log_end.0),
+            }) => {
+                (failure.requested, failure.log_start, failure.log_end) = (requested.0, log_start.0, log_end.0);
+                Reason::OutOfRange
+            }
             AccessError::Read(ReadError::Storage { file, position, why }) => {
                 (failure.file, failure.position, failure.why) = (file.clone(), *position, why.clone());
+                Reason::Storage
             }
-            _ => {}
-        }
+        };
+        failure.set_reason(reason);
         failure
     }
 }

@@ -51,7 +51,7 @@ impl Store {
             .await
             .unwrap();
         let with_extents = LogConfig {
-            extents: Some(host.extents()),
+            extents: Some(host.wal().extents()),
             ..log_config()
         };
         let logs = Logs::open(shared, with_extents, log_checkpoints(&meta).unwrap()).unwrap();

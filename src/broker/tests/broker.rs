@@ -1,8 +1,11 @@
 //! The broker over real ranges.
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
-use crate::{AccessError, AppendError, BrokerConfig, DeleteError, Position, PositionChange, PositionError};
-use cluster::catalog::{CatalogError, CatalogFailure, Requester, Role, TopicSpec};
+use crate::{
+    AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionChange,
+    PositionError,
+};
+use cluster::catalog::{CatalogError, CatalogFailure, Requester, Role, Topic, TopicSpec};
 use cluster::clock::own_ms;
 use cluster::fs::MemoryFs;
 use cluster::ids::{NamespaceId, PartitionId, UserId};
@@ -11,8 +14,15 @@ use futures::FutureExt;
 use partition_log::Offset;
 use partition_log::ReadError;
 use record::{BatchBuilder, BatchHeader, TimestampType, batch_crc};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+
+/// What a query finds in the first partition.
+fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {
+    let query = PartitionQuery::new(topic, 0, query);
+    store.broker.local.query_offset(&query).unwrap().found
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
@@ -53,8 +63,8 @@ async fn an_untouched_partition_reads_as_empty() {
         store.broker.local.marks(&topic, 1),
         Err(AccessError::NotLeader)
     ));
-    assert_eq!(store.broker.local.offset_by_timestamp(&topic, 0, 0).unwrap(), None);
-    assert_eq!(store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(), None);
+    assert_eq!(find(&store, &topic, OffsetQuery::ByTimestamp(0)), None);
+    assert_eq!(find(&store, &topic, OffsetQuery::MaxTimestamp), None);
     assert_eq!(store.broker.local.epoch_end(&topic, 0, 0).unwrap(), None);
     assert!(
         store
@@ -144,7 +154,7 @@ async fn a_topic_with_append_time_is_stamped_with_a_crc_that_holds() {
     // A repeat returns the append time of the original.
     let again = store.broker.appender.append(vec![to(&topic, 0, sent)]).await.await;
     assert_eq!(again[0], Ok(appended));
-    let found = store.broker.local.offset_by_timestamp(&topic, 0, before).unwrap();
+    let found = find(&store, &topic, OffsetQuery::ByTimestamp(before));
     assert_eq!(found, Some((Offset(0), appended.log_append_time, header.leader_epoch)));
 }
 
@@ -237,7 +247,7 @@ async fn records_are_found_by_time() {
     }
     let epoch = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
     let found = |timestamp| {
-        let found = store.broker.local.offset_by_timestamp(&topic, 0, timestamp).unwrap();
+        let found = find(&store, &topic, OffsetQuery::ByTimestamp(timestamp));
         found.map(|(offset, timestamp, leader_epoch)| {
             assert_eq!(leader_epoch, epoch);
             (offset, timestamp)
@@ -258,7 +268,7 @@ async fn records_are_found_by_time() {
     }
     assert_eq!(found(9), None);
     assert_eq!(
-        store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(),
+        find(&store, &topic, OffsetQuery::MaxTimestamp),
         Some((Offset(3), 8, epoch))
     );
     let append_ms = store.broker.local.append_ms(&topic, 0, Offset(3)).unwrap();
@@ -286,7 +296,7 @@ async fn records_are_found_by_time() {
     assert_eq!(found(1), Some((Offset(4), 7)));
     assert_eq!(found(8), None);
     assert_eq!(
-        store.broker.local.offset_of_max_timestamp(&topic, 0).unwrap(),
+        find(&store, &topic, OffsetQuery::MaxTimestamp),
         Some((Offset(4), 7, epoch))
     );
     assert_eq!(

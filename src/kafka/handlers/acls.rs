@@ -4,8 +4,8 @@
 //! name prefix. A grant is an ACL for the topic's name. Group names have no prefix, so group ACLs use `*`,
 //! although they hold only in the user's namespaces.
 
+use crate::access::Access;
 use crate::access::operation::{self, *};
-use crate::access::{Access, target};
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use auth::topic_names::TopicNames;
@@ -83,7 +83,7 @@ pub(crate) async fn describe_acls(call: &KafkaCall, request: DescribeAclsRequest
     };
     let mut found: BTreeMap<Resource, Vec<AclDescription>> = BTreeMap::new();
     let administers = |user: &User| {
-        let on = target(&state, user.scope);
+        let on = AccessTarget::of_scope(&state, user.scope);
         on.is_some_and(|on| access.may(Action::Administer, on))
     };
     for user in state.users().filter(|user| administers(user)) {
@@ -157,7 +157,7 @@ fn rules(state: &CatalogState, names: &TopicNames, user: &User) -> Rules {
         }
         return rules;
     }
-    let topics = match target(state, user.scope) {
+    let topics = match AccessTarget::of_scope(state, user.scope) {
         Some(AccessTarget::Store) => Resource::literal(TOPIC, ALL_NAMES),
         Some(AccessTarget::Namespace(namespace)) => Resource::topics_beginning(format!("{}.", namespace.name)),
         Some(AccessTarget::Database(database)) => match state.namespace_by_id(database.namespace) {

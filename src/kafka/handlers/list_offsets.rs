@@ -16,7 +16,6 @@ use kafka_protocol::messages::{
 };
 use partition_log::ReadError;
 use std::collections::HashSet;
-use std::sync::Arc;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -51,8 +50,7 @@ async fn query_partitions<P>(
             let query = topic.and_then(|topic| {
                 let (index, epoch, query) = query(&name, &partition)?;
                 let index = partitions::index(topic, index)?;
-                let topic = Arc::clone(topic);
-                queries.push(PartitionQuery { topic, index, query });
+                queries.push(PartitionQuery::new(topic, index, query));
                 Ok(epoch)
             });
             (partition, query)

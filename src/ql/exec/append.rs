@@ -9,17 +9,16 @@ use super::super::value::{Object, Value, prune};
 use super::check_writable;
 use super::compaction::message_key;
 use super::leader_retry::{LeaderRetry, with_commit_timeout};
-use super::now_ms;
 use super::outcome::{Outcome, ResultRecord};
 use super::placement::Placement;
 use broker::{AppendBatch, AppendError, Appended, Broker};
 use cluster::catalog::Topic;
+use cluster::clock::own_ms;
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
 use partition_log::Offset;
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::sync::Arc;
 
 /// Bytes of text from which on a message is encoded on a blocking thread, to not delay other tasks.
@@ -269,7 +268,7 @@ fn texts(value: &Object) -> usize {
 fn documents() -> BatchBuilder {
     BatchBuilder::new()
         .attributes(BatchHeader::DOCUMENTS)
-        .append_time(now_ms())
+        .append_time(own_ms())
 }
 
 fn push(builder: &mut BatchBuilder, key: Option<&[u8]>, document: &Document) -> Result<(), ErrorKind> {

@@ -4,7 +4,6 @@ use super::super::ast::{Administration, AlterUserClause, Credential, Declaration
 use super::super::error::ErrorKind;
 use super::check_writable;
 use super::compaction::topic_changes;
-use super::now_ms;
 use super::rights::Rights;
 use auth::Auth;
 use auth::topic_names::{TopicNames, is_part};
@@ -13,6 +12,7 @@ use broker::Broker;
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
 };
+use cluster::clock::own_ms;
 use cluster::ids::TopicId;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -135,7 +135,7 @@ impl Rights<'_> {
                     if_not_exists,
                     spec,
                     uuid: Uuid::new_v4(),
-                    now_ms: now_ms(),
+                    now_ms: own_ms(),
                 }
             }
             Declaration::AlterTopic { name, change } => {

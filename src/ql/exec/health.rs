@@ -2,7 +2,7 @@
 
 use super::super::value::Value;
 use super::groups::{GroupDirectory, GroupRow};
-use super::members::{MemberDirectory, ObservedMember, member_name};
+use super::members::{MemberDirectory, ObservedMember};
 use super::rights::Rights;
 use super::topics::RangeReplicas;
 use auth::{AccessTarget, Action};
@@ -240,7 +240,7 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
 /// What this node has noticed about the members.
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let problem = |severity, node: &NodeId, what: String, advice| {
-        let name = member_name(state, *node);
+        let name = state.member_name(*node);
         let (subject, what) = (format!("member {name}"), format!("{name} {what}"));
         Problem {
             severity,

@@ -2,11 +2,11 @@
 
 use super::super::ast::{Info, TopicName};
 use super::super::error::ErrorKind;
-use super::super::print_statement::{privilege_names, role_name};
+use super::super::print_statement::privilege_names;
 use super::super::value::Value;
 use super::Engine;
 use super::health::info_health;
-use super::rights::{Rights, database_by_id};
+use super::rights::Rights;
 use super::topics::{info_topic, info_topics};
 use auth::{AccessTarget, Action};
 use cluster::catalog::identifier::Identifier;
@@ -87,7 +87,7 @@ fn describe_user(user: &User, view: &CatalogState) -> Value {
     let on = match user.scope {
         Scope::Store => None,
         Scope::Namespace(id) => view.namespace_by_id(id).map(|row| Identifier(&row.name).to_string()),
-        Scope::Database(id) => database_by_id(view, id).and_then(|database| {
+        Scope::Database(id) => view.database_by_id(id).and_then(|database| {
             let namespace = view.namespace_by_id(database.namespace)?;
             Some(format!(
                 "{}.{}",
@@ -109,6 +109,6 @@ fn describe_user(user: &User, view: &CatalogState) -> Value {
         ("grants", user.granted.then(|| Value::object(grants)).into()),
         ("name", user.name.as_str().into()),
         ("on", on.into()),
-        ("role", role_name(user.role).into()),
+        ("role", <&str>::from(user.role).into()),
     ])
 }

@@ -6,7 +6,6 @@ use super::super::error::ErrorKind;
 use broker::Broker;
 use cluster::catalog::Topic;
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::watch;

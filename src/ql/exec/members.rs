@@ -19,12 +19,6 @@ pub(super) struct ObservedMember {
     pub(super) load: Option<MemberLoad>,
 }
 
-/// The member's name, or its node id if it has none.
-pub(super) fn member_name(view: &CatalogState, node: NodeId) -> String {
-    let name = view.member(node).and_then(|member| member.name.clone());
-    name.unwrap_or_else(|| node.to_string())
-}
-
 /// Knows the state and the load of the members.
 pub(super) struct MemberDirectory {
     node: NodeId,

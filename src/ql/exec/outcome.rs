@@ -78,11 +78,15 @@ impl ResultRecord {
     }
 }
 
+const ONLY_NEWEST: &str = ", so only the newest messages were searched; without LAST, it begins with the oldest";
+const HOW_TO_CONTINUE: &str = "; AFTER with the positions of `next` continues it";
+
 /// A note for a reader.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Note {
     /// Retention removed messages before the reader read them. Reported once.
+    #[display("lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them")]
     Lapsed {
         /// The reader.
         consumer: String,
@@ -92,6 +96,10 @@ pub enum Note {
         passed_over: u64,
     },
     /// The reader's position was beyond the last message, which would have skipped new ones. It was reset to the end.
+    #[display(
+        "beyond the end: {consumer} was at position {position} of partition {partition}, whose last message is {last}; \
+         the position is now {last}"
+    )]
     BeyondEnd {
         /// The reader.
         consumer: String,
@@ -103,45 +111,12 @@ pub enum Note {
         last: MessagePosition,
     },
     /// The conditions of WHERE were not checked for all messages.
+    #[display("unfinished: a search ends after 64 MiB or 2 s{}", if *newest { ONLY_NEWEST } else { HOW_TO_CONTINUE })]
     Unfinished {
         /// The newest messages were searched.
         #[serde(skip)]
         newest: bool,
     },
-}
-
-impl Display for Note {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lapsed {
-                consumer,
-                partition,
-                passed_over,
-            } => write!(
-                f,
-                "lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them"
-            ),
-            Self::BeyondEnd {
-                consumer,
-                partition,
-                position,
-                last,
-            } => write!(
-                f,
-                "beyond the end: {consumer} was at position {position} of partition {partition}, whose last message is {last}; \
-                 the position is now {last}"
-            ),
-            Self::Unfinished { newest: false } => {
-                f.write_str("unfinished: a search ends after 64 MiB or 2 s; AFTER with the positions of `next` continues it")
-            }
-            Self::Unfinished { newest: true } => {
-                f.write_str(
-                    "unfinished: a search ends after 64 MiB or 2 s, so only the newest messages were searched; without LAST, \
-                     it begins with the oldest",
-                )
-            }
-        }
-    }
 }
 
 impl Display for Outcome {

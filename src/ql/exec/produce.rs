@@ -9,8 +9,9 @@ use super::leader_retry::with_commit_timeout;
 use super::message::{key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
-use super::{MessageWriter, check_writable, now_ms, too_large};
+use super::{MessageWriter, check_writable, too_large};
 use cluster::catalog::Topic;
+use cluster::clock::own_ms;
 use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
 
 /// The bytes of a record's key, value or header; `None`: null.
@@ -54,7 +55,7 @@ impl MessageWriter {
             .collect();
         let mut builder = BatchBuilder::new();
         let new = NewRecord {
-            timestamp: now_ms(),
+            timestamp: own_ms(),
             key: key.as_deref(),
             value: value.as_deref(),
             headers: &headers,

@@ -4,20 +4,21 @@
 
 use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
+use super::ResultBudget;
 use super::check_writable;
 use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
-use super::readers::{position_namespace, visible_namespaces};
+use super::readers::{position_at, position_namespace, visible_namespaces};
 use super::rights::Rights;
 use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
-use super::{ResultBudget, now_ms};
 use crate::MessagePosition;
 use auth::{AccessTarget, Action};
-use broker::{Account, Broker, Position, PositionChange, PositionError};
+use broker::{Account, Broker, PositionChange, PositionError};
 use cluster::catalog::Topic;
+use cluster::clock::own_ms;
 use cluster::ids::{NamespaceId, PartitionId};
 use consumer_groups::{MAX_READER_NAME, group_of_reader};
 use partition_log::Offset;
@@ -144,7 +145,7 @@ impl MessageReader {
         let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
         let scan = self.scanner.scan(work.scan(from)).await?;
 
-        let commit_ms = now_ms();
+        let commit_ms = own_ms();
         let (mut changes, mut notes) = (Vec::new(), Vec::new());
         for part in &scan.partitions {
             let (partition, was) = (part.partition, seen.get(&part.partition).copied());
@@ -174,17 +175,8 @@ impl MessageReader {
                     });
                 }
             }
-            let id = PartitionId {
-                topic: work.topic.id,
-                index: partition,
-            };
-            let position = Position {
-                offset: scan.next(part).0,
-                leader_epoch: -1,
-                metadata: String::new(),
-                commit_ms,
-                has_short_name: None,
-            };
+            let id = PartitionId::new(work.topic.id.0, partition);
+            let position = position_at(scan.next(part), commit_ms);
             if start.is_some() {
                 changes.push(PositionChange::Set(id, position));
             } else if scan.next(part) != part.start {

@@ -8,7 +8,7 @@ use super::super::error::ErrorKind;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
 use auth::{AccessTarget, Action};
-use broker::Broker;
+use broker::{Broker, Position};
 use cluster::catalog::Topic;
 use cluster::ids::NamespaceId;
 use consumer_groups::group_of_reader;
@@ -17,6 +17,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Positions by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
+
+/// A position that a statement sets.
+pub(super) fn position_at(next: Offset, commit_ms: i64) -> Position {
+    Position {
+        offset: next.0,
+        leader_epoch: -1,
+        commit_ms,
+        ..Position::default()
+    }
+}
 
 /// The other namespaces whose readers the caller may see and move: those in which it may read something, as over Kafka.
 pub(super) fn visible_namespaces(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<NamespaceId> {

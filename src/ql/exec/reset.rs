@@ -6,13 +6,14 @@ use super::super::value::Value;
 use super::check_writable;
 use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
-use super::now_ms;
+use super::readers::position_at;
 use super::rights::Rights;
 use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
 use auth::{AccessTarget, Action};
-use broker::{Account, Broker, OffsetQuery, PartitionQuery, Position, PositionChange};
+use broker::{Account, Broker, OffsetQuery, PartitionQuery, PositionChange};
 use cluster::catalog::Topic;
+use cluster::clock::own_ms;
 use cluster::ids::{NamespaceId, PartitionId};
 use consumer_groups::reader_name;
 use partition_log::Offset;
@@ -61,14 +62,12 @@ async fn reset_once(
             return Err(ErrorKind::InvalidPosition(message));
         }
     };
-    let queries = partitions.clone().map(|index| PartitionQuery {
-        topic: topic.clone(),
-        index,
-        query: OffsetQuery::Marks,
-    });
+    let queries = partitions
+        .clone()
+        .map(|index| PartitionQuery::new(topic, index, OffsetQuery::Marks));
     let results = broker.queries.query_offsets(queries.collect()).await;
 
-    let commit_ms = now_ms();
+    let commit_ms = own_ms();
     let (mut rows, mut changes) = (Vec::new(), Vec::new());
     for ((index, target), result) in partitions.zip(targets).zip(results) {
         let marks = result?.marks;
@@ -88,14 +87,7 @@ async fn reset_once(
             ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
-        let position = Position {
-            offset: to.0,
-            leader_epoch: -1,
-            metadata: String::new(),
-            commit_ms,
-            has_short_name: None,
-        };
-        changes.push(PositionChange::Set(id, position));
+        changes.push(PositionChange::Set(id, position_at(to, commit_ms)));
     }
     if !reset.preview {
         // A group without a namespace gets that of its first topic.

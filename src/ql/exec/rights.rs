@@ -6,10 +6,9 @@
 
 use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
-use super::super::print_statement::role_name;
 use super::ScriptSession;
 use auth::{AccessRights, AccessTarget, Action};
-use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, Scope, ScopeName, Topic, User};
+use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, ScopeName, Topic, User};
 use std::sync::Arc;
 
 pub(super) struct Rights<'v> {
@@ -43,9 +42,7 @@ impl<'v> Rights<'v> {
                 },
                 table: what.to_owned(),
             },
-            Some(user) if within => ErrorKind::RoleForbids {
-                role: role_name(user.role),
-            },
+            Some(user) if within => ErrorKind::RoleForbids { role: user.role.into() },
             Some(user) => ErrorKind::OutsideScope(user.name.clone()),
         }
     }
@@ -172,23 +169,9 @@ impl<'v> Rights<'v> {
     }
 
     pub(super) fn administers(&self, user: &User) -> bool {
-        let may = |on| self.access.may(Action::Administer, on);
-        match user.scope {
-            Scope::Store => may(AccessTarget::Store),
-            Scope::Namespace(id) => {
-                let namespace = self.state.namespace_by_id(id);
-                namespace.is_some_and(|row| may(AccessTarget::Namespace(row)))
-            }
-            Scope::Database(id) => database_by_id(self.state, id).is_some_and(|row| may(AccessTarget::Database(row))),
-        }
+        let scope = AccessTarget::of_scope(self.state, user.scope);
+        scope.is_some_and(|on| self.access.may(Action::Administer, on))
     }
-}
-
-pub(super) fn database_by_id(state: &CatalogState, id: cluster::ids::DatabaseId) -> Option<&Arc<Database>> {
-    state
-        .namespaces()
-        .flat_map(|namespace| state.databases(namespace.id))
-        .find(|database| database.id == id)
 }
 
 fn unknown(kind: ObjectKind, name: &str) -> ErrorKind {

@@ -344,10 +344,12 @@ impl Scanner {
     /// Runs a scan.
     pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
         scan.until = scan.filter.as_ref().map(|_| Instant::now() + self.search_time);
-        let edge = |part: &PartitionScan| PartitionQuery {
-            topic: scan.topic.clone(),
-            index: part.partition,
-            query: OffsetQuery::AppendTime(if scan.newest { Offset::MAX } else { part.start }),
+        let edge = |part: &PartitionScan| {
+            PartitionQuery::new(
+                &scan.topic,
+                part.partition,
+                OffsetQuery::AppendTime(if scan.newest { Offset::MAX } else { part.start }),
+            )
         };
         let edges = scan.partitions.iter().map(edge).collect();
         let edges = self.queries.query_offsets(edges).await;

@@ -61,11 +61,7 @@ pub(super) async fn offsets_since(
             broker.now_ms().saturating_sub(ago)
         }
     };
-    let queries = partitions.map(|index| PartitionQuery {
-        topic: topic.clone(),
-        index,
-        query: OffsetQuery::Since(append_ms),
-    });
+    let queries = partitions.map(|index| PartitionQuery::new(topic, index, OffsetQuery::Since(append_ms)));
     let results = broker.queries.query_offsets(queries.collect()).await;
     let offsets = results.into_iter().map(|result| {
         let result = result?;

@@ -4,7 +4,6 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::compaction::{describe, retention};
 use super::leader_retry::wait_for_leaders;
-use super::members::member_name;
 use super::readers::{readers_of, visible_namespaces};
 use super::rights::Rights;
 use crate::MessagePosition;
@@ -139,7 +138,7 @@ pub(super) async fn info_topic(
         ];
         if cluster {
             let replicas = RangeReplicas::new(*range, rights.state, &routes);
-            let name = |node: &NodeId| Value::from(member_name(rights.state, *node));
+            let name = |node: &NodeId| Value::from(rights.state.member_name(*node));
             let leader = replicas.leader.map(|node| Value::from(node.to_string()));
             fields.extend([
                 ("in_sync", Value::Array(replicas.in_sync.iter().map(name).collect())),
@@ -165,9 +164,5 @@ pub(super) async fn info_topic(
 
 /// Queries for the offsets and sizes of a topic's partitions.
 fn queries(topic: &Arc<Topic>) -> impl Iterator<Item = PartitionQuery> {
-    (0..topic.partitions.len() as u32).map(|index| PartitionQuery {
-        topic: topic.clone(),
-        index,
-        query: OffsetQuery::Marks,
-    })
+    (0..topic.partitions.len() as u32).map(|index| PartitionQuery::new(topic, index, OffsetQuery::Marks))
 }

@@ -60,7 +60,7 @@ async fn slow_readers_do_not_block_others() {
         client.send(&format!("XRANGE {key} - +")).await;
         greedy.push(client);
     }
-    until("memory is used up", || server.port.shared.answers.is_contended()).await;
+    until("memory is used up", || server.shared.budget.answers.is_contended()).await;
     let index = key.rsplit('/').next().unwrap();
     let value = "x".repeat(900_000);
     let mut all = "*8".to_owned();
@@ -77,7 +77,7 @@ async fn slow_readers_do_not_block_others() {
         count.is_some_and(|count| count != "0")
     })
     .await;
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,8 +94,8 @@ async fn reads_that_wait_hold_no_memory() {
     until("all wait", || broker.local.waiting() == 40).await;
     let mut one = Client::new(&server).await;
     one.ask(&format!("XREAD STREAMS {key} $"), "*-1").await;
-    assert!(!server.port.shared.answers.is_contended());
-    server.stop().await;
+    assert!(!server.shared.budget.answers.is_contended());
+    server.port.stop().await;
 }
 
 fn command(line: &str) -> Command {
@@ -109,12 +109,12 @@ fn command(line: &str) -> Command {
 
 /// Runs XREAD for a connected or disconnected client. Returns the encoded reply.
 async fn xread_of(server: &RespServer, ended: bool, line: &str) -> String {
-    let quota = server.port.shared.answers.quota([127, 0, 0, 1].into());
+    let quota = server.shared.budget.answers.quota([127, 0, 0, 1].into());
     let peer = Arc::new(RespPeer::new(([127, 0, 0, 1], 1).into(), quota));
     peer.has_ended.store(ended, Relaxed);
     let command = command(line);
     let call = RespCall {
-        shared: &server.port.shared,
+        shared: &server.shared,
         peer: &peer,
         name: "xread",
         number: 0,
@@ -150,7 +150,7 @@ async fn a_read_of_many_streams_ends_where_its_answer_is_full() {
     assert!(answer.starts_with("*1\r\n"), "{answer}");
     let bytes = read() - before;
     assert!(bytes < 10 * 1000, "{bytes} bytes were read");
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,7 +174,7 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
     tokio::io::AsyncWriteExt::shutdown(&mut client.0).await.unwrap();
     client.answer(&reported).await;
     client.is_closed().await;
-    server.port.shared.stopping.cancel();
+    server.shared.stopping.cancel();
     assert_eq!(xread_of(&server, false, &line).await, "*-1\r\n");
-    server.stop().await;
+    server.port.stop().await;
 }

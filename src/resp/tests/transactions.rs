@@ -62,7 +62,7 @@ async fn queued_commands_run_at_exec_in_order() {
         client.answer(&format!("*-1 $3 3-{index} *1 {last}")).await;
     }
     client.refused("EXEC", "-ERR EXEC without MULTI").await;
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,7 +93,7 @@ async fn entries_of_a_transaction_are_consecutive() {
         }
     };
     tokio::join!(write(), write(), write());
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,7 +118,7 @@ async fn a_refused_command_discards_the_transaction() {
         client.refused("EXEC", "-EXECABORT Transaction discarded").await;
     }
     client.ask(&format!("XLEN {key}"), ":0").await;
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +143,7 @@ async fn nothing_is_left_of_a_discarded_transaction() {
     drop(client);
     until("its place is free", || server.port.connections() == 0).await;
     Client::new(&server).await.ask(&format!("XLEN {key}"), ":0").await;
-    server.stop().await;
+    server.port.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,5 +179,5 @@ async fn a_transaction_is_bounded_and_gives_its_memory_back() {
     assert_eq!(free(), all);
     client.refused("EXEC", "-EXECABORT").await;
     client.ask(&format!("XLEN {key}"), ":0").await;
-    server.stop().await;
+    server.port.stop().await;
 }

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,8 @@ const SECTOR: usize = 512;
 /// Page size of the simulated page cache.
 const CACHED: usize = 4096;
 
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("{} bytes", bytes.len())]
 pub(super) struct Content {
     pub bytes: Vec<u8>,
     /// The bytes on disk, without the `unsynced` changes.
@@ -41,12 +41,6 @@ pub(super) struct MemoryFile {
     pub life: u64,
     /// Longest duration of a sync.
     pub slow: Option<Duration>,
-}
-
-impl fmt::Debug for Content {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.bytes.len())
-    }
 }
 
 /// Like `Vec::resize`, which sets one byte at a time in a test build.

@@ -12,7 +12,6 @@ use crate::wal::Wal;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

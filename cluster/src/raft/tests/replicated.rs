@@ -295,7 +295,7 @@ async fn a_range_with_few_writes_does_not_make_the_log_grow_for_ever() {
         cluster.write(10, 8000).await;
     }
     for id in 1..=3 {
-        let span = || cluster.host(id).log_span();
+        let span = || cluster.host(id).wal().span();
         until(&format!("member {id} has purged its log"), || span() <= limit).await;
     }
 }

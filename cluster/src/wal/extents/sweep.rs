@@ -161,6 +161,7 @@ impl Sweeper<'_> {
     fn sweep(&mut self, seq: u64) -> Vec<Claim> {
         let extents = self.extents;
         let mut needed = Vec::new();
+        self.unswept.remove(&seq);
         let freed = extents.claims(seq).and_then(|claims| {
             let is_needed = |claim: &&Claim| claim.last_offset >= (self.first_needed)(claim.partition);
             needed.extend(claims.iter().filter(is_needed));
@@ -173,14 +174,9 @@ impl Sweeper<'_> {
                 count => self.punch(seq, &needed, count < claims.len()),
             }
         });
-        self.unswept.remove(&seq);
         let file = extents.moved_path(seq);
         match freed {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::Unsupported => {
-                tracing::warn!("the file system can't punch holes: a log file is freed only with its last record");
-                self.can_punch = false;
-            }
             Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) => {
                 tracing::error!(file = %file.display(), %error, "can't free the space of a file");
             }
@@ -209,7 +205,7 @@ impl Sweeper<'_> {
     }
 
     /// Frees the pages between the needed extents. `was_served`: clients may have read from these pages.
-    fn punch(&self, seq: u64, needed: &[Claim], was_served: bool) -> io::Result<()> {
+    fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> io::Result<()> {
         let file = self.extents.fs.open(&self.extents.moved_path(seq))?;
         let len = file.len()?.next_multiple_of(PAGE);
         let holes = holes(needed, len);
@@ -227,11 +223,18 @@ impl Sweeper<'_> {
         };
         // A socket keeps the pages that `sendfile` gave it, and a hole may fill them with zeros.
         if has_readers || was_served && !file.evict() {
-            return Err(ErrorKind::ResourceBusy.into());
+            self.unswept.insert(seq);
+            return Ok(());
         }
-        holes
-            .into_iter()
-            .try_for_each(|hole| file.punch_hole(hole.start, hole.end - hole.start))
+        let punch = |hole: Range<u64>| file.punch_hole(hole.start, hole.end - hole.start);
+        match holes.into_iter().try_for_each(punch) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                tracing::warn!("the file system can't punch holes: a log file is freed only with its last record");
+                self.can_punch = false;
+                Ok(())
+            }
+            punched => punched,
+        }
     }
 }
 

@@ -57,7 +57,7 @@ impl TestPort {
 
     async fn close(self) {
         self.groups.close();
-        self.server.stop().await;
+        self.server.port.stop().await;
     }
 }
 

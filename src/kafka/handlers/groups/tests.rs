@@ -56,7 +56,7 @@ impl Node {
 
     async fn stop(self) {
         self.groups.close();
-        self.server.stop().await;
+        self.server.port.stop().await;
     }
 }
 

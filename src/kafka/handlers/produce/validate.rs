@@ -2,10 +2,11 @@
 
 use super::ReceivedBatch;
 use super::answers::BatchError;
-use crate::call::{KafkaCall, now_ms};
+use crate::call::KafkaCall;
 use crate::topic_configs::MAX_AHEAD_MS;
 use broker::AppendBatch;
 use bytes::Bytes;
+use cluster::clock::own_ms;
 use kafka_protocol::ResponseError;
 use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFault, TimestampType, restamp_time};
 
@@ -117,14 +118,14 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<App
         max_timestamp = record::validate(&bytes, &limits)?.max_timestamp;
     }
     let max_ahead_ms = topic.max_ahead_ms.unwrap_or(MAX_AHEAD_MS);
-    if !topic.log_append_time && max_timestamp > now_ms().saturating_add_unsigned(max_ahead_ms) {
+    if !topic.log_append_time && max_timestamp > own_ms().saturating_add_unsigned(max_ahead_ms) {
         let why = format!(
             "a timestamp more than {max_ahead_ms} ms ahead of this node's clock (message.timestamp.after.max.ms)"
         );
         return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
     }
     if let Some(max_behind_ms) = topic.max_behind_ms.filter(|_| !topic.log_append_time)
-        && valid.min_timestamp < now_ms().saturating_sub_unsigned(max_behind_ms)
+        && valid.min_timestamp < own_ms().saturating_sub_unsigned(max_behind_ms)
     {
         let why = format!(
             "a timestamp more than {max_behind_ms} ms behind this node's clock (message.timestamp.before.max.ms)"

@@ -92,7 +92,7 @@ impl KafkaCluster {
             groups.close();
         }
         for (server, _) in self.servers {
-            server.stop().await;
+            server.port.stop().await;
         }
     }
 }
