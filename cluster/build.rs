@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Equal states have equal encodings.
         .btree_map(".tessaridb.peer.v1.LogRow")
         .btree_map(".tessaridb.peer.v1.ProducerRow")
+        .btree_map(".tessaridb.peer.v1.ReaderRow")
         .compile_fds(files)?;
     Ok(())
 }

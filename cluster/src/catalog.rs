@@ -37,4 +37,4 @@ pub use replica::{
     KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles,
 };
 pub use sign_ins::{KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES};
-pub use state::{CatalogState, MAX_PARTITIONS, MAX_REPLICAS};
+pub use state::{CatalogState, GroupSetting, GroupSettings, MAX_PARTITIONS, MAX_REPLICAS};

@@ -43,11 +43,15 @@ pub enum Bug {
     RepairsWithoutCopy,
     /// The scrubber reads nothing.
     IdleScrubber,
+    /// A classic group's assignments are not stored, so the next coordinator starts without its members.
+    UnsavedGroup,
+    /// A member of a KIP-848 group gets partitions that their last owner has not released.
+    EarlyAssignment,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::AckBeforeSync,
         Self::ForgottenVote,
         Self::LeadsUnelected,
@@ -66,6 +70,8 @@ impl Bug {
         Self::ForgetsQuietly,
         Self::RepairsWithoutCopy,
         Self::IdleScrubber,
+        Self::UnsavedGroup,
+        Self::EarlyAssignment,
     ];
 }
 

@@ -11,6 +11,7 @@
 
 use super::principal::Subject;
 use cluster::catalog::{CatalogState, Database, Namespace, Privileges, Role, Scope, Topic, User};
+use cluster::ids::UserId;
 
 /// An action that needs a right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +88,17 @@ pub fn access_rights<'v>(view: &'v CatalogState, subject: &Subject) -> Result<Ac
 }
 
 impl<'v> AccessRights<'v> {
+    /// The rights of a user whatever its password is now, for work that continues in its name. `user` is `None` for
+    /// an anonymous client. Returns `None` if the user was dropped, or if the store has users by now.
+    pub fn of(view: &'v CatalogState, user: Option<UserId>) -> Option<Self> {
+        let user = match user {
+            Some(id) => Some(&**view.users().find(|user| user.id == id)?),
+            None if view.is_open() => None,
+            None => return None,
+        };
+        Some(Self { view, user })
+    }
+
     /// True if `action` is allowed on `on` itself. The namespace and the database around a visible object may be
     /// described, too. That reveals nothing else in them.
     pub fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {

@@ -12,8 +12,8 @@ use prost::Message;
 
 pub(super) use proto::{Append, AppendItem, PositionVerdict};
 
-/// The version of the commands that this build proposes.
-const VERSION: u32 = 1;
+/// The newest version of commands. A command has the oldest version that can express it.
+const VERSION: u32 = 2;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,6 +28,8 @@ pub(super) enum RangeCommand {
         changes: Vec<PositionChange>,
         /// The limit on the memory of the range's positions. Part of the command so that all replicas agree.
         max_bytes: u64,
+        /// The only term in which the command applies. Needs store version 2.
+        term: Option<u64>,
     },
     /// Removes the topic's partitions and positions from the range, for good.
     DropTopic(TopicId),
@@ -40,6 +42,10 @@ impl RangeCommand {
             index: id.index,
             offset: offset.0,
         };
+        let version = match self {
+            Self::ChangePositions { term: Some(_), .. } => 2,
+            _ => 1,
+        };
         let kind = Some(match self {
             Self::Append(append) => Kind::Append(append),
             Self::TrimLogStart(trims) => Kind::Trims(Trims {
@@ -50,32 +56,40 @@ impl RangeCommand {
                 reader,
                 changes,
                 max_bytes,
+                term,
             } => Kind::ChangePositions(PositionChanges {
                 namespace: namespace.0,
                 reader,
                 changes: changes.into_iter().map(encode_change).collect(),
                 max_bytes,
+                term,
             }),
             Self::DropTopic(topic) => Kind::DropTopic(topic.0),
         });
-        proto::RangeCommand { version: VERSION, kind }.encode_to_vec()
+        proto::RangeCommand { version, kind }.encode_to_vec()
     }
 
-    /// `None` if the command is malformed, or of another version.
+    /// `None` if the command is malformed, or of a newer version.
     pub(super) fn decode(head: &[u8]) -> Option<Self> {
         let command = proto::RangeCommand::decode(head).ok();
         let trim = |trim: PartitionOffset| (PartitionId::new(trim.topic, trim.index), Offset(trim.offset));
-        Some(match command.filter(|command| command.version == VERSION)?.kind? {
-            Kind::Append(append) => Self::Append(append),
-            Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
-            Kind::ChangePositions(change) => Self::ChangePositions {
-                namespace: NamespaceId(change.namespace),
-                reader: change.reader,
-                changes: change.changes.into_iter().map(decode_change).collect::<Option<_>>()?,
-                max_bytes: change.max_bytes,
+        Some(
+            match command
+                .filter(|command| (1..=VERSION).contains(&command.version))?
+                .kind?
+            {
+                Kind::Append(append) => Self::Append(append),
+                Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
+                Kind::ChangePositions(change) => Self::ChangePositions {
+                    namespace: NamespaceId(change.namespace),
+                    reader: change.reader,
+                    changes: change.changes.into_iter().map(decode_change).collect::<Option<_>>()?,
+                    max_bytes: change.max_bytes,
+                    term: change.term,
+                },
+                Kind::DropTopic(topic) => Self::DropTopic(TopicId(topic)),
             },
-            Kind::DropTopic(topic) => Self::DropTopic(TopicId(topic)),
-        })
+        )
     }
 
     /// Whether a newer version wrote the command. Otherwise, a command that can't be decoded is malformed for all
@@ -96,6 +110,8 @@ fn encode_change(change: PositionChange) -> proto::PositionChange {
         PositionChange::Delete(id) => (Some(id), None, ChangeKind::Delete(true)),
         PositionChange::SetGroup(group) => (None, None, ChangeKind::SetGroup(group)),
         PositionChange::SetGroupIf(seen, group) => (None, Some(seen.into()), ChangeKind::SetGroup(group)),
+        PositionChange::SetMember(id, row) => (None, None, ChangeKind::Member(proto::MemberChange { id, row })),
+        PositionChange::DeleteMembers => (None, None, ChangeKind::DeleteMembers(true)),
         PositionChange::DeleteGroup => (None, None, ChangeKind::DeleteGroup(true)),
         PositionChange::DeleteAll => (None, None, ChangeKind::DeleteAll(true)),
         PositionChange::ChargeTo(account) => (None, None, ChangeKind::ChargeTo(account.into())),
@@ -117,6 +133,8 @@ fn decode_change(change: proto::PositionChange) -> Option<PositionChange> {
         (ChangeKind::Delete(_), _) => PositionChange::Delete(id),
         (ChangeKind::SetGroup(group), None) => PositionChange::SetGroup(group),
         (ChangeKind::SetGroup(group), Some(seen)) => PositionChange::SetGroupIf(seen.try_into().ok()?, group),
+        (ChangeKind::Member(member), _) => PositionChange::SetMember(member.id, member.row),
+        (ChangeKind::DeleteMembers(_), _) => PositionChange::DeleteMembers,
         (ChangeKind::DeleteGroup(_), _) => PositionChange::DeleteGroup,
         (ChangeKind::DeleteAll(_), _) => PositionChange::DeleteAll,
         (ChangeKind::ChargeTo(account), _) => PositionChange::ChargeTo(account.into()),

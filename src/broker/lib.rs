@@ -88,7 +88,7 @@ pub use machine::PartitionMachine;
 pub use offset_query::{OffsetQuery, OffsetQueryResult, PartitionQuery};
 pub use partition_log::{DiskAccess, ReadLimit};
 pub use position_store::PositionStore;
-pub use positions::{Reader, StoredPosition};
+pub use positions::{MemberRows, Reader, StoredPosition};
 pub use producer_ids::ProducerIds;
 pub use queries::Queries;
 pub use quota::Account;
@@ -174,9 +174,13 @@ pub enum PositionChange {
     SetGroup(GroupMetadata),
     /// Sets the metadata if the stored generation is still the given one. Otherwise the whole change is refused.
     SetGroupIf(i32, GroupMetadata),
-    /// Deletes the metadata of the reader's group.
+    /// Sets the row of a member of the reader's group, or deletes it. Needs store version 2.
+    SetMember(String, Option<Bytes>),
+    /// Deletes all members of the reader's group. Needs store version 2.
+    DeleteMembers,
+    /// Deletes the metadata of the reader's group. If the group has members, the whole change is refused.
     DeleteGroup,
-    /// Deletes everything that is stored about the reader.
+    /// Deletes everything that is stored about the reader. If its group has members, the whole change is refused.
     DeleteAll,
     /// Charges the reader's memory to an account from now on, unless the reader has positions already.
     ChargeTo(Account),

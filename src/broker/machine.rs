@@ -14,7 +14,7 @@
 mod append;
 
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
-use super::command::{RangeAnswer, RangeCommand};
+use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::Positions;
 use super::producers::ProducerTable;
 use super::snapshot::{BatchSource, CHUNK_BYTES, Transfer};
@@ -194,11 +194,15 @@ impl Machine for PartitionMachine {
         match RangeCommand::decode(&command.head) {
             Some(RangeCommand::Append(append)) => answer.verdicts = self.append(at.term, &append, &command),
             Some(RangeCommand::TrimLogStart(trims)) => answer.log_starts = self.trim(&trims),
+            Some(RangeCommand::ChangePositions { term: Some(term), .. }) if term != at.term => {
+                answer.positions = Some(PositionVerdict::Moved);
+            }
             Some(RangeCommand::ChangePositions {
                 namespace,
                 reader,
                 changes,
                 max_bytes,
+                ..
             }) => {
                 let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
                 let is_dropped = |topic| dropped.contains(&topic);

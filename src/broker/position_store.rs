@@ -1,7 +1,7 @@
 //! Reader positions: the interface for protocol servers and group coordinators.
 
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
-use super::positions::{Positions, Reader};
+use super::positions::{MemberRows, Positions, Reader};
 use super::ranges::Ranges;
 use super::{BrokerParts, GroupMetadata, Position, PositionChange, PositionError, RemoteReader, StoredPosition};
 use cluster::catalog::{Catalog, Topic};
@@ -48,7 +48,7 @@ impl PositionStore {
         let range = self.coordinator_range(namespace)?;
         let answer = self
             .ranges
-            .propose(range, self.command(namespace, reader, changes))
+            .propose(range, self.command(namespace, reader, changes, None))
             .await?;
         changed(&answer)
     }
@@ -71,16 +71,25 @@ impl PositionStore {
             now.here && now.term == term
         });
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
-        let command = self.command(namespace, reader, changes).encode();
+        // The lead may be lost and won again before the command is in the log.
+        let term = self.catalog.view().replicates_groups().then_some(term);
+        let command = self.command(namespace, reader, changes, term).encode();
         changed(&held.range.propose(Payload::head(command)).await?)
     }
 
-    fn command(&self, namespace: NamespaceId, reader: &str, changes: Vec<PositionChange>) -> RangeCommand {
+    fn command(
+        &self,
+        namespace: NamespaceId,
+        reader: &str,
+        changes: Vec<PositionChange>,
+        term: Option<u64>,
+    ) -> RangeCommand {
         RangeCommand::ChangePositions {
             namespace,
             reader: reader.to_owned(),
             changes,
             max_bytes: self.max_bytes,
+            term,
         }
     }
 
@@ -143,18 +152,33 @@ impl PositionStore {
         self.read_namespace(namespace, list).await
     }
 
-    /// Readers of a namespace that were last active ([`Reader::active_ms`]) before `before_ms`. Empty if this node does
-    /// not hold the namespace's coordinator range.
-    pub fn readers_before(&self, namespace: NamespaceId, before_ms: i64) -> Vec<String> {
-        let held = self
-            .coordinator_range(namespace)
-            .ok()
-            .and_then(|id| self.ranges.get(id));
-        held.map_or_else(Vec::new, |held| {
-            let positions = held.view.positions.lock();
-            let old = positions.readers(namespace).filter(|(_, r)| r.active_ms() < before_ms);
-            old.map(|(name, _)| name.clone()).collect()
+    /// Resolves once this node surely leads the namespace's coordinator range, and has applied all that was committed
+    /// before. Waits briefly for a range that is starting.
+    pub async fn read_barrier(&self, namespace: NamespaceId) -> Result<(), PositionError> {
+        self.read_namespace(namespace, |_| ()).await
+    }
+
+    /// The names of a namespace's readers that match, in this node's copy of the coordinator range.
+    pub fn local_readers(&self, namespace: NamespaceId, matches: impl Fn(&Reader) -> bool) -> Vec<String> {
+        let names = self.read_local(namespace, |positions| {
+            let readers = positions.readers(namespace).filter(|(_, reader)| matches(reader));
+            Some(readers.map(|(name, _)| name.clone()).collect())
+        });
+        names.unwrap_or_default()
+    }
+
+    /// The metadata and members of a reader's group, in this node's copy of the coordinator range.
+    pub fn local_group(&self, namespace: NamespaceId, reader: &str) -> Option<(GroupMetadata, MemberRows)> {
+        self.read_local(namespace, |positions| {
+            let reader = positions.reader(namespace, reader)?;
+            Some((reader.group.clone()?, reader.members.clone()))
         })
+    }
+
+    /// Reads this node's copy of a namespace's coordinator range, without a barrier. `None` if it has none.
+    fn read_local<T>(&self, namespace: NamespaceId, read: impl FnOnce(&Positions) -> Option<T>) -> Option<T> {
+        let held = self.ranges.get(self.coordinator_range(namespace).ok()?)?;
+        read(&held.view.positions.lock())
     }
 
     /// The readers in all coordinator ranges that this node leads.
@@ -165,15 +189,11 @@ impl PositionStore {
 
     /// The committed offsets of one of these readers, without those that are just being committed.
     pub fn led_offsets(&self, namespace: NamespaceId, reader: &str) -> Vec<(PartitionId, Offset)> {
-        let range = self.coordinator_range(namespace).ok();
-        let Some(held) = range.and_then(|range| self.ranges.get(range)) else {
-            return Vec::new();
-        };
-        let positions = held.view.positions.lock();
-        let own = positions.reader(namespace, reader).into_iter();
-        own.flat_map(|reader| &reader.positions)
-            .map(|(id, position)| (*id, Offset(position.offset)))
-            .collect()
+        let offsets = self.read_local(namespace, |positions| {
+            let own = positions.reader(namespace, reader)?.positions.iter();
+            Some(own.map(|(id, position)| (*id, Offset(position.offset))).collect())
+        });
+        offsets.unwrap_or_default()
     }
 
     /// All readers' positions in one topic: (reader, partition, position).

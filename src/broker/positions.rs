@@ -1,10 +1,11 @@
-//! Readers: the offset of each reader of a namespace in each partition, and the metadata of consumer groups.
+//! Readers: the offset of each reader of a namespace in each partition, and the state of consumer groups.
 //!
 //! Part of the applied state of the namespace's coordinator range. Only the range's state machine changes it.
 
 use super::command::PositionVerdict;
 use super::quota::{Account, Charges};
 use super::{GroupMetadata, Position, PositionChange};
+use bytes::Bytes;
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use cluster::peer::proto::{PositionRow, ReaderRow};
 use cluster::planted::{self, Bug};
@@ -15,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A stored position in some topic: namespace, reader, partition number, position.
 pub type StoredPosition = (NamespaceId, String, u32, Position);
 
+/// The members of a group: an encoded `MemberRow` for each member id.
+pub type MemberRows = BTreeMap<String, Bytes>;
+
 /// What is stored about a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reader {
@@ -22,6 +26,8 @@ pub struct Reader {
     pub positions: BTreeMap<PartitionId, Position>,
     /// Only consumer groups with members, now or earlier, have it.
     pub group: Option<GroupMetadata>,
+    /// The members of its group. Their memory is not charged: the coordinator limits it.
+    pub members: MemberRows,
     /// Who is charged for its memory.
     pub account: Account,
 }
@@ -38,6 +44,7 @@ impl Reader {
             positions: self.positions.iter().map(position).collect(),
             account: Some(self.account.into()),
             group: self.group.clone(),
+            members: self.members.clone(),
         };
         row.encode_to_vec()
     }
@@ -49,6 +56,7 @@ impl Reader {
             positions: row.positions.into_iter().map(position).collect(),
             account: row.account.unwrap_or_default().into(),
             group: row.group,
+            members: row.members,
         })
     }
 
@@ -161,6 +169,7 @@ impl Positions {
                 let group = reader.and_then(|r| r.group.as_ref());
                 group.is_some_and(|group| group.generation == *seen)
             }
+            PositionChange::DeleteGroup | PositionChange::DeleteAll => reader.is_none_or(|r| r.members.is_empty()),
             _ => true,
         };
         if !changes.iter().all(holds) {
@@ -183,6 +192,9 @@ impl Positions {
                 }
                 PositionChange::Delete(partition) => drop(reader.positions.remove(&partition)),
                 PositionChange::SetGroup(group) | PositionChange::SetGroupIf(_, group) => reader.group = Some(group),
+                PositionChange::SetMember(id, Some(row)) => drop(reader.members.insert(id, row)),
+                PositionChange::SetMember(id, None) => drop(reader.members.remove(&id)),
+                PositionChange::DeleteMembers => reader.members.clear(),
                 PositionChange::DeleteGroup => reader.group = None,
                 PositionChange::DeleteAll => reader = Reader::default(),
                 PositionChange::ChargeTo(_) => {}

@@ -99,6 +99,11 @@ impl ConnectionActivity {
         (self.frame_length.load(Relaxed), self.since(&self.frame_length_since))
     }
 
+    /// How long the client has sent nothing of its incomplete frame. Zero while the frame waits for memory.
+    pub(super) fn silence(&self) -> Duration {
+        self.since(&self.frame)
+    }
+
     /// Between two frames, or waiting for memory. The client is not at fault, so no timeout runs.
     pub fn frame_paused(&self) {
         self.frame.store(0, Relaxed);

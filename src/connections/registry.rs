@@ -141,20 +141,20 @@ impl ConnectionRegistry {
         }
     }
 
-    /// Closes a quarter of the connections with an incomplete request, those with the largest requests first. These
-    /// requests hold parts of each other's memory, so none makes progress. Requests younger than the grace period are
-    /// spared.
+    /// Closes a quarter of the connections with an incomplete request, first those whose clients are silent, then
+    /// the largest. These requests hold parts of each other's memory, so none makes progress. Requests younger than the
+    /// grace period are spared.
     fn close_largest_frames(&self) {
         let open = self.open.lock();
         let mut claims: Vec<_> = open
             .by_number
             .values()
             .filter(|(_, close)| !close.is_cancelled())
-            .map(|(activity, close)| (activity.frame_length(), close))
-            .filter(|((bytes, age), _)| *bytes > 0 && *age > GRACE_PERIOD)
+            .map(|(activity, close)| (activity.frame_length(), activity.silence().as_secs(), close))
+            .filter(|((bytes, age), ..)| *bytes > 0 && *age > GRACE_PERIOD)
             .collect();
-        claims.sort_unstable_by_key(|((bytes, _), _)| std::cmp::Reverse(*bytes));
-        for ((bytes, _), close) in &claims[..claims.len().div_ceil(4)] {
+        claims.sort_unstable_by_key(|((bytes, _), silence, _)| std::cmp::Reverse((*silence, *bytes)));
+        for ((bytes, _), _, close) in &claims[..claims.len().div_ceil(4)] {
             close.cancel();
             self.closed(CloseReason::HalfFrame);
             self.log
@@ -291,6 +291,21 @@ mod tests {
         registry.close_largest_frames();
         assert_eq!(closed(), [4, 5, 6]);
         assert_eq!(count_closed(&registry, "half_frame"), 3);
+    }
+
+    /// Regression: a request that waited for memory was closed instead of the stalled one that held it.
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_client_is_closed_before_one_that_waits_for_memory() {
+        let registry = registry(99, 99, 99);
+        let [waits, silent] = [2000, 1000].map(|bytes| {
+            let entered = enter(&registry, "10.0.0.1", true).unwrap();
+            entered.activity.set_frame_length(bytes);
+            entered
+        });
+        silent.activity.frame_progress();
+        tokio::time::advance(2 * GRACE_PERIOD).await;
+        registry.close_largest_frames();
+        assert!(silent.close.is_cancelled() && !waits.close.is_cancelled());
     }
 
     #[tokio::test(start_paused = true)]

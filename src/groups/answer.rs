@@ -1,7 +1,7 @@
 //! Responses and errors of a consumer group.
 
 use super::member::Ticket;
-use broker::PositionError;
+use broker::{GroupMetadata, PositionError};
 use bytes::Bytes;
 pub use cluster::peer::proto::GroupMember as DescribedMember;
 use cluster::raft::ProposeError;
@@ -17,6 +17,21 @@ pub enum GroupError {
     /// Invalid: the request's generation is not the current one.
     #[error("not the current generation")]
     IllegalGeneration,
+    /// Invalid: the heartbeat's member epoch is not the current one. The member must give up its partitions.
+    #[error("not the member's current epoch")]
+    FencedEpoch,
+    /// Rejected: the member did not own a partition of the commit in the epoch that it names (KIP-1251).
+    #[error("the member epoch is stale")]
+    StaleEpoch,
+    /// Invalid: an active member has the instance id.
+    #[error("another member still has this instance id")]
+    UnreleasedInstance,
+    /// Invalid: the classic group has members that are no consumers, or whose assignments only they understand.
+    #[error("the group can't change to the consumer protocol: it has a custom protocol or assignor")]
+    NotConvertible,
+    /// Invalid: a member of the store is too old for KIP-848.
+    #[error("the consumer protocol needs store version 2: upgrade all members")]
+    StoreTooOld,
     /// Rejected: the group is rebalancing. The member must rejoin.
     #[error("a rebalance is in progress")]
     RebalanceInProgress,
@@ -63,6 +78,16 @@ pub enum GroupError {
     /// Invalid: the user has no right to the group.
     #[error("not authorized for the group")]
     NotAuthorized,
+}
+
+impl GroupError {
+    /// Whether a member that gets this error loses its partitions.
+    pub(crate) fn ends_membership(self) -> bool {
+        matches!(
+            self,
+            Self::UnknownMember | Self::IllegalGeneration | Self::FencedEpoch | Self::FencedInstance
+        )
+    }
 }
 
 /// Clients retry all of these, and a repeated commit is harmless.
@@ -155,18 +180,45 @@ impl SyncAnswer {
     }
 }
 
-/// An effect that a step requests.
+/// The answer to a waiting request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEffect {
     /// Answer a JoinGroup request.
     Joined(Ticket, JoinAnswer),
     /// Answer a SyncGroup request.
     Synced(Ticket, SyncAnswer),
-    /// Store the generation durably, then call `Group::stored`. Until then, no member gets its assignment.
-    Store {
-        /// The generation.
-        generation: i32,
-    },
+}
+
+/// The protocol of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup: a member assigns the partitions.
+    Classic,
+    /// KIP-848: the coordinator assigns them.
+    Consumer,
+}
+
+impl GroupType {
+    /// The name that Kafka's tools use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+        }
+    }
+
+    /// The type that a message between members names.
+    pub fn from_flag(is_consumer_type: bool) -> Self {
+        if is_consumer_type {
+            Self::Consumer
+        } else {
+            Self::Classic
+        }
+    }
+
+    pub(crate) fn of(stored: &GroupMetadata) -> Self {
+        Self::from_flag(stored.assignment_epoch.is_some())
+    }
 }
 
 /// The state of a group.
@@ -178,6 +230,10 @@ pub enum GroupState {
     PreparingRebalance,
     /// All members have joined; waiting for the leader's assignment.
     CompletingRebalance,
+    /// KIP-848: the target assignment is older than the members and their subscriptions.
+    Assigning,
+    /// KIP-848: a member does not have its target yet.
+    Reconciling,
     /// Every member can get its assignment.
     Stable,
     /// The group does not exist.
@@ -191,20 +247,24 @@ impl GroupState {
             GroupState::Empty => "Empty",
             GroupState::PreparingRebalance => "PreparingRebalance",
             GroupState::CompletingRebalance => "CompletingRebalance",
+            GroupState::Assigning => "Assigning",
+            GroupState::Reconciling => "Reconciling",
             GroupState::Stable => "Stable",
             GroupState::Dead => "Dead",
         }
     }
 }
 
-/// A group in a DescribeGroups response.
+/// A group of either type, in the form of a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
+    /// The group's type.
+    pub group_type: GroupType,
     /// The group's state.
     pub state: GroupState,
     /// The protocol type; empty if it never had one.
     pub protocol_type: Arc<str>,
-    /// The chosen protocol; empty unless the group is stable.
+    /// The chosen protocol or assignor. Empty while a classic group is not stable.
     pub protocol: Arc<str>,
     /// Its members.
     pub members: Vec<DescribedMember>,

@@ -1,5 +1,6 @@
 //! Configuration of the group coordinator.
 
+use auth::topic_names::TopicNames;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ pub struct GroupConfig {
     /// How long the first member of an empty group waits for others (`group.initial.rebalance.delay.ms`). Default 0, as
     /// in Kafka's sample configuration: a single consumer starts at once, and each further one costs a rebalance.
     pub initial_rebalance_delay: Duration,
-    /// Allowed session timeouts (`group.min.session.timeout.ms`, `group.max.session.timeout.ms`). Default 6 s to 30
+    /// Allowed session timeouts of classic members (`group.min.session.timeout.ms`, `group.max.session.timeout.ms`). Default 6 s to 30
     /// min.
     pub session_timeout: RangeInclusive<Duration>,
     /// A new member is removed if its first JoinGroup waits longer than this. Default 5 min.
@@ -29,6 +30,8 @@ pub struct GroupConfig {
     pub offsets_retention: Option<Duration>,
     /// How long an empty group stays in memory. If it has no offsets, it is deleted after that. Default 10 min.
     pub forget_empty: Duration,
+    /// Resolves the topic names in subscriptions.
+    pub topic_names: TopicNames,
 }
 
 impl Default for GroupConfig {
@@ -44,6 +47,7 @@ impl Default for GroupConfig {
             max_offset_metadata: 4096,
             offsets_retention: Some(Duration::from_secs(7 * 24 * 60 * 60)),
             forget_empty: Duration::from_secs(10 * 60),
+            topic_names: TopicNames::default(),
         }
     }
 }

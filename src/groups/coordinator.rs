@@ -2,22 +2,26 @@
 //!
 //! ```text
 //!   Coordinator { Mutex<LiveGroups> }      locked for a step, never across an await
-//!     (namespace, group) -> LiveGroup { Group, waiting requests, next timer }
+//!     (namespace, group) -> LiveGroup { Group, waiting requests, writer, next timer }
 //! ```
 //!
 //! A group belongs to a namespace. The leader of the namespace's coordinator range coordinates it, for one term of that
 //! leadership. A group that has not used any topic yet has no namespace: the catalog's leader coordinates it, in
 //! memory. A coordinator writes only to the log of its own term, so a replaced coordinator can't change anything.
 
-use super::answer::{GroupEffect, GroupError, GroupState};
+use super::answer::{GroupEffect, GroupError, GroupState, GroupType};
 use super::commits::PendingCommits;
 use super::config::GroupConfig;
+use super::consumer::ResolveJob;
 use super::expiry;
-use super::group::{Group, GroupLimits, RemovedMember};
-use super::member::{Millis, NEVER, Ticket};
+use super::group::{Group, GroupLimits};
+use super::member::{Millis, NEVER, RemovedMember, Ticket};
 use super::placement::{GroupAddress, reader_name};
+use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
-use broker::{Broker, GroupMetadata, PositionChange};
+use super::topics::TopicView;
+use super::writer::{Durable, GroupWriter};
+use broker::{Broker, GroupMetadata, MemberRows};
 use cluster::ids::NamespaceId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -26,12 +30,17 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+/// How much longer an empty group stays in memory if it is not stored yet, in milliseconds.
+const UNSAVED_GRACE: Millis = 100;
+
 /// The consumer group coordinator.
 pub struct Coordinator {
     pub(super) broker: Arc<Broker>,
     pub(super) config: GroupConfig,
     limits: GroupLimits,
-    clock: MonotonicClock,
+    pub(super) clock: MonotonicClock,
+    /// The catalog, as of the last step that needed it.
+    topics: Mutex<TopicView>,
     pub(super) groups: Mutex<LiveGroups>,
     pub(super) commits: PendingCommits,
     timers: Arc<Timers<GroupKey>>,
@@ -49,6 +58,9 @@ pub(super) struct LiveGroups {
     pub(super) by_key: HashMap<GroupKey, LiveGroup>,
     /// Approximate memory of all groups, in bytes.
     bytes: usize,
+    /// Number of members in all groups.
+    pub(super) members: usize,
+    pub(super) confirmed: HashMap<NamespaceId, Confirmation>,
     closed: bool,
     /// Members that steps have removed, with their groups. [`log_removed`] takes them.
     removed: Vec<(Arc<str>, RemovedMember)>,
@@ -58,8 +70,10 @@ pub(super) struct LiveGroups {
 pub(super) struct LiveGroup {
     pub(super) group: Group,
     /// If a waiting request is dropped, the caller learns that this node no longer coordinates the group.
-    waiting: HashMap<Ticket, oneshot::Sender<GroupEffect>>,
+    waiting: HashMap<Ticket, oneshot::Sender<(GroupEffect, Durable)>>,
     last_ticket: u64,
+    /// A group without a namespace is not stored.
+    writer: Option<GroupWriter>,
     /// The term of the coordinator range's leadership in which this state was created.
     term: u64,
     /// When the timer will fire.
@@ -69,25 +83,36 @@ pub(super) struct LiveGroup {
 }
 
 impl LiveGroups {
+    fn insert(&mut self, key: GroupKey, live: LiveGroup) {
+        self.bytes += live.group.bytes();
+        self.members += live.group.size();
+        self.by_key.insert(key, live);
+    }
+
     fn remove(&mut self, key: &GroupKey) -> Option<LiveGroup> {
         let live = self.by_key.remove(key)?;
         self.bytes -= live.group.bytes();
+        self.members -= live.group.size();
         Some(live)
     }
 }
 
 impl LiveGroup {
-    /// A ticket for a request, and the effect that will answer it.
-    pub(super) fn wait(&mut self) -> (Ticket, oneshot::Receiver<GroupEffect>) {
+    /// A ticket for a request, and the effect that will answer it, once the group is stored.
+    pub(super) fn wait(&mut self) -> (Ticket, impl Future<Output = Result<GroupEffect, GroupError>> + use<>) {
         let (answer, receiver) = oneshot::channel();
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
         self.waiting.insert(ticket, answer);
-        (ticket, receiver)
+        (ticket, async {
+            let (effect, durable) = receiver.await.map_err(|_| GroupError::NotCoordinator)?;
+            Durable::wait(durable).await.map(|()| effect)
+        })
     }
 
-    fn is_idle(&self) -> bool {
-        self.group.state == GroupState::Empty && self.group.size() == 0
+    /// Whether all its changes are stored.
+    fn is_saved(&self) -> bool {
+        self.writer.as_ref().is_none_or(GroupWriter::is_idle)
     }
 }
 
@@ -100,7 +125,7 @@ pub(super) enum GroupLookup<R> {
 }
 
 /// Unlocks the groups, then logs the members that were removed. A log line can block, and all groups share the lock.
-fn log_removed(mut groups: MutexGuard<'_, LiveGroups>) {
+pub(super) fn log_removed(mut groups: MutexGuard<'_, LiveGroups>) {
     let removed = std::mem::take(&mut groups.removed);
     drop(groups);
     for (group, member) in removed {
@@ -122,7 +147,13 @@ impl Coordinator {
             max_members: config.max_members,
             max_bytes: config.max_group_bytes,
         };
+        let topics = TopicView {
+            state: broker.catalog().view(),
+            names: Arc::new(config.topic_names.clone()),
+            version: 0,
+        };
         let groups = Arc::new_cyclic(|me| Self {
+            topics: Mutex::new(topics),
             broker,
             config,
             limits,
@@ -150,6 +181,7 @@ impl Coordinator {
                 }
             }
         });
+        groups.spawn(takeover::run(groups.me.clone()));
         if let Some(retention) = groups.config.offsets_retention {
             groups.spawn(expiry::run(groups.me.clone(), retention));
         }
@@ -176,27 +208,36 @@ impl Coordinator {
         &self.config
     }
 
-    /// Runs a step on the group if it is in memory, else looks for what is stored about it. Fails if this node does not
-    /// coordinate the group.
+    /// The current topics.
+    pub(super) fn topics(&self) -> TopicView {
+        let mut topics = self.topics.lock();
+        topics.update(self.broker.catalog().view());
+        topics.clone()
+    }
+
+    /// Runs a step on the group if it has members or is in memory, and waits until the result is stored. Else looks for
+    /// what is stored about it. Fails if this node does not coordinate the group.
     pub(super) async fn step<R>(
         &self,
         address: &GroupAddress,
         namespace: Option<NamespaceId>,
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Result<GroupLookup<R>, GroupError> {
-        {
+        self.coordinated(namespace).await?;
+        let stepped = {
             let mut groups = self.groups.lock();
-            if let Some(key) = self.find(&mut groups, address, namespace)?
-                && let Some(result) = self.run(&mut groups, &key, step)
-            {
-                log_removed(groups);
-                return Ok(GroupLookup::Live(result));
-            }
+            let key = self.find(&mut groups, address, namespace)?;
+            let stepped = self.run(&mut groups, &key, step);
+            log_removed(groups);
+            stepped
+        };
+        if let Some((result, durable)) = stepped {
+            durable.wait().await?;
+            return Ok(GroupLookup::Live(result));
         }
         let Some(namespace) = namespace else {
             return self.term(None).map(|_| GroupLookup::Stored(None));
         };
-        // This also waits, briefly, for a range that is starting.
         let reader = self
             .broker
             .positions
@@ -206,73 +247,104 @@ impl Coordinator {
         Ok(GroupLookup::Stored(is_known.then(|| reader.group.unwrap_or_default())))
     }
 
-    /// The key of the group, if it is in memory.
+    /// The key of the group. If the group has members, it is in memory afterwards.
     fn find(
         &self,
         groups: &mut LiveGroups,
         address: &GroupAddress,
         namespace: Option<NamespaceId>,
-    ) -> Result<Option<GroupKey>, GroupError> {
+    ) -> Result<GroupKey, GroupError> {
         let key: GroupKey = (namespace, address.group.clone());
-        if let Some(live) = groups.by_key.get(&key) {
-            let term = self.term(namespace);
-            if term == Ok(live.term) {
-                return Ok(Some(key));
-            }
-            // Leadership has changed since this state was created. Another coordinator may have run the group
-            // meanwhile.
-            groups.remove(&key);
-            return term.map(|_| None);
-        }
+        let term = self.load(groups, &key)?;
         // If the user's scope decides the namespace, a group of this name without a namespace is a different group.
-        let moves = namespace.is_some() && address.scope.is_none();
-        let Some(mut live) = moves.then(|| groups.remove(&(None, address.group.clone()))).flatten() else {
-            return Ok(None);
+        let moves = namespace.is_some() && address.scope.is_none() && !groups.by_key.contains_key(&key);
+        if let Some(mut live) = moves.then(|| groups.remove(&(None, address.group.clone()))).flatten() {
+            // The group has used its first topic. Move it, with its members, to the topic's namespace.
+            live.group.mark_unsaved();
+            // The timer has the old key.
+            (live.term, live.writer, live.scheduled) = (term, self.writer(&key, term), NEVER);
+            groups.insert(key.clone(), live);
+        }
+        Ok(key)
+    }
+
+    /// Loads a group that has members, unless it is in memory. Returns the term in which this node coordinates it.
+    pub(super) fn load(&self, groups: &mut LiveGroups, key: &GroupKey) -> Result<u64, GroupError> {
+        if groups.closed {
+            return Err(GroupError::NotCoordinator);
+        }
+        let term = self.term(key.0);
+        match groups.by_key.get(key) {
+            Some(live) if term == Ok(live.term) => return term,
+            // Another coordinator may have run the group since this state was created.
+            Some(_) => drop(groups.remove(key)),
+            None => {}
+        }
+        let (term, Some(namespace)) = (term?, key.0) else {
+            return term;
         };
-        // The group has used its first topic. Move it, with its members, to the topic's namespace.
-        live.term = self.term(namespace)?;
-        // The timer has the old key.
-        live.scheduled = NEVER;
-        groups.bytes += live.group.bytes();
-        groups.by_key.insert(key.clone(), live);
-        Ok(Some(key))
+        if groups.confirmed.get(&namespace).is_none_or(|last| last.term != term) {
+            return Err(GroupError::CoordinatorLoading);
+        }
+        let stored = self.broker.positions.local_group(namespace, &reader_name(&key.1));
+        if let Some((metadata, members)) = stored.filter(|(_, members)| !members.is_empty()) {
+            self.add(groups, key, term, self.restore(metadata, members));
+        }
+        Ok(term)
     }
 
     /// Creates a group in memory, unless it is there.
-    pub(super) fn create(
-        &self,
-        address: &GroupAddress,
-        namespace: Option<NamespaceId>,
-        stored: GroupMetadata,
-    ) -> Result<(), GroupError> {
-        let term = self.term(namespace)?;
+    pub(super) fn create(&self, address: &GroupAddress, namespace: Option<NamespaceId>) -> Result<(), GroupError> {
         let mut groups = self.groups.lock();
         let key = (namespace, address.group.clone());
+        let term = self.load(&mut groups, &key)?;
         if groups.by_key.contains_key(&key) {
             return Ok(());
-        }
-        if groups.closed {
-            return Err(GroupError::NotCoordinator);
         }
         if groups.by_key.len() >= self.config.max_groups {
             return Err(GroupError::CoordinatorNotAvailable);
         }
+        let stored = namespace.and_then(|namespace| self.broker.positions.local_group(namespace, &reader_name(&key.1)));
+        let (metadata, members) = stored.unwrap_or_default();
+        self.add(&mut groups, &key, term, self.restore(metadata, members));
+        Ok(())
+    }
+
+    /// Removes an empty group from memory, before it is deleted.
+    pub(super) fn unload(&self, key: &GroupKey) -> Result<(), GroupError> {
+        let mut groups = self.groups.lock();
+        match groups.by_key.get(key) {
+            Some(live) if live.group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
+            // The write would bring the group back.
+            Some(live) if !live.is_saved() => Err(GroupError::CoordinatorLoading),
+            _ => {
+                groups.remove(key);
+                Ok(())
+            }
+        }
+    }
+
+    /// Puts a group into memory, and starts its timer.
+    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: u64, group: Group) {
         let live = LiveGroup {
-            group: self.restore(stored),
+            group,
             waiting: HashMap::new(),
             last_ticket: 0,
+            writer: self.writer(key, term),
             term,
             scheduled: NEVER,
             forget_at: NEVER,
         };
-        groups.by_key.insert(key, live);
-        Ok(())
+        groups.insert(key.clone(), live);
+        self.run(groups, key, |_, _| ());
     }
 
-    /// A group without members, from its stored metadata.
-    pub(super) fn restore(&self, stored: GroupMetadata) -> Group {
-        let protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
-        Group::new(self.limits, stored.generation, protocol_type.map(Arc::from))
+    fn writer(&self, (namespace, group): &GroupKey, term: u64) -> Option<GroupWriter> {
+        namespace.map(|namespace| GroupWriter::new(self.broker.clone(), namespace, group, term))
+    }
+
+    pub(super) fn restore(&self, metadata: GroupMetadata, members: MemberRows) -> Group {
+        Group::restore(self.limits, metadata, members, self.clock.now())
     }
 
     /// Approximate memory of all groups in bytes, and its limit.
@@ -280,85 +352,91 @@ impl Coordinator {
         (self.groups.lock().bytes, self.config.max_bytes)
     }
 
+    /// The type and state of each group with members that this node coordinates.
+    pub fn states(&self) -> Vec<(GroupType, GroupState)> {
+        let groups = self.groups.lock();
+        let states = groups
+            .by_key
+            .values()
+            .map(|live| (live.group.group_type(), live.group.state()));
+        states.filter(|(_, state)| *state != GroupState::Empty).collect()
+    }
+
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.groups.lock().bytes.saturating_add(bytes) <= self.config.max_bytes
     }
 
-    /// Runs a step on a group in memory and carries out its effects. The caller must pass its lock to [`log_removed`].
-    fn run<R>(
+    /// Runs a step on a group in memory and carries out its effects. The result may be revealed once it is durable. The
+    /// caller must pass its lock to [`log_removed`].
+    pub(super) fn run<R>(
         &self,
         groups: &mut LiveGroups,
         key: &GroupKey,
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
-    ) -> Option<R> {
+    ) -> Option<(R, Durable)> {
         let live = groups.by_key.get_mut(key)?;
-        let (before, bytes) = (live.group.state, live.group.bytes());
+        let (bytes, members) = (live.group.bytes(), live.group.size());
         let now = self.clock.now();
         let result = step(live, now);
-        live.group.tick(now);
-        while let Some(effect) = live.group.effects.pop() {
-            let ticket = match &effect {
-                GroupEffect::Joined(ticket, _) | GroupEffect::Synced(ticket, _) => *ticket,
-                GroupEffect::Store { generation } => {
-                    match key.0 {
-                        Some(namespace) => self.store(key, live, namespace, *generation),
-                        // A group without a namespace has no offsets to protect, so nothing is stored.
-                        None => live.group.stored(*generation, Ok(()), now),
-                    }
-                    continue;
-                }
-            };
-            if let Some(waiting) = live.waiting.remove(&ticket) {
+        live.group.tick(|| self.topics(), now);
+        if let (Some(write), Some(writer)) = (live.group.take_write(), &live.writer) {
+            let (generation, size) = (write.metadata.generation, live.group.size());
+            tracing::debug!(group = %key.1, state = ?live.group.state(), generation, size, "group changed");
+            writer.push(write);
+        }
+        let durable = live.writer.as_ref().map(GroupWriter::durable).unwrap_or_default();
+        let (answers, removed) = live.group.take_effects();
+        for answer in answers {
+            let (GroupEffect::Joined(ticket, _) | GroupEffect::Synced(ticket, _)) = &answer;
+            if let Some(waiting) = live.waiting.remove(ticket) {
                 // An error means that the client has closed its connection.
-                let _ = waiting.send(effect);
+                let _ = waiting.send((answer, durable.clone()));
             }
         }
-        let removed = std::mem::take(&mut live.group.removed).into_iter();
-        groups.removed.extend(removed.map(|member| (key.1.clone(), member)));
+        if let Some(job) = live
+            .group
+            .as_consumer()
+            .and_then(|group| group.subscriptions.take_job())
+        {
+            self.resolve(key, job);
+        }
+        groups
+            .removed
+            .extend(removed.into_iter().map(|member| (key.1.clone(), member)));
         groups.bytes = groups.bytes + live.group.bytes() - bytes;
-        let (state, generation) = (live.group.state, live.group.generation);
-        if state != before {
-            tracing::debug!(group = %key.1, ?state, generation, size = live.group.size(), "group changed");
-        }
-        if state == GroupState::Dead {
-            groups.remove(key);
-            return Some(result);
-        }
-        if state == GroupState::Empty && state != before {
-            self.record_emptied(key, live.term);
-        }
-        live.forget_at = match (live.is_idle(), live.forget_at) {
-            (true, NEVER) => now + millis(self.config.forget_empty),
-            (true, at) => at,
-            (false, _) => NEVER,
+        groups.members = groups.members + live.group.size() - members;
+        live.forget_at = match live.group.size() {
+            0 => live.forget_at.min(now + millis(self.config.forget_empty)),
+            _ => NEVER,
         };
-        let wake = live.group.wake.min(live.forget_at);
+        let wake = live.group.wake().min(live.forget_at);
         if wake < live.scheduled {
             live.scheduled = wake;
             self.timers.add(wake, key.clone());
         }
-        Some(result)
+        Some((result, durable))
     }
 
-    /// Stores the generation durably, then continues with the group.
-    fn store(&self, key: &GroupKey, live: &LiveGroup, namespace: NamespaceId, generation: i32) {
-        let Some(me) = self.me.upgrade() else { return };
-        let (key, term) = (key.clone(), live.term);
-        let metadata = GroupMetadata {
-            generation,
-            active_ms: self.broker.now_ms(),
-            protocol_type: live.group.protocol_type.as_deref().unwrap_or_default().to_owned(),
-        };
-        tokio::spawn(async move {
-            let (reader, change) = (reader_name(&key.1), vec![PositionChange::SetGroup(metadata)]);
-            let outcome = me.broker.positions.change_in(term, namespace, &reader, change).await;
-            let outcome = outcome.map_err(GroupError::from);
-            if let Err(refusal) = outcome {
-                tracing::info!(group = %key.1, generation, %refusal, "can't store the group's generation: its members will rejoin");
-            }
+    /// Resolves a group's subscriptions on another thread.
+    fn resolve(&self, key: &GroupKey, job: ResolveJob) {
+        let (me, key) = (self.me.clone(), key.clone());
+        self.spawn(async move {
+            // If the job panicked, the panic hook has logged it.
+            let (Ok(topics), Some(me)) = (cluster::threads::blocking(|| job.run()).await, me.upgrade()) else {
+                return;
+            };
             let mut groups = me.groups.lock();
-            me.run(&mut groups, &key, |live, now| {
-                live.group.stored(generation, outcome, now);
+            // The group may have got a namespace meanwhile.
+            let recorded = || me.broker.catalog().view().group_namespace(&key.1);
+            let key = if groups.by_key.contains_key(&key) {
+                key
+            } else {
+                (key.0.or_else(recorded), key.1.clone())
+            };
+            me.run(&mut groups, &key, |live, _| {
+                if let Some(group) = live.group.as_consumer() {
+                    group.subscriptions.finish(topics);
+                }
             });
             log_removed(groups);
         });
@@ -372,7 +450,11 @@ impl Coordinator {
         };
         live.scheduled = NEVER;
         let term = live.term;
-        let is_forgotten = live.is_idle() && live.forget_at <= self.clock.now();
+        let now = self.clock.now();
+        if live.forget_at <= now && !live.is_saved() {
+            live.forget_at = now + UNSAVED_GRACE;
+        }
+        let is_forgotten = live.forget_at <= now;
         if self.term(key.0) != Ok(term) {
             groups.remove(key);
         } else if is_forgotten {
@@ -389,12 +471,15 @@ impl Coordinator {
         // Many groups share few namespaces.
         let mut terms = HashMap::new();
         let mut groups = self.groups.lock();
-        let moved = groups.by_key.extract_if(|(namespace, _), live| {
-            let term = terms.entry(*namespace).or_insert_with(|| self.term(*namespace));
-            *term != Ok(live.term)
-        });
-        let moved: Vec<LiveGroup> = moved.map(|(_, live)| live).collect();
-        groups.bytes -= moved.iter().map(|live| live.group.bytes()).sum::<usize>();
+        let mut has_moved = |namespace: Option<NamespaceId>, term: u64| {
+            *terms.entry(namespace).or_insert_with(|| self.term(namespace)) != Ok(term)
+        };
+        groups
+            .confirmed
+            .retain(|namespace, last| !has_moved(Some(*namespace), last.term));
+        let keys = groups.by_key.iter().filter(|(key, live)| has_moved(key.0, live.term));
+        let keys: Vec<GroupKey> = keys.map(|(key, _)| key.clone()).collect();
+        let _moved: Vec<LiveGroup> = keys.iter().filter_map(|key| groups.remove(key)).collect();
         // Without the lock, the groups are dropped and their waiting requests answered.
         drop(groups);
     }

@@ -13,7 +13,6 @@ use super::placement::{group_of_reader, reader_name};
 use broker::{PositionChange, PositionError, Reader};
 use cluster::ids::NamespaceId;
 use partition_log::Offset;
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -23,29 +22,14 @@ const EVERY: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(groups: Weak<Coordinator>, retention: Duration) {
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-    // Since when this node coordinates a namespace, by namespace and term.
-    let mut coordinated: HashMap<(NamespaceId, u64), Instant> = HashMap::new();
-    let mut ticks = tokio::time::interval(EVERY);
+    let mut ticks = tokio::time::interval_at(Instant::now() + EVERY, EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(groups) = groups.upgrade() else { return };
-        let now = Instant::now();
-        coordinated = {
-            let view = groups.broker.catalog().view();
-            let terms = view
-                .namespaces()
-                .filter_map(|n| Some((n.id, groups.term(Some(n.id)).ok()?)));
-            terms
-                .map(|key| (key, coordinated.get(&key).copied().unwrap_or(now)))
-                .collect()
-        };
         let before_ms = groups.broker.passed_ms().saturating_sub(retention_ms);
-        for ((namespace, term), since) in &coordinated {
-            // Wait for the longest session timeout: members of the former coordinator may still return.
-            if since.elapsed() >= *groups.config.session_timeout.end() {
-                groups.expire(*namespace, *term, before_ms).await;
-            }
+        for (namespace, term) in groups.coordinated_namespaces() {
+            groups.expire(namespace, term, before_ms).await;
         }
     }
 }
@@ -53,14 +37,14 @@ pub(super) async fn run(groups: Weak<Coordinator>, retention: Duration) {
 impl Coordinator {
     /// Deletes the groups of a namespace that have no members and no activity since `before_ms`.
     pub(super) async fn expire(&self, namespace: NamespaceId, term: u64, before_ms: i64) {
-        for reader in self.broker.positions.readers_before(namespace, before_ms) {
+        let is_old = |stored: &Reader| stored.members.is_empty() && stored.active_ms() < before_ms;
+        for reader in self.broker.positions.local_readers(namespace, is_old) {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
                 continue;
             };
             if self.is_in_memory(namespace, &group) {
                 continue;
             }
-            let is_old = |stored: &Reader| stored.active_ms() < before_ms;
             match self.delete_stored(&group, namespace, term, is_old).await {
                 Ok(true) => tracing::info!(%group, "committed offsets expired: the group had no members"),
                 Ok(false) => {}
@@ -114,28 +98,5 @@ impl Coordinator {
         }
         self.forget_namespace(group, namespace).await;
         Ok(true)
-    }
-
-    /// Records that the last member of a group has left. The retention time of its offsets starts now.
-    pub(super) fn record_emptied(&self, (namespace, group): &GroupKey, term: u64) {
-        let (Some(namespace), Some(me), group) = (*namespace, self.me.upgrade(), group.clone()) else {
-            return;
-        };
-        tokio::spawn(async move {
-            let reader = reader_name(&group);
-            let recorded = async {
-                let Some(mut stored) = me.broker.positions.reader(namespace, &reader).await?.group else {
-                    return Ok(());
-                };
-                stored.active_ms = me.broker.now_ms();
-                // The group may have been deleted meanwhile, or have a new generation.
-                let change = vec![PositionChange::SetGroupIf(stored.generation, stored)];
-                me.broker.positions.change_in(term, namespace, &reader, change).await
-            };
-            match recorded.await {
-                Ok(()) | Err(PositionError::Moved) => {}
-                Err(error) => tracing::info!(%group, %error, "can't record when the group became empty"),
-            }
-        });
     }
 }

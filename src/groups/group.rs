@@ -1,400 +1,206 @@
-//! The state machine of one consumer group, with the classic protocol. Each step takes a request or the current time,
-//! and leaves its effects in [`Group::effects`]. It has no clock, no I/O and no waits.
-//!
-//! ```text
-//!             first join                     all joined, or time is up
-//!   Empty ---------------> PreparingRebalance ---------------> CompletingRebalance
-//!     ^                     ^   |         ^                      |          |
-//!     |   no member left    |   |         | join, leave, expiry  |          | the leader's SyncGroup, stored
-//!     +---------------------|---+         +----------------------+          v
-//!                           +------------------------------------------- Stable
-//! ```
-//!
-//! A generation is one pass through CompletingRebalance. Its number is one above the last, and never reused. A waiting
-//! request is identified by a [`Ticket`]. Each ticket is answered exactly once, by a [`GroupEffect`].
+//! A group of either type. Requests of the classic protocol work on both, and change the type where they must.
 
-use super::answer::{DescribedMember, GroupDescription, GroupEffect, GroupError, GroupState, JoinAnswer, SyncAnswer};
-use super::member::{GroupMember, LeavingMember, MEMBER_BYTES, MemberClaim, Millis, NEVER, Ticket};
-use super::rebalance::InitialRebalance;
-use super::subscription;
+use super::answer::{GroupDescription, GroupEffect, GroupError, GroupState, GroupType};
+use super::classic::ClassicGroup;
+use super::consumer::{ConsumerDescription, ConsumerGroup};
+use super::consumer_protocol::{self, CONSUMER};
+use super::member::{JoinRequest, LeavingMember, MemberClaim, Millis, RemovedMember, SyncRequest, Ticket};
+use super::topics::TopicView;
+use super::writer::GroupWrite;
+use broker::{GroupMetadata, MemberRows};
 use bytes::Bytes;
-use std::collections::{BTreeMap, HashMap};
+use cluster::ids::PartitionId;
+use cluster::peer::proto::MemberRow;
+use prost::Message;
 use std::sync::Arc;
-
-/// How long a rebalance waits for a client that got a member id but has not joined with it. Clients join at once; if
-/// one does not, its connection ended before it got the id. Apache Kafka waits for the whole session timeout, and
-/// blocks the other members.
-const PENDING_TIMEOUT: Millis = 3_000;
 
 /// Limits that apply to every group.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct GroupLimits {
+pub(crate) struct GroupLimits {
     /// How long the first member of an empty group waits for others, in milliseconds.
-    pub(super) initial_rebalance_delay: Millis,
+    pub(crate) initial_rebalance_delay: Millis,
     /// How long the first JoinGroup of a member may wait before the member is removed, in milliseconds.
-    pub(super) new_member_timeout: Millis,
+    pub(crate) new_member_timeout: Millis,
     /// Maximal number of members.
-    pub(super) max_members: usize,
+    pub(crate) max_members: usize,
     /// Approximate limit on the members' metadata and assignments, in bytes.
-    pub(super) max_bytes: usize,
+    pub(crate) max_bytes: usize,
 }
 
-/// A consumer group.
-pub(super) struct Group {
-    pub(super) limits: GroupLimits,
-    pub(super) state: GroupState,
-    /// Set during the initial rebalance of an empty group.
-    pub(super) initial_rebalance: Option<InitialRebalance>,
-    /// The current generation.
-    pub(super) generation: i32,
-    /// The protocol type of the current or last members.
-    pub(super) protocol_type: Option<Arc<str>>,
-    pub(super) protocol: Option<Arc<str>>,
-    pub(super) leader: Option<Arc<str>>,
-    pub(super) members: BTreeMap<Arc<str>, GroupMember>,
-    /// Member ids by instance id.
-    pub(super) instances: BTreeMap<Arc<str>, Arc<str>>,
-    /// Member ids that were returned with MEMBER_ID_REQUIRED and not used yet.
-    pub(super) pending: BTreeMap<Arc<str>, PendingMember>,
-    /// Number of members that support each protocol.
-    supported: HashMap<Arc<str>, usize>,
-    /// Number of waiting JoinGroup requests.
-    pub(super) joining: usize,
-    /// The members' subscriptions when the generation began; `None` if they are no consumers. Not decoded, because that
-    /// can take long, and each step locks all groups.
-    pub(super) subscriptions: Option<Vec<Bytes>>,
-    /// The leader's assignment, while its generation is being stored.
-    pub(super) pending_assignment: Option<HashMap<Arc<str>, Bytes>>,
-    /// When the rebalance continues without members that have not rejoined.
-    pub(super) join_deadline: Millis,
-    /// When members that have not sent SyncGroup are removed.
-    pub(super) sync_deadline: Millis,
-    /// When to call [`Group::tick`] next: a lower bound of all deadlines.
-    pub(super) wake: Millis,
-    pub(super) bytes: usize,
-    /// The caller takes them after each step and carries them out.
-    pub(super) effects: Vec<GroupEffect>,
-    /// Members that were removed. The caller takes them after each step and logs them.
-    pub(super) removed: Vec<RemovedMember>,
+/// The state machine of a group.
+pub(crate) enum Group {
+    Classic(ClassicGroup),
+    Consumer(ConsumerGroup),
 }
 
-/// A member that was removed from the group.
-#[derive(Clone, Debug)]
-pub(super) struct RemovedMember {
-    pub(super) id: Arc<str>,
-    pub(super) client_host: Arc<str>,
-    /// Why, for the log.
-    pub(super) reason: &'static str,
+/// A copy of a group for tools.
+pub(crate) enum GroupSnapshot {
+    /// With the members' subscriptions, if they are consumers.
+    Classic(GroupDescription, Option<Vec<Bytes>>),
+    Consumer(ConsumerDescription),
 }
 
-/// A member id that was assigned but not used yet.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PendingMember {
-    /// Rebalances stop waiting for it at this time.
-    pub(super) awaited: Millis,
-    /// It becomes invalid at this time.
-    pub(super) deadline: Millis,
-}
-
-impl PendingMember {
-    /// Its next deadline.
-    fn next(&self, now: Millis) -> Millis {
-        if self.awaited > now {
-            self.awaited.min(self.deadline)
-        } else {
-            self.deadline
+impl GroupSnapshot {
+    /// Decoding can take long. Call this without the lock that all groups share.
+    pub(crate) fn into_description(self) -> GroupDescription {
+        match self {
+            Self::Classic(description, subscriptions) => GroupDescription {
+                subscribed: subscriptions.and_then(consumer_protocol::all_topics),
+                ..description
+            },
+            Self::Consumer(description) => description.into(),
         }
     }
+}
+
+/// Evaluates the same expression for both types.
+macro_rules! either {
+    ($self:ident, $group:ident => $body:expr) => {
+        match $self {
+            Self::Classic($group) => $body,
+            Self::Consumer($group) => $body,
+        }
+    };
 }
 
 impl Group {
-    /// An empty group. Its next generation is `generation` plus one.
-    pub(super) fn new(limits: GroupLimits, generation: i32, protocol_type: Option<Arc<str>>) -> Self {
-        Self {
-            limits,
-            state: GroupState::Empty,
-            initial_rebalance: None,
-            generation,
-            protocol_type,
-            protocol: None,
-            leader: None,
-            members: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            supported: HashMap::new(),
-            joining: 0,
-            subscriptions: None,
-            pending_assignment: None,
-            join_deadline: NEVER,
-            sync_deadline: NEVER,
-            wake: NEVER,
-            bytes: 0,
-            effects: Vec::new(),
-            removed: Vec::new(),
-        }
-    }
-
-    /// Number of members and of unused member ids.
-    pub(super) fn size(&self) -> usize {
-        self.members.len() + self.pending.len()
-    }
-
-    /// Approximate memory of metadata, assignments and members, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes + self.pending.len() * MEMBER_BYTES
-    }
-
-    /// Whether the members use the protocol type of consumers.
-    pub(super) fn is_consumer(&self) -> bool {
-        self.protocol_type.as_deref() == Some(subscription::CONSUMER)
-    }
-
-    /// The DescribeGroups response, without the topics in [`Self::subscriptions`].
-    pub(super) fn describe(&self) -> GroupDescription {
-        let protocol = self.protocol.clone().filter(|_| self.state == GroupState::Stable);
-        let member = |m: &GroupMember| DescribedMember {
-            id: m.id.to_string(),
-            instance: m.instance.as_deref().map(str::to_owned),
-            client_id: m.client_id.to_string(),
-            client_host: m.client_host.to_string(),
-            metadata: protocol.as_deref().map(|p| m.metadata(p)).unwrap_or_default(),
-            assignment: m.assignment.clone(),
-        };
-        GroupDescription {
-            state: self.state,
-            protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            members: self.members.values().map(member).collect(),
-            protocol: protocol.unwrap_or_default(),
-            subscribed: None,
-        }
-    }
-
-    /// Ends the group, unless it has members.
-    pub(super) fn delete(&mut self) -> Result<(), GroupError> {
-        if self.state != GroupState::Empty {
-            return Err(GroupError::NonEmptyGroup);
-        }
-        self.state = GroupState::Dead;
-        Ok(())
-    }
-
-    /// Heartbeat: renews the session.
-    pub(super) fn heartbeat(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
-        self.check_claim(claim)?;
-        self.renew(&claim.member_id, now);
-        match self.state {
-            GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks whether an OffsetCommit is allowed. It also counts as a heartbeat.
-    pub(super) fn check_commit(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
-        if claim.generation < 0 && self.state == GroupState::Empty {
-            // An administrator, or a consumer that assigns partitions manually.
-            return Ok(());
-        }
-        self.check_claim(claim)?;
-        if self.state == GroupState::CompletingRebalance {
-            return Err(GroupError::RebalanceInProgress);
-        }
-        self.renew(&claim.member_id, now);
-        Ok(())
-    }
-
-    /// LeaveGroup. Returns a result for each entry, in order.
-    pub(super) fn leave(&mut self, leaving: &[LeavingMember], now: Millis) -> Vec<Result<(), GroupError>> {
-        let results: Vec<_> = leaving.iter().map(|l| self.leave_one(l)).collect();
-        if results.iter().any(Result::is_ok) {
-            self.rebalance_or_complete(now);
-        }
-        results
-    }
-
-    fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
-        if leaving.member_id.is_empty() {
-            let known = leaving.instance.as_ref().and_then(|i| self.instances.get(i));
-            let id = known.cloned().ok_or(GroupError::UnknownMember)?;
-            self.remove(&id, "an administrator removed it");
-        } else if self.pending.remove(&leaving.member_id).is_none() {
-            self.check_member(&leaving.member_id, leaving.instance.as_deref())?;
-            self.remove(&leaving.member_id, "it left");
-        }
-        Ok(())
-    }
-
-    /// Handles deadlines: ends sessions, and completes rebalances without missing members.
-    pub(super) fn tick(&mut self, now: Millis) {
-        if now < self.wake {
-            return;
-        }
-        if self.join_deadline <= now {
-            self.on_join_deadline(now);
-        }
-        if self.sync_deadline <= now {
-            self.on_sync_deadline(now);
-        }
-        self.end_sessions(now);
-        let sessions = self.members.values().map(|m| m.deadline);
-        self.wake = sessions
-            .chain(self.pending.values().map(|p| p.next(now)))
-            .chain([self.join_deadline, self.sync_deadline])
-            .min()
-            .unwrap_or(NEVER);
-    }
-
-    fn end_sessions(&mut self, now: Millis) {
-        if !self.pending.is_empty() {
-            self.pending.retain(|_, pending| pending.deadline > now);
-            self.complete_if_all_joined(now);
-        }
-        for id in self.ids_of(|m| m.deadline <= now) {
-            // The removal of another member may have renewed the session.
-            let Some(member) = self.members.get_mut(&id).filter(|m| m.deadline <= now) else {
-                continue;
-            };
-            if !member.new && (member.joining.is_some() || member.syncing.is_some()) {
-                // A waiting member sends no heartbeats. Its session restarts with the answer.
-                member.deadline = NEVER;
-                continue;
-            }
-            self.remove(&id, "its session ended");
-            self.rebalance_or_complete(now);
-        }
-    }
-
-    /// The ids of the members that match.
-    pub(super) fn ids_of(&self, matches: impl Fn(&GroupMember) -> bool) -> Vec<Arc<str>> {
-        let members = self.members.values().filter(|m| matches(m));
-        members.map(|m| m.id.clone()).collect()
-    }
-
-    /// Checks that the member exists and was not fenced by a newer one with the same instance id.
-    pub(super) fn check_member(&self, member_id: &str, instance: Option<&str>) -> Result<(), GroupError> {
-        if let Some(instance) = instance {
-            match self.instances.get(instance) {
-                None => return Err(GroupError::UnknownMember),
-                Some(id) if **id != *member_id => return Err(GroupError::FencedInstance),
-                Some(_) => {}
-            }
-        }
-        if !self.members.contains_key(member_id) {
-            return Err(GroupError::UnknownMember);
-        }
-        Ok(())
-    }
-
-    /// [`Self::check_member`], and that it knows the current generation.
-    pub(super) fn check_claim(&self, claim: &MemberClaim) -> Result<(), GroupError> {
-        self.check_member(&claim.member_id, claim.instance.as_deref())?;
-        if claim.generation != self.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
-        Ok(())
-    }
-
-    pub(super) fn is_leader(&self, member_id: &str) -> bool {
-        self.leader.as_deref() == Some(member_id)
-    }
-
-    /// Restarts the member's session.
-    pub(super) fn renew(&mut self, member_id: &str, now: Millis) {
-        if let Some(member) = self.members.get_mut(member_id) {
-            member.deadline = now + Millis::from(member.session_timeout);
-            self.wake = self.wake.min(member.deadline);
-        }
-    }
-
-    /// Assigns a member id that a client will join with.
-    pub(super) fn add_pending(&mut self, id: Arc<str>, session_timeout: u32, now: Millis) {
-        let pending = PendingMember {
-            awaited: now + PENDING_TIMEOUT,
-            deadline: now + Millis::from(session_timeout),
-        };
-        self.wake = self.wake.min(pending.next(now));
-        self.pending.insert(id, pending);
-    }
-
-    /// Adds a member with a waiting JoinGroup.
-    pub(super) fn add(&mut self, member: GroupMember) {
-        if let Some(instance) = &member.instance {
-            self.instances.insert(instance.clone(), member.id.clone());
-        }
-        if self.leader.is_none() {
-            self.leader = Some(member.id.clone());
-        }
-        for protocol in &member.protocols {
-            *self.supported.entry(protocol.name.clone()).or_default() += 1;
-        }
-        self.bytes += member.bytes();
-        self.joining += usize::from(member.joining.is_some());
-        self.wake = self.wake.min(member.deadline);
-        self.members.insert(member.id.clone(), member);
-    }
-
-    /// Takes a member out, to change it and [`Self::add`] it again.
-    pub(super) fn take(&mut self, member_id: &str) -> Option<GroupMember> {
-        let member = self.members.remove(member_id)?;
-        for protocol in &member.protocols {
-            if let Some(count) = self.supported.get_mut(&protocol.name) {
-                *count -= 1;
-            }
-        }
-        self.supported.retain(|_, count| *count > 0);
-        self.bytes -= member.bytes();
-        self.joining -= usize::from(member.joining.is_some());
-        Some(member)
-    }
-
-    /// Removes a member and answers its waiting requests. The caller must start or complete a rebalance. `reason` is
-    /// logged.
-    pub(super) fn remove(&mut self, member_id: &str, reason: &'static str) -> Option<GroupMember> {
-        let mut member = self.take(member_id)?;
-        self.removed.push(RemovedMember {
-            id: member.id.clone(),
-            client_host: member.client_host.clone(),
-            reason,
+    /// A stored group. Each member gets a full new session.
+    pub(crate) fn restore(limits: GroupLimits, stored: GroupMetadata, members: MemberRows, now: Millis) -> Self {
+        let members = members.into_iter().filter_map(|(id, row)| {
+            let row = MemberRow::decode(row);
+            let row = row.inspect_err(|error| tracing::error!(member = %id, %error, "can't read a stored member"));
+            Some((Arc::from(id), row.ok()?))
         });
-        if let Some(ticket) = member.joining.take() {
-            self.refuse_join(ticket, GroupError::UnknownMember, Arc::default());
-        }
-        if let Some(ticket) = member.syncing.take() {
-            self.refuse_sync(ticket, GroupError::UnknownMember);
-        }
-        if let Some(instance) = &member.instance {
-            self.instances.remove(instance);
-        }
-        if self.is_leader(member_id) {
-            self.leader = self.members.keys().next().cloned();
-        }
-        Some(member)
-    }
-
-    /// Answers the member's waiting JoinGroup, if any.
-    pub(super) fn answer_join(&mut self, member_id: &str, answer: JoinAnswer) {
-        if let Some(ticket) = self.members.get_mut(member_id).and_then(|m| m.joining.take()) {
-            self.joining -= 1;
-            self.effects.push(GroupEffect::Joined(ticket, answer));
+        match GroupType::of(&stored) {
+            GroupType::Classic => Self::Classic(ClassicGroup::restore(limits, stored, members, now)),
+            GroupType::Consumer => Self::Consumer(ConsumerGroup::restore(limits, &stored, members, now)),
         }
     }
 
-    pub(super) fn refuse_join(&mut self, ticket: Ticket, refusal: GroupError, member_id: Arc<str>) {
-        let answer = JoinAnswer::refused(refusal, member_id);
-        self.effects.push(GroupEffect::Joined(ticket, answer));
+    /// The group as one of KIP-848, for a member that joins with that protocol.
+    pub(crate) fn upgrade(&mut self, view: &TopicView, now: Millis) -> Result<&mut ConsumerGroup, GroupError> {
+        if let Self::Classic(classic) = self {
+            *self = Self::Consumer(ConsumerGroup::from_classic(classic, view, now)?);
+        }
+        self.as_consumer().ok_or(GroupError::NotConvertible)
     }
 
-    pub(super) fn refuse_sync(&mut self, ticket: Ticket, refusal: GroupError) {
-        let answer = SyncAnswer::refused(refusal);
-        self.effects.push(GroupEffect::Synced(ticket, answer));
+    pub(crate) fn as_consumer(&mut self) -> Option<&mut ConsumerGroup> {
+        match self {
+            Self::Classic(_) => None,
+            Self::Consumer(group) => Some(group),
+        }
     }
 
-    pub(super) fn supported_by_all(&self, protocol: &str) -> bool {
-        self.supported.get(protocol).copied().unwrap_or(0) == self.members.len()
+    /// JoinGroup. It makes an empty group classic.
+    pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+        match self {
+            Self::Consumer(group) if group.size() > 0 => group.join(join, ticket, view, now),
+            Self::Consumer(group) => {
+                *self = Self::Classic(group.to_classic(view, now));
+                self.join(join, ticket, view, now);
+            }
+            Self::Classic(group) => group.join(join, ticket, now),
+        }
+    }
+
+    pub(crate) fn sync(&mut self, sync: SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+        match self {
+            Self::Classic(group) => group.sync(sync, ticket, now),
+            Self::Consumer(group) => group.sync(&sync, ticket, view, now),
+        }
+    }
+
+    pub(crate) fn heartbeat(&mut self, claim: &MemberClaim, view: &TopicView, now: Millis) -> Result<(), GroupError> {
+        match self {
+            Self::Classic(group) => group.heartbeat(claim, now),
+            Self::Consumer(group) => group.classic_heartbeat(claim, view, now),
+        }
+    }
+
+    pub(crate) fn leave(&mut self, leaving: &[LeavingMember], now: Millis) -> Vec<Result<(), GroupError>> {
+        either!(self, group => group.leave(leaving, now))
+    }
+
+    /// Checks whether an OffsetCommit for these partitions is allowed.
+    pub(crate) fn check_commit(
+        &mut self,
+        claim: &MemberClaim,
+        partitions: impl Iterator<Item = PartitionId>,
+        now: Millis,
+    ) -> Result<(), GroupError> {
+        match self {
+            Self::Classic(group) => group.check_commit(claim, now),
+            Self::Consumer(group) => group.check_commit(claim, partitions),
+        }
+    }
+
+    /// Handles deadlines. Call it after each step: it also makes a group classic once only classic members are left.
+    pub(crate) fn tick(&mut self, view: impl FnOnce() -> TopicView, now: Millis) {
+        either!(self, group => group.tick(now));
+        if let Self::Consumer(group) = self
+            && group.has_only_classic_members()
+        {
+            *self = Self::Classic(group.to_classic(&view(), now));
+        }
+    }
+
+    /// When to call [`Self::tick`] next.
+    pub(crate) fn wake(&self) -> Millis {
+        either!(self, group => group.wake)
+    }
+
+    /// Takes what must be stored before any of the step's answers is sent.
+    pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
+        either!(self, group => group.take_write())
+    }
+
+    /// Makes the next write store the whole group.
+    pub(crate) fn mark_unsaved(&mut self) {
+        match self {
+            Self::Classic(group) => group.is_unsaved = true,
+            Self::Consumer(group) => group.mark_unsaved(),
+        }
+    }
+
+    /// Takes the answers to waiting requests, and the members that were removed.
+    pub(crate) fn take_effects(&mut self) -> (Vec<GroupEffect>, Vec<RemovedMember>) {
+        either!(self, group => (std::mem::take(&mut group.effects), std::mem::take(&mut group.removed)))
+    }
+
+    /// Number of members, including those that only have an id yet.
+    pub(crate) fn size(&self) -> usize {
+        either!(self, group => group.size())
+    }
+
+    /// Approximate memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        either!(self, group => group.bytes())
+    }
+
+    pub(crate) fn snapshot(&mut self, view: &TopicView) -> GroupSnapshot {
+        match self {
+            Self::Classic(group) => GroupSnapshot::Classic(group.describe(), group.subscriptions.clone()),
+            Self::Consumer(group) => GroupSnapshot::Consumer(group.describe(view)),
+        }
+    }
+
+    pub(crate) fn state(&self) -> GroupState {
+        match self {
+            Self::Classic(group) => group.state,
+            Self::Consumer(group) => group.state(),
+        }
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        GroupType::from_flag(matches!(self, Self::Consumer(_)))
+    }
+
+    /// Empty if the group never had a member.
+    pub(crate) fn protocol_type(&self) -> Arc<str> {
+        match self {
+            Self::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
+            Self::Consumer(_) => CONSUMER.into(),
+        }
     }
 }
-
-#[cfg(test)]
-mod tests;
-
-#[cfg(test)]
-mod property_tests;

@@ -1,34 +1,44 @@
-//! Consumer groups.
+//! Consumer groups, with the classic protocol and with that of KIP-848.
 //!
 //! ```text
-//!   handler --> Coordinator --> Group (state machine) --> effects --> responses, timers, the stored generation
+//!   handler --> Coordinator --> Group (state machine) --> changed rows --> coordinator range
+//!                                                    \--> responses, which wait until the rows are durable
 //! ```
 //!
-//! Membership is kept in memory; after a restart, members rejoin. Committed offsets and the group's generation must
-//! survive. The coordinator range of the group's namespace stores them under the reader `kafka:<group>`.
+//! The coordinator range of a group's namespace stores its members and committed offsets under the reader
+//! `kafka:<group>`. The next coordinator continues from there.
 
 mod answer;
+mod classic;
 mod commits;
 mod config;
+mod consumer;
+pub mod consumer_protocol;
 mod coordinator;
 mod expiry;
 mod group;
-mod join;
 mod member;
 mod offsets;
 mod pages;
 mod placement;
-mod rebalance;
 mod remote;
 mod requests;
-pub mod subscription;
-mod sync;
+mod takeover;
 mod timers;
+mod topics;
+mod writer;
 
-pub use answer::{DescribedMember, GroupDescription, GroupError, GroupState, JoinAnswer, JoinedMember, SyncAnswer};
+pub use answer::{
+    DescribedMember, GroupDescription, GroupError, GroupState, GroupType, JoinAnswer, JoinedMember, SyncAnswer,
+};
 pub use config::GroupConfig;
+pub use consumer::{
+    Assignor, ConsumerDescription, ConsumerHeartbeat, DescribedConsumer, HeartbeatAnswer, NamedPartitions,
+    STATIC_LEAVE_EPOCH,
+};
 pub use coordinator::Coordinator;
-pub use member::{AssignmentProtocol, JoinRequest, LeavingMember, MemberClaim, SyncRequest};
+pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberClaim, SyncRequest};
 pub use offsets::{GroupTopics, ListedGroup, PartitionCommit};
 pub use pages::{GroupPages, GroupSummary};
-pub use placement::{GroupAddress, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name};
+pub use placement::{GroupAddress, MAX_GROUP_ID, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name};
+pub use topics::check_pattern;

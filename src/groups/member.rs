@@ -1,8 +1,10 @@
-//! A member of a group, and the requests of members.
+//! The requests of the classic protocol, and what both types of group know of a member.
 
 use super::answer::GroupError;
-use super::subscription;
+use super::consumer_protocol;
 use bytes::Bytes;
+use cluster::ids::UserId;
+use cluster::peer::proto::{MemberRow, member_row};
 use std::sync::Arc;
 
 /// Identifies a waiting request. The caller chooses it; it is unique within the group.
@@ -26,7 +28,7 @@ pub struct AssignmentProtocol {
     pub name: Arc<str>,
     /// Opaque to the coordinator, except for the topics of a consumer's subscription.
     pub metadata: Bytes,
-    /// [`subscription::fingerprint`] of the metadata. All groups are locked when two members are compared, and decoding
+    /// [`consumer_protocol::fingerprint`] of the metadata. All groups are locked when two members are compared, and decoding
     /// can take long.
     pub(super) topics: Option<u64>,
 }
@@ -36,9 +38,14 @@ impl AssignmentProtocol {
     pub fn new(name: &str, metadata: Bytes) -> Self {
         Self {
             name: Arc::from(name),
-            topics: subscription::fingerprint(&metadata),
+            topics: consumer_protocol::fingerprint(&metadata),
             metadata,
         }
+    }
+
+    pub(super) fn all_of(row: &MemberRow) -> Vec<Self> {
+        let stored = row.protocols.iter();
+        stored.map(|p| Self::new(&p.name, p.metadata.clone())).collect()
     }
 
     /// Copies the protocols out of a JoinGroup request: names and metadata.
@@ -55,6 +62,43 @@ impl AssignmentProtocol {
     }
 }
 
+/// The client behind a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Client {
+    /// The client id.
+    pub id: Arc<str>,
+    /// The client's address.
+    pub host: Arc<str>,
+    /// The user, if the store has users.
+    pub user: Option<UserId>,
+}
+
+impl Client {
+    pub(super) fn from_row(row: &MemberRow) -> Self {
+        Self {
+            id: row.client_id.as_str().into(),
+            host: row.client_host.as_str().into(),
+            user: row.user.map(UserId),
+        }
+    }
+
+    /// The fields of a stored member that both types of group have.
+    pub(super) fn row(&self, instance: Option<&str>, protocols: &[AssignmentProtocol]) -> MemberRow {
+        let protocol = |protocol: &AssignmentProtocol| member_row::Protocol {
+            name: protocol.name.to_string(),
+            metadata: protocol.metadata.clone(),
+        };
+        MemberRow {
+            instance: instance.map(str::to_owned),
+            client_id: self.id.to_string(),
+            client_host: self.host.to_string(),
+            user: self.user.map(|user| user.0),
+            protocols: protocols.iter().map(protocol).collect(),
+            ..MemberRow::default()
+        }
+    }
+}
+
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct JoinRequest {
@@ -64,10 +108,8 @@ pub struct JoinRequest {
     pub fresh_id: Arc<str>,
     /// The instance id of a static member (KIP-345).
     pub instance: Option<Arc<str>>,
-    /// The client id.
-    pub client_id: Arc<str>,
-    /// The client's address.
-    pub client_host: Arc<str>,
+    /// Who sends the request.
+    pub client: Client,
     /// The member is removed after this time without a heartbeat, in milliseconds.
     pub session_timeout: u32,
     /// How long other members wait for it to rejoin, in milliseconds. Version 0 has no such field: use the session
@@ -90,7 +132,7 @@ pub struct MemberClaim {
     pub member_id: Arc<str>,
     /// The instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// The generation that the member knows; negative if none.
+    /// The generation or member epoch that the member knows; negative if none.
     pub generation: i32,
 }
 
@@ -116,60 +158,13 @@ pub struct LeavingMember {
     pub instance: Option<Arc<str>>,
 }
 
-/// A member of the group, from its first JoinGroup on.
+/// A member that was removed from its group.
 #[derive(Clone, Debug)]
-pub(super) struct GroupMember {
+pub(super) struct RemovedMember {
     pub(super) id: Arc<str>,
-    pub(super) instance: Option<Arc<str>>,
-    pub(super) client_id: Arc<str>,
     pub(super) client_host: Arc<str>,
-    pub(super) session_timeout: u32,
-    pub(super) rebalance_timeout: u32,
-    pub(super) protocols: Vec<AssignmentProtocol>,
-    pub(super) assignment: Bytes,
-    /// Its waiting JoinGroup request.
-    pub(super) joining: Option<Ticket>,
-    /// Its waiting SyncGroup request.
-    pub(super) syncing: Option<Ticket>,
-    /// Whether it sent SyncGroup in this generation.
-    pub(super) synced: bool,
-    /// Its first JoinGroup is still waiting. It can't send heartbeats yet, so its session may end meanwhile.
-    pub(super) new: bool,
-    /// When its session ends.
-    pub(super) deadline: Millis,
-}
-
-impl GroupMember {
-    pub(super) fn new(id: Arc<str>, join: JoinRequest, ticket: Ticket) -> Self {
-        Self {
-            id,
-            instance: join.instance,
-            client_id: join.client_id,
-            client_host: join.client_host,
-            session_timeout: join.session_timeout,
-            rebalance_timeout: join.rebalance_timeout,
-            protocols: join.protocols,
-            assignment: Bytes::new(),
-            joining: Some(ticket),
-            syncing: None,
-            synced: false,
-            new: true,
-            deadline: NEVER,
-        }
-    }
-
-    /// Approximate memory of the member, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        protocols_bytes(&self.protocols) + self.assignment.len() + MEMBER_BYTES
-    }
-
-    pub(super) fn metadata(&self, protocol: &str) -> Bytes {
-        self.protocols
-            .iter()
-            .find(|p| &*p.name == protocol)
-            .map(|p| p.metadata.clone())
-            .unwrap_or_default()
-    }
+    /// Why, for the log.
+    pub(super) reason: &'static str,
 }
 
 /// Approximate memory of a member without protocols and assignment: ids, map entries, waiting requests.

@@ -2,12 +2,14 @@
 //!
 //! A group's offsets are the positions of the reader `kafka:<group>`. TessariQL reads and changes the same positions.
 
-use super::answer::{GroupDescription, GroupError, GroupState};
+use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
+use super::consumer::ConsumerDescription;
+use super::consumer_protocol;
 use super::coordinator::{Coordinator, GroupLookup};
+use super::group::GroupSnapshot;
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, group_of_reader, reader_name};
-use super::subscription;
-use broker::{Account, Position, PositionChange};
+use broker::{Account, MemberRows, Position, PositionChange};
 use cluster::ids::{NamespaceId, PartitionId};
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +48,8 @@ pub struct ListedGroup {
     pub group: Arc<str>,
     /// The namespace of the group; `None` if not decided yet.
     pub namespace: Option<NamespaceId>,
+    /// The group's type.
+    pub group_type: GroupType,
     /// The group's state.
     pub state: GroupState,
     /// The protocol type; empty for a group that only committed offsets.
@@ -70,9 +74,12 @@ impl Coordinator {
         let namespace = self.resolve_namespace(address).await?;
         let term = self.coordinated(namespace).await?;
         let begun = namespace.map(|namespace| self.commits.begin(namespace, &address.group));
-        let checked = self.step(address, namespace, |live, now| live.group.check_commit(claim, now));
+        let partitions = commits.iter().map(|commit| commit.partition);
+        let checked = self.step(address, namespace, |live, now| {
+            live.group.check_commit(claim, partitions, now)
+        });
         match checked.await? {
-            GroupLookup::Live(checked) => checked?,
+            GroupLookup::Live(checked) => self.confirm_refusal(namespace, checked.err()).await.and(checked)?,
             // A group without members accepts only commits that claim no membership.
             GroupLookup::Stored(_) if claim.generation < 0 => {}
             GroupLookup::Stored(None) => return Err(GroupError::UnknownGroup),
@@ -109,18 +116,6 @@ impl Coordinator {
         Ok(work.await.map_err(|_| GroupError::CoordinatorNotAvailable)??)
     }
 
-    /// The term in which this node coordinates the namespace. Waits briefly for a range that is starting.
-    async fn coordinated(&self, namespace: Option<NamespaceId>) -> Result<u64, GroupError> {
-        let term = self.term(namespace);
-        match self.coordinator_range(namespace) {
-            Some(range) if namespace.is_some() && term == Err(GroupError::CoordinatorLoading) => {
-                self.broker.ranges.wait_for_local_lead(range).await?;
-                self.term(namespace)
-            }
-            _ => term,
-        }
-    }
-
     /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't
     /// be read, this is an error, never an empty result.
     pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, Position>, GroupError> {
@@ -138,15 +133,27 @@ impl Coordinator {
 
     /// Describes the group; `None` if it does not exist.
     pub async fn describe(&self, address: &GroupAddress) -> Result<Option<GroupDescription>, GroupError> {
-        let described = self.step(address, self.namespace(address), |live, _| {
-            (live.group.describe(), live.group.subscriptions.clone())
-        });
-        Ok(match described.await? {
-            GroupLookup::Live((description, subscriptions)) => Some(GroupDescription {
-                subscribed: subscriptions.and_then(subscription::all_topics),
-                ..description
-            }),
-            GroupLookup::Stored(stored) => stored.map(|stored| self.restore(stored).describe()),
+        Ok(Box::pin(self.snapshot(address))
+            .await?
+            .map(GroupSnapshot::into_description))
+    }
+
+    /// Describes a group of KIP-848; `None` if it does not exist or is classic.
+    pub async fn describe_consumers(&self, address: &GroupAddress) -> Result<Option<ConsumerDescription>, GroupError> {
+        Ok(match self.snapshot(address).await? {
+            Some(GroupSnapshot::Consumer(description)) => Some(description),
+            Some(GroupSnapshot::Classic(..)) | None => None,
+        })
+    }
+
+    async fn snapshot(&self, address: &GroupAddress) -> Result<Option<GroupSnapshot>, GroupError> {
+        let topics = self.topics();
+        let taken = self.step(address, self.namespace(address), |live, _| live.group.snapshot(&topics));
+        Ok(match taken.await? {
+            GroupLookup::Live(snapshot) => Some(snapshot),
+            GroupLookup::Stored(stored) => {
+                stored.map(|stored| self.restore(stored, MemberRows::new()).snapshot(&topics))
+            }
         })
     }
 
@@ -178,8 +185,9 @@ impl Coordinator {
             let rows = in_scope.map(|(key, live)| ListedGroup {
                 group: key.1.clone(),
                 namespace: key.0,
-                state: live.group.state,
-                protocol_type: live.group.protocol_type.clone().unwrap_or_default(),
+                group_type: live.group.group_type(),
+                state: live.group.state(),
+                protocol_type: live.group.protocol_type(),
             });
             rows.collect()
         };
@@ -191,13 +199,17 @@ impl Coordinator {
     /// The groups of a namespace with stored offsets. Fails if this node does not coordinate it.
     async fn stored_groups(&self, namespace: NamespaceId) -> Result<Vec<ListedGroup>, GroupError> {
         self.term(Some(namespace))?;
+        // A group with members is never listed as empty, also just after a takeover.
+        self.load_all(namespace).await?;
         let readers = self.broker.positions.readers(namespace).await?.into_iter();
         let groups = readers.filter_map(|(reader, metadata)| {
+            let metadata = metadata.unwrap_or_default();
             Some(ListedGroup {
+                group_type: GroupType::of(&metadata),
                 group: group_of_reader(&reader)?.into(),
                 namespace: Some(namespace),
                 state: GroupState::Empty,
-                protocol_type: metadata.unwrap_or_default().protocol_type.into(),
+                protocol_type: metadata.protocol_type.into(),
             })
         });
         Ok(groups.collect())
@@ -207,11 +219,9 @@ impl Coordinator {
     pub async fn delete(&self, address: &GroupAddress) -> Result<(), GroupError> {
         let namespace = self.namespace(address);
         let term = self.coordinated(namespace).await?;
-        let deleted = self.step(address, namespace, |live, _| live.group.delete()).await?;
-        let is_unknown = matches!(deleted, GroupLookup::Stored(None));
-        if let GroupLookup::Live(deleted) = deleted {
-            deleted?;
-        }
+        let found = self.step(address, namespace, |_, _| ()).await?;
+        let is_unknown = matches!(found, GroupLookup::Stored(None));
+        self.unload(&(namespace, address.group.clone()))?;
         if let Some(namespace) = namespace {
             if !is_unknown {
                 self.change(address, (namespace, term), vec![PositionChange::DeleteAll])
@@ -230,7 +240,7 @@ impl Coordinator {
         let group = self.describe(address).await?.ok_or(GroupError::UnknownGroup)?;
         match group.subscribed {
             _ if group.state == GroupState::Empty => Ok(GroupTopics::ToNothing),
-            _ if &*group.protocol_type != subscription::CONSUMER => Err(GroupError::NonEmptyGroup),
+            _ if &*group.protocol_type != consumer_protocol::CONSUMER => Err(GroupError::NonEmptyGroup),
             Some(topics) => Ok(GroupTopics::To(topics)),
             None => Ok(GroupTopics::ToAnything),
         }

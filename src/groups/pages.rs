@@ -5,18 +5,17 @@
 //!                   \--others-----> Forward::request --> page on the coordinator
 //! ```
 
-use super::answer::GroupError;
-use super::coordinator::Coordinator;
+use super::answer::{GroupError, GroupType};
+use super::consumer_protocol;
+use super::coordinator::{Coordinator, log_removed};
 use super::offsets::ListedGroup;
 use super::placement::reader_name;
 use super::remote::ANSWER_TIMEOUT;
-use super::subscription;
 use broker::Position;
-use bytes::Bytes;
 use cluster::ids::{NamespaceId, NodeId, PartitionId};
 pub use cluster::peer::proto::GroupSummary;
 use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_answer::Part, peer_request::Request};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Maximal number of groups in a page.
 const PAGE_GROUPS: usize = 1000;
@@ -129,26 +128,28 @@ impl Coordinator {
     }
 
     fn summary(&self, row: &ListedGroup, commits: Vec<Commit>) -> GroupSummary {
-        // Decode outside of the lock, which all groups share.
-        let (members, subscriptions, assignments) = {
-            let groups = self.groups.lock();
-            let live = groups.by_key.get(&(row.namespace, row.group.clone()));
-            live.map_or_else(Default::default, |live| {
-                let members = &live.group.members;
-                let assignments: Vec<Bytes> = members.values().map(|member| member.assignment.clone()).collect();
-                (members.len(), live.group.subscriptions.clone(), assignments)
-            })
+        let snapshot = {
+            let (view, mut groups) = (self.topics(), self.groups.lock());
+            let key = (row.namespace, row.group.clone());
+            let taken = self.run(&mut groups, &key, |live, _| live.group.snapshot(&view));
+            log_removed(groups);
+            taken
         };
-        let mut topics: BTreeSet<String> = subscriptions.and_then(subscription::all_topics).unwrap_or_default();
-        let assigned = assignments
+        let described = snapshot.map(|(snapshot, _)| snapshot.into_description());
+        let (members, subscribed) = described
+            .map(|group| (group.members, group.subscribed))
+            .unwrap_or_default();
+        let mut topics = subscribed.unwrap_or_default();
+        let assigned = members
             .iter()
-            .filter_map(|assignment| subscription::assigned(assignment));
+            .filter_map(|member| consumer_protocol::assigned(&member.assignment));
         topics.extend(assigned.flatten().map(|(topic, _)| topic));
         GroupSummary {
             group: row.group.to_string(),
             namespace: row.namespace.map(|namespace| namespace.0),
             state: row.state.name().to_owned(),
-            members: members as u32,
+            members: members.len() as u32,
+            is_consumer_type: row.group_type == GroupType::Consumer,
             topics: topics.into_iter().collect(),
             is_connector: commits.iter().any(|commit| commit.is_of_connector),
             positions: commits.into_iter().map(|commit| commit.position).collect(),

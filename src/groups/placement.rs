@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// Maximal length of a group id in bytes. The id is stored with the offsets and in the catalog until the group is
 /// deleted.
-const MAX_GROUP_ID: usize = 1024;
+pub const MAX_GROUP_ID: usize = 1024;
 /// Prefix of the reader names that stand for groups.
 const GROUP_PREFIX: &str = "kafka:";
 /// Maximal length of a reader's name in bytes. It is stored with the positions, and any group's name fits.

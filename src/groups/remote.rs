@@ -5,7 +5,7 @@
 //!                    \--remote--> Forward::request --> describe on the coordinator
 //! ```
 
-use super::answer::{GroupDescription, GroupError, GroupState};
+use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
 use super::coordinator::Coordinator;
 use super::placement::{GroupAddress, TopicEffect};
 use cluster::forward::{ForwardEndpoint, HandlerError};
@@ -72,15 +72,24 @@ fn encode(group: GroupDescription) -> proto::GroupDescription {
         protocol_type: group.protocol_type.to_string(),
         protocol: group.protocol.to_string(),
         members: group.members,
+        is_consumer_type: group.group_type == GroupType::Consumer,
         subscription_known: group.subscribed.is_some(),
         subscribed: group.subscribed.into_iter().flatten().collect(),
     }
 }
 
 fn decode(group: proto::GroupDescription) -> GroupDescription {
-    use GroupState::{CompletingRebalance, Dead, Empty, PreparingRebalance, Stable};
-    let states = [Empty, PreparingRebalance, CompletingRebalance, Stable];
+    use GroupState::*;
+    let states = [
+        Empty,
+        PreparingRebalance,
+        CompletingRebalance,
+        Assigning,
+        Reconciling,
+        Stable,
+    ];
     GroupDescription {
+        group_type: GroupType::from_flag(group.is_consumer_type),
         state: states
             .into_iter()
             .find(|state| state.name() == group.state)

@@ -1,9 +1,13 @@
-//! Requests of group members: JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
+//! Requests of group members: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and ConsumerGroupHeartbeat.
 
 use super::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
+use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
-use super::member::{JoinRequest, LeavingMember, MEMBER_BYTES, MemberClaim, Millis, SyncRequest, protocols_bytes};
+use super::member::{
+    JoinRequest, LeavingMember, MAX_METADATA, MEMBER_BYTES, MemberClaim, Millis, SyncRequest, protocols_bytes,
+};
 use super::placement::GroupAddress;
+use cluster::ids::NamespaceId;
 
 impl Coordinator {
     /// JoinGroup. Waits for the rebalance.
@@ -29,23 +33,21 @@ impl Coordinator {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         let namespace = self.resolve_namespace_for_join(address).await?;
-        loop {
-            let join_live = |live: &mut LiveGroup, now: Millis| {
-                let (ticket, answer) = live.wait();
-                live.group.join(join.clone(), ticket, now);
-                answer
-            };
-            match self.step(address, namespace, join_live).await? {
-                GroupLookup::Live(answer) => {
-                    return match answer.await {
-                        Ok(GroupEffect::Joined(_, answer)) => Ok(answer),
-                        _ => Err(GroupError::NotCoordinator),
-                    };
-                }
-                // A group without members can't know this member id.
-                GroupLookup::Stored(_) if !join.member_id.is_empty() => return Err(GroupError::UnknownMember),
-                GroupLookup::Stored(stored) => self.create(address, namespace, stored.unwrap_or_default())?,
-            }
+        let topics = self.topics();
+        let step = |live: &mut LiveGroup, now: Millis| {
+            let (ticket, answer) = live.wait();
+            live.group.join(join.clone(), ticket, &topics, now);
+            Ok(answer)
+        };
+        // A group without members can't know a member id.
+        let answer = if join.member_id.is_empty() {
+            self.on_joining(address, namespace, step).await?
+        } else {
+            self.on_member(address, namespace, step).await?
+        };
+        match answer.await? {
+            GroupEffect::Joined(_, answer) => self.confirm_refusal(namespace, answer.error).await.map(|()| answer),
+            GroupEffect::Synced(..) => Err(GroupError::NotCoordinator),
         }
     }
 
@@ -62,21 +64,23 @@ impl Coordinator {
         if !self.has_room(bytes) {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        let answer = self.on_member(address, |live, now| {
+        let (namespace, topics) = (self.namespace(address), self.topics());
+        let answer = self.on_member(address, namespace, |live, now| {
             let (ticket, answer) = live.wait();
-            live.group.sync(sync, ticket, now);
-            answer
+            live.group.sync(sync, ticket, &topics, now);
+            Ok(answer)
         });
-        match answer.await?.await {
-            Ok(GroupEffect::Synced(_, answer)) => Ok(answer),
-            _ => Err(GroupError::NotCoordinator),
+        match answer.await?.await? {
+            GroupEffect::Synced(_, answer) => self.confirm_refusal(namespace, answer.error).await.map(|()| answer),
+            GroupEffect::Joined(..) => Err(GroupError::NotCoordinator),
         }
     }
 
     /// Heartbeat.
     pub async fn heartbeat(&self, address: &GroupAddress, claim: &MemberClaim) -> Result<(), GroupError> {
-        self.on_member(address, |live, now| live.group.heartbeat(claim, now))
-            .await?
+        let topics = self.topics();
+        let step = |live: &mut LiveGroup, now| live.group.heartbeat(claim, &topics, now);
+        self.on_member(address, self.namespace(address), step).await
     }
 
     /// LeaveGroup. Returns a result for each entry.
@@ -85,10 +89,84 @@ impl Coordinator {
         address: &GroupAddress,
         leaving: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        let left = self.on_member(address, |live, now| live.group.leave(leaving, now));
+        let left = self.on_member(address, self.namespace(address), |live, now| {
+            Ok(live.group.leave(leaving, now))
+        });
         match left.await {
             Err(GroupError::UnknownMember) => Ok(vec![Err(GroupError::UnknownMember); leaving.len()]),
             other => other,
+        }
+    }
+
+    /// ConsumerGroupHeartbeat (KIP-848). The caller must have checked that the request is well-formed.
+    pub async fn consumer_heartbeat(
+        &self,
+        address: &GroupAddress,
+        request: &ConsumerHeartbeat,
+    ) -> Result<HeartbeatAnswer, GroupError> {
+        let topics = self.topics();
+        if !topics.state.replicates_groups() {
+            return Err(GroupError::StoreTooOld);
+        }
+        if address.is_too_long() {
+            return Err(GroupError::InvalidGroupId);
+        }
+        if request.bytes() > MAX_METADATA {
+            return Err(GroupError::MemberTooLarge);
+        }
+        // A member that has lost an answer sends its topics again. The group's own limit covers a change of them.
+        if request.epoch == 0 && !self.has_room(request.bytes()) {
+            return Err(GroupError::CoordinatorNotAvailable);
+        }
+        let settings = topics.state.group_settings(address.scope, &address.group);
+        let timing = Timing::new(&settings, self.groups.lock().members);
+        let namespace = self.resolve_namespace_for_join(address).await?;
+        let answer = if request.epoch == 0 {
+            let step = |live: &mut LiveGroup, now| {
+                live.group
+                    .upgrade(&topics, now)?
+                    .heartbeat(request, timing, &topics, now)
+            };
+            self.on_joining(address, namespace, step).await?
+        } else {
+            let step = |live: &mut LiveGroup, now| {
+                let group = live.group.as_consumer().ok_or(GroupError::UnknownMember)?;
+                group.heartbeat(request, timing, &topics, now)
+            };
+            self.on_member(address, namespace, step).await?
+        };
+        // A group without a namespace is not stored, so its members must not get partitions. Its first topic, which a
+        // pattern has matched or which was created later, now decides the namespace. The member asks again there.
+        let first = answer
+            .assignment
+            .iter()
+            .flatten()
+            .next()
+            .filter(|_| namespace.is_none());
+        if let Some(topic) = first.and_then(|partition| topics.state.topic_by_id(partition.topic)) {
+            let address = GroupAddress {
+                topic_namespace: Some(topic.namespace),
+                ..address.clone()
+            };
+            if self.resolve_namespace_for_join(&address).await?.is_some() {
+                return Err(GroupError::NotCoordinator);
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Runs the step of a new member. Creates the group if it must.
+    async fn on_joining<R>(
+        &self,
+        address: &GroupAddress,
+        namespace: Option<NamespaceId>,
+        step: impl Fn(&mut LiveGroup, Millis) -> Result<R, GroupError>,
+    ) -> Result<R, GroupError> {
+        loop {
+            match self.step(address, namespace, &step).await? {
+                GroupLookup::Live(result) => return result,
+                GroupLookup::Stored(_) => self.create(address, namespace)?,
+            }
         }
     }
 
@@ -96,13 +174,17 @@ impl Coordinator {
     async fn on_member<R>(
         &self,
         address: &GroupAddress,
-        step: impl FnOnce(&mut LiveGroup, Millis) -> R,
+        namespace: Option<NamespaceId>,
+        step: impl FnOnce(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         if address.group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        match self.step(address, self.namespace(address), step).await? {
-            GroupLookup::Live(result) => Ok(result),
+        match self.step(address, namespace, step).await? {
+            GroupLookup::Live(result) => {
+                self.confirm_refusal(namespace, result.as_ref().err().copied()).await?;
+                result
+            }
             GroupLookup::Stored(_) => Err(GroupError::UnknownMember),
         }
     }

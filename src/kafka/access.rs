@@ -157,6 +157,15 @@ impl<'s> Access<'s> {
         Some(TopicName(StrBytes::from_string(name)))
     }
 
+    /// The name of a topic that the request names by id: the one that the connection subscribes to, if any.
+    pub(crate) fn subscribed_name(&self, topic: &Topic) -> Option<TopicName> {
+        let short = self.call.shared.names.short_name(topic);
+        match short.filter(|name| self.call.peer.subscribed.has_short(name)) {
+            Some(name) => Some(TopicName(StrBytes::from_string(name.to_owned()))),
+            None => self.listed_name(topic),
+        }
+    }
+
     /// The caller, for a command that must fail if its rights change meanwhile.
     pub(crate) fn requester(&self) -> Requester {
         Requester::from(self.access_rights.as_ref().and_then(AccessRights::user))

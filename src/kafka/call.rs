@@ -9,6 +9,7 @@ use super::pool::Pool;
 use super::refused_batches::RefusedBatches;
 use super::response::{RequestError, encode};
 use super::sign_in::{Admission, SignIn};
+use super::subscribed::SubscribedNames;
 use super::table::Api;
 use super::watch::CatalogWatch;
 use auth::topic_names::TopicNames;
@@ -19,11 +20,12 @@ use cluster::catalog::{Catalog, CatalogState, Topic};
 use cluster::ids::NodeId;
 use connections::rate_limited_log::RateLimitedLog;
 use connections::{BytePool, DenialLog, ResponseMemory};
-use consumer_groups::Coordinator;
+use consumer_groups::{Client, Coordinator};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use metrics::KafkaMetrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -69,6 +71,8 @@ impl KafkaPeer {
             ended: CancellationToken::new(),
             refusals: DenialLog::default(),
             refused_batches: RefusedBatches::default(),
+            subscribed: SubscribedNames::default(),
+            is_java: AtomicBool::default(),
         }
     }
 
@@ -113,6 +117,9 @@ pub(crate) struct KafkaPeer {
     pub refusals: DenialLog,
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
+    pub subscribed: SubscribedNames,
+    /// Whether ApiVersions has named the Java client of Apache Kafka.
+    pub is_java: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -165,9 +172,13 @@ impl KafkaCall {
         encode(self.api, self.version, self.correlation, response)
     }
 
-    /// The client's host as shown for group members: `/10.1.2.3`.
-    pub fn client_host(&self) -> String {
-        format!("/{}", self.peer.remote.ip().to_canonical())
+    /// The caller as a member of a group. Its host has the form `/10.1.2.3`.
+    pub fn client(&self) -> Client {
+        Client {
+            id: self.client_id.as_deref().unwrap_or_default().into(),
+            host: format!("/{}", self.peer.remote.ip().to_canonical()).into(),
+            user: self.subject.user_id(),
+        }
     }
 
     /// The other member to which requests for a partition are forwarded. `None` if this node answers them, with an

@@ -10,7 +10,7 @@ use super::sign_in::Admission;
 use super::table::Api;
 use bytes::{Bytes, BytesMut};
 use connections::BytePermit;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::Future;
@@ -144,58 +144,18 @@ async fn run(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
 /// Members forward no other requests.
 pub(super) async fn run_group_request(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
     match call.api.key {
-        ApiKey::OffsetCommit => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::offset_commit(call, requested).boxed()
-            })
-            .await
-        }
-        ApiKey::OffsetFetch => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::offset_fetch(call, requested).boxed()
-            })
-            .await
-        }
-        ApiKey::JoinGroup => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::join_group(call, requested).boxed()
-            })
-            .await
-        }
-        ApiKey::Heartbeat => {
-            forwarding::answer(call, body, |call, requested| groups::heartbeat(call, requested).boxed()).await
-        }
-        ApiKey::LeaveGroup => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::leave_group(call, requested).boxed()
-            })
-            .await
-        }
-        ApiKey::SyncGroup => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::sync_group(call, requested).boxed()
-            })
-            .await
-        }
-        ApiKey::DescribeGroups => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::describe_groups(call, requested).boxed()
-            })
-            .await
-        }
+        ApiKey::OffsetCommit => forwarding::answer(call, body, groups::offset_commit).await,
+        ApiKey::OffsetFetch => forwarding::answer(call, body, groups::offset_fetch).await,
+        ApiKey::JoinGroup => forwarding::answer(call, body, groups::join_group).await,
+        ApiKey::Heartbeat => forwarding::answer(call, body, groups::heartbeat).await,
+        ApiKey::LeaveGroup => forwarding::answer(call, body, groups::leave_group).await,
+        ApiKey::SyncGroup => forwarding::answer(call, body, groups::sync_group).await,
+        ApiKey::DescribeGroups => forwarding::answer(call, body, groups::describe_groups).await,
+        ApiKey::DeleteGroups => forwarding::answer(call, body, groups::delete_groups).await,
+        ApiKey::OffsetDelete => forwarding::answer(call, body, groups::offset_delete).await,
+        ApiKey::ConsumerGroupHeartbeat => forwarding::answer(call, body, groups::consumer_group_heartbeat).await,
+        ApiKey::ConsumerGroupDescribe => forwarding::answer(call, body, groups::consumer_group_describe).await,
         ApiKey::ListGroups => forwarding::list(call, body).await,
-        ApiKey::DeleteGroups => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::delete_groups(call, requested).boxed()
-            })
-            .await
-        }
-        ApiKey::OffsetDelete => {
-            forwarding::answer(call, body, |call, requested| {
-                groups::offset_delete(call, requested).boxed()
-            })
-            .await
-        }
         key => Err(RequestError::NotServed {
             key: key as i16,
             version: call.version,

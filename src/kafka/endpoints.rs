@@ -28,6 +28,8 @@ pub struct Endpoint {
 #[derive(Debug)]
 pub(crate) struct Brokers {
     listed: Vec<Endpoint>,
+    /// The members that share the address of a broker with a lower id.
+    aliases: Vec<Endpoint>,
     /// The reported broker for each member that has an address.
     at_address: BTreeMap<NodeId, i32>,
     members: Arc<MemberStatus>,
@@ -48,6 +50,7 @@ impl Brokers {
         };
         let mut brokers = Self {
             listed: Vec::new(),
+            aliases: Vec::new(),
             at_address: BTreeMap::new(),
             members,
         };
@@ -78,7 +81,10 @@ impl Brokers {
             };
             let listed = self.listed.iter().find(|e| e.host == *host && e.port == *port);
             let broker = match listed {
-                Some(endpoint) => endpoint.broker,
+                Some(first) => {
+                    self.aliases.push(endpoint(member, (host.clone(), *port)));
+                    first.broker
+                }
                 None => {
                     self.listed.push(endpoint(member, (host.clone(), *port)));
                     member.broker.0
@@ -95,6 +101,15 @@ impl Brokers {
     /// All brokers, sorted by id.
     pub fn listed(&self) -> &[Endpoint] {
         &self.listed
+    }
+
+    /// The other members behind the address of a single broker, for Java's consumers. They lead nothing.
+    ///
+    /// When Java's client loses the connection to its only broker, it forgets all metadata and starts again (KIP-899).
+    /// The leader of a classic group takes that for a change of its topics, and starts a rebalance. A client that knows
+    /// more brokers just connects to the next one.
+    pub fn aliases(&self) -> &[Endpoint] {
+        if self.listed.len() == 1 { &self.aliases } else { &[] }
     }
 
     /// The broker that clients see as the leader of `range` if `node` leads it: the one at the node's address, or a

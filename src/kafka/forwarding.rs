@@ -10,6 +10,8 @@
 //! answers 14. Both nodes check the caller's rights. The coordinator trusts the caller's identity because the
 //! other node has a certificate of the store's authority.
 
+mod requests;
+
 use super::access::Access;
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch;
@@ -17,220 +19,54 @@ use super::guard;
 use super::handlers::groups::{self, list_groups};
 use super::response::{RequestError, encode};
 use super::table::Api;
-use auth::{Action, Principal, Subject};
+use auth::{Principal, Subject};
 use bytes::{Buf, Bytes, BytesMut};
 use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
 use cluster::ids::{NodeId, SYSTEM_RANGE, UserId};
 use cluster::peer::proto::{self, KafkaRequest, peer_answer::Part, peer_request::Request};
 use connections::BytePermit;
-use consumer_groups::{GroupError as GroupRefusal, TopicEffect, subscription};
+use consumer_groups::{GroupError as GroupRefusal, TopicEffect};
 use futures::future::{BoxFuture, join_all};
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, StrBytes};
+use requests::{GroupRequest, RESPONSE_TIMEOUT};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Timeout for the response of another member.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for requests that wait for other group members: as long as the client waits and the coordinator lives.
-const REBALANCE_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
-
-/// A group in a request, and the topics named with it.
-type NamedGroup = (StrBytes, Vec<String>);
-/// Partial responses, each with the indexes of its groups in the request.
-type Parts<T> = Vec<(Vec<usize>, T)>;
-
-/// A group request that can be forwarded.
-pub(super) trait GroupRequest: Decodable + Encodable + Send + Sized {
-    type Answer: Decodable + Encodable + Send;
-    /// The right it needs on the groups.
-    const ACTION: Action;
-    /// The effect of the topics in the request on a group without a namespace.
-    const TOUCHING: TopicEffect = TopicEffect::Nothing;
-    const TIMEOUT: Duration = RESPONSE_TIMEOUT;
-
-    fn groups(&self, version: i16) -> Vec<NamedGroup>;
-
-    /// The part of the request for these groups, if it can name several.
-    fn only(&self, _groups: &[usize]) -> Option<Self> {
-        None
-    }
-
-    fn join(parts: Parts<Self::Answer>) -> Option<Self::Answer> {
-        parts.into_iter().next().map(|(_, answer)| answer)
-    }
+/// An async function that answers a request on this node.
+pub(super) trait Handler<'c, Q: GroupRequest>: Copy + Send + Sync {
+    fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Answer>;
 }
 
-fn alone(group: &GroupId) -> Vec<NamedGroup> {
-    vec![(group.0.clone(), Vec::new())]
-}
-
-fn with_topics<'a>(group: &GroupId, topics: impl Iterator<Item = &'a TopicName>) -> Vec<NamedGroup> {
-    vec![(group.0.clone(), topics.map(|name| name.to_string()).collect())]
-}
-
-/// Merges lists in the order of the request.
-fn in_order<T>(parts: Parts<Vec<T>>) -> Vec<T> {
-    let mut all: Vec<(usize, T)> = parts.into_iter().flat_map(|(at, of)| at.into_iter().zip(of)).collect();
-    all.sort_by_key(|(at, _)| *at);
-    all.into_iter().map(|(_, answer)| answer).collect()
-}
-
-fn some<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
-    wanted.iter().filter_map(|at| of.get(*at).cloned()).collect()
-}
-
-impl GroupRequest for JoinGroupRequest {
-    type Answer = JoinGroupResponse;
-    const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Assigned;
-    const TIMEOUT: Duration = REBALANCE_TIMEOUT;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        let consumes = &*self.protocol_type == subscription::CONSUMER;
-        let protocols = self.protocols.iter().filter(|_| consumes);
-        let topics = protocols
-            .map(|p| subscription::topics(&p.metadata))
-            .find_map(|topics| topics);
-        vec![(self.group_id.0.clone(), topics.into_iter().flatten().collect())]
+impl<'c, Q: GroupRequest, H, F> Handler<'c, Q> for H
+where
+    H: Fn(&'c KafkaCall, Q) -> F + Copy + Send + Sync,
+    F: Future<Output = Q::Answer> + Send + 'c,
+{
+    fn run(self, call: &'c KafkaCall, request: Q) -> BoxFuture<'c, Q::Answer> {
+        Box::pin(self(call, request))
     }
 }
-
-impl GroupRequest for SyncGroupRequest {
-    type Answer = SyncGroupResponse;
-    const ACTION: Action = Action::Read;
-    const TIMEOUT: Duration = REBALANCE_TIMEOUT;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        alone(&self.group_id)
-    }
-}
-
-impl GroupRequest for HeartbeatRequest {
-    type Answer = HeartbeatResponse;
-    const ACTION: Action = Action::Read;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        alone(&self.group_id)
-    }
-}
-
-impl GroupRequest for LeaveGroupRequest {
-    type Answer = LeaveGroupResponse;
-    const ACTION: Action = Action::Read;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        alone(&self.group_id)
-    }
-}
-
-impl GroupRequest for OffsetCommitRequest {
-    type Answer = OffsetCommitResponse;
-    const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Assigned;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
-    }
-}
-
-impl GroupRequest for OffsetDeleteRequest {
-    type Answer = OffsetDeleteResponse;
-    const ACTION: Action = Action::Read;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
-    }
-}
-
-impl GroupRequest for OffsetFetchRequest {
-    type Answer = OffsetFetchResponse;
-    const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Routed;
-
-    fn groups(&self, version: i16) -> Vec<NamedGroup> {
-        if version < 8 {
-            return with_topics(&self.group_id, self.topics.iter().flatten().map(|topic| &topic.name));
-        }
-        let groups = self.groups.iter();
-        groups
-            .flat_map(|group| with_topics(&group.group_id, group.topics.iter().flatten().map(|topic| &topic.name)))
-            .collect()
-    }
-
-    fn only(&self, groups: &[usize]) -> Option<Self> {
-        Some(self.clone().with_groups(some(&self.groups, groups)))
-    }
-
-    fn join(parts: Parts<OffsetFetchResponse>) -> Option<OffsetFetchResponse> {
-        let groups = parts.into_iter().map(|(at, answer)| (at, answer.groups));
-        Some(OffsetFetchResponse::default().with_groups(in_order(groups.collect())))
-    }
-}
-
-impl GroupRequest for DescribeGroupsRequest {
-    type Answer = DescribeGroupsResponse;
-    const ACTION: Action = Action::Read;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.groups.iter().flat_map(alone).collect()
-    }
-
-    fn only(&self, groups: &[usize]) -> Option<Self> {
-        Some(self.clone().with_groups(some(&self.groups, groups)))
-    }
-
-    fn join(parts: Parts<DescribeGroupsResponse>) -> Option<DescribeGroupsResponse> {
-        let groups = parts.into_iter().map(|(at, answer)| (at, answer.groups));
-        Some(DescribeGroupsResponse::default().with_groups(in_order(groups.collect())))
-    }
-}
-
-impl GroupRequest for DeleteGroupsRequest {
-    type Answer = DeleteGroupsResponse;
-    const ACTION: Action = Action::Declare;
-
-    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.groups_names.iter().flat_map(alone).collect()
-    }
-
-    fn only(&self, groups: &[usize]) -> Option<Self> {
-        // A repeated group is answered once, as in a request that is not split.
-        let mut names: Vec<GroupId> = Vec::new();
-        for name in some(&self.groups_names, groups) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        Some(self.clone().with_groups_names(names))
-    }
-
-    fn join(parts: Parts<DeleteGroupsResponse>) -> Option<DeleteGroupsResponse> {
-        let results = parts.into_iter().map(|(at, answer)| (at, answer.results));
-        Some(DeleteGroupsResponse::default().with_results(in_order(results.collect())))
-    }
-}
-
-type Handler<Q> = for<'a> fn(&'a KafkaCall, Q) -> BoxFuture<'a, <Q as GroupRequest>::Answer>;
 
 /// Answers a group request, locally or by forwarding it to the coordinators.
 pub(super) async fn answer<Q: GroupRequest>(
     call: &KafkaCall,
     body: Bytes,
-    handler: Handler<Q>,
+    handler: impl for<'c> Handler<'c, Q>,
 ) -> Result<BytesMut, RequestError> {
     let request: Q = dispatch::decode(call.version, body.clone())?;
+    request.note_on(&call.peer);
     let places = coordinators(call, &request).await;
     let (first, same) = match places.split_first() {
         Some((first, rest)) => (*first, rest.iter().all(|place| place == first)),
         None => (None, true),
     };
     let response = match (first, same) {
-        (None, true) => handler(call, request).await,
+        (None, true) => handler.run(call, request).await,
         // FindCoordinator does not know the topics of an OffsetFetch. For a group without a namespace, it may name this
         // node again.
         (Some(node), true) if Q::TOUCHING != TopicEffect::Routed && call.must_redirect(node) => {
-            handler(&refused(call), request).await
+            handler.run(&refused(call), request).await
         }
         (Some(node), true) => match forward_request(call, node, &body, Q::TIMEOUT).await {
             Ok(answer) => {
@@ -238,7 +74,7 @@ pub(super) async fn answer<Q: GroupRequest>(
                     .try_into_mut()
                     .unwrap_or_else(|answer| BytesMut::from(&answer[..])));
             }
-            Err(_) => handler(&refused(call), request).await,
+            Err(_) => handler.run(&refused(call), request).await,
         },
         (_, false) => split(call, &request, &places, handler).await?,
     };
@@ -276,7 +112,7 @@ async fn split<Q: GroupRequest>(
     call: &KafkaCall,
     request: &Q,
     places: &[Option<NodeId>],
-    handler: Handler<Q>,
+    handler: impl for<'c> Handler<'c, Q>,
 ) -> Result<Q::Answer, RequestError> {
     let mut nodes: Vec<Option<NodeId>> = places.to_vec();
     nodes.sort_unstable();
@@ -287,10 +123,10 @@ async fn split<Q: GroupRequest>(
             .only(&at)
             .ok_or_else(|| RequestError::Answer("the request can't be split".into()))?;
         let answer = match node {
-            None => handler(call, part).await,
+            None => handler.run(call, part).await,
             Some(node) => match forward_part(call, node, &part).await? {
                 Ok(answer) => answer,
-                Err(_) => handler(&refused(call), part).await,
+                Err(_) => handler.run(&refused(call), part).await,
             },
         };
         Ok((at, answer))

@@ -33,6 +33,7 @@ mod response;
 mod schema;
 mod server;
 mod sign_in;
+mod subscribed;
 mod table;
 mod topic_configs;
 mod watch;

@@ -94,6 +94,10 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::ListPartitionReassignments, 0, 0, 0, &[I32, array(&[TEXT, I32S])]),
     api(ApiKey::OffsetDelete, 0, 0, NEVER, &[TEXT, array(&[TEXT, array(&[I32])])]),
     api(ApiKey::DescribeCluster, 0, 2, 0, &[I8, I8.since(1), I8.since(2)]),
+    api(ApiKey::ConsumerGroupHeartbeat, 0, 1, 0, &[
+        TEXT, TEXT, I32, TEXT, TEXT, I32, TEXTS, TEXT.since(1), TEXT, array(&[UUID, I32S]),
+    ]),
+    api(ApiKey::ConsumerGroupDescribe, 0, 1, 0, &[TEXTS, I8]),
 ];
 
 impl Api {

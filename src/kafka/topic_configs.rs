@@ -1,4 +1,4 @@
-//! Topic and broker configurations, as reported to Kafka clients and set by them.
+//! Topic, broker and group configurations, as reported to Kafka clients and set by them.
 //!
 //! A topic takes every key of Kafka, and keeps the value to report it back. Some keys also set a field of the topic
 //! ([`fields`]). The others have no effect. A value is refused only if ignoring it would break a promise to the client.
@@ -9,7 +9,7 @@ mod keys;
 pub(crate) mod tests;
 mod values;
 
-pub(crate) use keys::{BROKER_KEYS, ConfigKey, TOPIC_KEYS};
+pub(crate) use keys::{BROKER_KEYS, ConfigKey, GROUP_KEYS, TOPIC_KEYS};
 
 use super::config::KafkaConfig;
 use super::errors::AdminError;
@@ -25,6 +25,7 @@ pub(crate) enum ConfigSource {
     /// Set on the node's command line.
     Node = 4,
     Default = 5,
+    Group = 8,
 }
 
 /// Default for how far a timestamp may be ahead of the node's clock. One hour, as in Kafka (KIP-937): a record from the
@@ -116,6 +117,22 @@ pub(crate) fn check_cleanup(settings: &TopicSpec) -> Result<(), AdminError> {
     settings.cleanup.check().map_err(|error| invalid(error.to_string()))
 }
 
+impl ConfigKey {
+    /// The value as Kafka reports it, if it is valid.
+    pub(crate) fn check(&self, value: &str) -> Result<String, AdminError> {
+        let normal = self.values.normalise(value);
+        normal.ok_or_else(|| self.refusal(value, &self.values.expected()))
+    }
+
+    fn refusal(&self, value: &str, why: &str) -> AdminError {
+        invalid(format!(
+            "invalid value {:.200} for configuration {}: {why}",
+            value.trim(),
+            self.name
+        ))
+    }
+}
+
 /// Sets a key. `None` resets it to the node's default.
 pub(crate) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) -> Result<(), AdminError> {
     let key = find(name)?;
@@ -124,14 +141,9 @@ pub(crate) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) -> 
         settings.kafka_configs.remove(name);
         return Ok(());
     };
-    let refuse = |why: &str| {
-        let value: String = value.trim().chars().take(200).collect();
-        invalid(format!("invalid value {value} for configuration {name}: {why}"))
-    };
-    let value = key.values.normalise(value);
-    let value = value.ok_or_else(|| refuse(&key.values.expected()))?;
+    let value = key.check(value)?;
     if name == REMOTE_STORAGE && value == "true" {
-        return Err(refuse("there is no tiered storage"));
+        return Err(key.refusal(&value, "there is no tiered storage"));
     }
     fields::set(settings, name, Some(&value));
     settings.kafka_configs.insert(name.to_owned(), value);

@@ -165,6 +165,8 @@ metrics! {
     GroupMetrics {
         /// Unread records of a group that this member coordinates, in the topics in which it has committed.
         group_lag_records: ByName<Gauge>,
+        /// Groups with members that this member coordinates, by type (classic, consumer) and state.
+        groups: ByName<Gauge>,
         /// Groups without metrics of their own, because there are too many.
         groups_left_out: Gauge,
     }

@@ -62,11 +62,18 @@ impl Node {
     /// Registers the metrics by topic and group; with `by_partition`, each partition gets its own. Needs a tokio
     /// runtime.
     pub(super) fn named_collector(&self, by_partition: bool) -> Collector {
-        let (broker, logs) = (self.broker.clone(), self.logs.clone());
+        let (broker, logs, groups) = (self.broker.clone(), self.logs.clone(), self.groups.clone());
         let lag = LagMonitor::start(broker.clone(), by_partition);
         Box::new(move |to| {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
-            lag.latest().register(to);
+            let mut metrics = lag.latest();
+            // Clones of the measurement share their series.
+            metrics.groups = Default::default();
+            for (group_type, state) in groups.states() {
+                let labels = vec![("type", group_type.name().into()), ("state", state.name().into())];
+                metrics.groups.get_or_create(&labels).inc();
+            }
+            metrics.register(to);
         })
     }
 }

@@ -78,6 +78,7 @@ pub fn groups(config: &Config) -> GroupConfig {
     GroupConfig {
         initial_rebalance_delay: Duration::from_millis(u64::from(config.kafka.group_initial_delay_ms)),
         offsets_retention: unless_zero(60 * u64::from(config.kafka.offsets_retention_minutes)),
+        topic_names: names(config),
         ..GroupConfig::default()
     }
 }

@@ -103,7 +103,7 @@ export class Mock {
 
   groups() {
     const group = (name, topics, lag, minutes, members, state = "Stable", client = "worker") =>
-      ({ name, namespace: "shop", state, members, topics, lag, client,
+      ({ name, namespace: "shop", state, members, topics, lag, client, type: "classic",
         ...(client === "tessaridb-connect" && { connector: true }),
         ...(lag && { behind_since: iso(Date.now() - minutes * 60_000) }) });
     return [
@@ -195,7 +195,7 @@ export class Mock {
     });
     const topics = group.topics.map((full) => this.find(full));
     return {
-      name, protocol: "range", state: group.state,
+      name, protocol: "range", type: group.type, state: group.state,
       topics: topics.map((one) =>
         ({ namespace: one.namespace, database: one.database, name: one.name, each: each(one) })),
       members: Array.from({ length: group.members }, (_, at) => ({

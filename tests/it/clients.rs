@@ -6,6 +6,7 @@
 //! * [`stock`]: produces and consumes with each of the clients;
 //! * [`stored`]: the stored batches of a partition.
 
+mod consumer_protocol;
 mod ecosystem;
 mod example;
 mod groups;

@@ -2,6 +2,7 @@
 
 pub mod balancer;
 mod chaos;
+mod coordinator_changes;
 mod failover;
 mod formation;
 mod forwarding;

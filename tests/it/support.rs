@@ -12,4 +12,5 @@ pub mod process;
 pub mod program;
 pub mod requests;
 pub mod sandbox;
+pub mod watcher;
 pub mod wire;

@@ -8,6 +8,7 @@ use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
 use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
 use super::replica::MemberCommand;
+use super::state::GroupSetting;
 use super::version::check_supported;
 use crate::ids::{BrokerId, NamespaceId, NodeId, TopicId, UserId};
 use crate::machine::NewerVersion;
@@ -195,6 +196,12 @@ pub enum CatalogCommand {
     RecordGroup { group: String, namespace: NamespaceId },
     /// Removes the record of a deleted group, if it still names this namespace.
     ForgetGroup { group: String, namespace: NamespaceId },
+    /// Sets or removes settings of a group. Needs store version 2.
+    AlterGroup {
+        scope: Option<NamespaceId>,
+        group: String,
+        changes: Vec<(GroupSetting, Option<u32>)>,
+    },
     /// A command on behalf of a user whose rights were checked before. It is refused if those rights have changed
     /// since.
     OnBehalfOf {

@@ -14,17 +14,16 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 mod dropped;
+mod groups;
 mod pool;
 mod replicas;
 mod topics;
 
+pub use groups::{GroupSetting, GroupSettings};
 pub use pool::MAX_REPLICAS;
 
 /// Most partitions one topic may have.
 pub const MAX_PARTITIONS: u32 = 100_000;
-/// Most groups whose namespace is recorded. Without a bound, any client that may read a topic could add groups for
-/// ever.
-const MAX_GROUPS: usize = 100_000;
 
 /// Everything that is declared.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,6 +39,7 @@ pub struct CatalogState {
     topics_by_uuid: OrdMap<Uuid, Arc<Topic>>,
     ranges: OrdMap<RangeId, Arc<RangeRow>>,
     groups: OrdMap<String, NamespaceId>,
+    group_settings: OrdMap<(Option<NamespaceId>, String), GroupSettings>,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
     pub(super) sign_ins: SignIns,
@@ -89,6 +89,8 @@ pub(super) struct Rows {
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
     groups: Vec<(String, NamespaceId)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    group_settings: Vec<((Option<NamespaceId>, String), GroupSettings)>,
     dropped: Dropped,
     users: Vec<Arc<User>>,
     sign_ins: SignIns,
@@ -110,6 +112,7 @@ impl From<&CatalogState> for Rows {
             topics: s.topics.values().cloned().collect(),
             ranges: s.ranges.values().cloned().collect(),
             groups: s.groups.iter().map(|(k, v)| (k.clone(), *v)).collect(),
+            group_settings: s.group_settings.clone().into_iter().collect(),
             dropped: s.dropped.clone(),
             users: s.users.values().cloned().collect(),
             sign_ins: s.sign_ins.clone(),
@@ -143,6 +146,7 @@ impl From<Rows> for CatalogState {
                 .collect(),
             ranges: r.ranges.into_iter().map(|g| (g.id, g)).collect(),
             groups: r.groups.into_iter().collect(),
+            group_settings: r.group_settings.into_iter().collect(),
             dropped: r.dropped,
             users: r.users.into_iter().map(|u| (u.name.clone(), u)).collect(),
             sign_ins: r.sign_ins,
@@ -271,11 +275,6 @@ impl CatalogState {
     pub fn has_users_of(&self, other: &CatalogState) -> bool {
         self.users.ptr_eq(&other.users)
     }
-
-    /// The namespace recorded for a group, where nothing else decides it.
-    pub fn group_namespace(&self, group: &str) -> Option<NamespaceId> {
-        self.groups.get(group).copied()
-    }
 }
 
 impl CatalogState {
@@ -374,19 +373,8 @@ impl CatalogState {
             } => return self.define_topic(&namespace, &database, name, if_not_exists, spec, uuid, now_ms),
             CatalogCommand::AlterTopic { topic, changes } => return self.alter_topic(topic, changes),
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
-            CatalogCommand::RecordGroup { group, namespace } => {
-                let known = self.groups.get(&group).copied();
-                if let Some(known) = known.filter(|known| self.namespace_by_id(*known).is_some()) {
-                    return Ok(CatalogReply::Namespace(known));
-                }
-                if known.is_none() && self.groups.len() >= MAX_GROUPS {
-                    return Err(CatalogError::InvalidValue(format!(
-                        "{MAX_GROUPS} consumer groups exist, which is the limit; delete unused groups first"
-                    )));
-                }
-                self.groups.insert(group, namespace);
-                return Ok(CatalogReply::Namespace(namespace));
-            }
+            CatalogCommand::RecordGroup { group, namespace } => return self.record_group(group, namespace),
+            CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group((scope, group), changes)?,
             CatalogCommand::ForgetGroup { group, namespace } => {
                 if self.groups.get(&group) == Some(&namespace) {
                     self.groups.remove(&group);
@@ -491,8 +479,7 @@ impl CatalogState {
         self.change_range(row.coordinator, |range| {
             range.coordinated_namespaces = range.coordinated_namespaces.saturating_sub(1);
         });
-        let others = self.groups.iter().filter(|(_, namespace)| **namespace != row.id);
-        self.groups = others.map(|(group, namespace)| (group.clone(), *namespace)).collect();
+        self.forget_groups(row.id);
         Ok(())
     }
 }

@@ -29,6 +29,11 @@ pub(super) fn check_supported(version: u32) -> Result<(), NewerVersion> {
 }
 
 impl CatalogState {
+    /// Whether all members can store the members and settings of consumer groups: since store version 2.
+    pub fn replicates_groups(&self) -> bool {
+        self.store_version >= 2
+    }
+
     /// The store version. It is 0 until the first member of a new store has raised it.
     pub fn store_version(&self) -> u32 {
         self.store_version

@@ -50,6 +50,7 @@ impl SpreadCluster {
                 catalog.propose(CatalogCommand::Member(joined)).await.unwrap();
             }
         }
+        super::store::raise_store_version(catalog).await;
         trio
     }
 

@@ -32,6 +32,7 @@ fn group() -> impl Strategy<Value = GroupMetadata> {
         generation,
         active_ms,
         protocol_type,
+        ..GroupMetadata::default()
     })
 }
 
@@ -46,6 +47,9 @@ fn change() -> impl Strategy<Value = PositionChange> {
         partition().prop_map(PositionChange::Delete),
         group().prop_map(PositionChange::SetGroup),
         (0..=i32::MAX, group()).prop_map(|(seen, group)| PositionChange::SetGroupIf(seen, group)),
+        ("\\PC{0,40}", any::<Option<Vec<u8>>>())
+            .prop_map(|(id, row)| PositionChange::SetMember(id, row.map(Into::into))),
+        Just(PositionChange::DeleteMembers),
         Just(PositionChange::DeleteGroup),
         Just(PositionChange::DeleteAll),
     ]
@@ -72,6 +76,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
         vec((partition(), any::<i64>().prop_map(Offset)), 0..20).prop_map(RangeCommand::TrimLogStart),
         (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(namespace, reader, changes)| {
             RangeCommand::ChangePositions {
+                term: None,
                 namespace: NamespaceId(namespace),
                 reader,
                 changes,

@@ -233,6 +233,7 @@ fn stored(verdict: BatchVerdict) -> (i64, bool) {
 
 fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
     RangeCommand::ChangePositions {
+        term: None,
         max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "r".into(),

@@ -38,6 +38,7 @@ fn group(generation: i32) -> GroupMetadata {
         generation,
         active_ms: 9,
         protocol_type: "consumer".into(),
+        ..GroupMetadata::default()
     }
 }
 

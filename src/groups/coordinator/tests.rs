@@ -1,11 +1,15 @@
 //! The coordinator with a real broker, and files in memory.
 
+mod consumers;
+mod limits;
+mod remote;
+
 use super::*;
 use crate::{AssignmentProtocol, GroupTopics, JoinRequest, LeavingMember, MemberClaim, PartitionCommit, SyncRequest};
-use broker::Position;
 use broker::testing::member::until;
 use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::{NODE, Store, partitions};
+use broker::{Position, PositionChange};
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, Topic};
 use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};
@@ -41,8 +45,11 @@ fn join(member: &str) -> JoinRequest {
         member_id: Arc::from(member),
         fresh_id: Arc::from(uuid::Uuid::new_v4().to_string()),
         instance: None,
-        client_id: Arc::from("c"),
-        client_host: Arc::from("/127.0.0.1"),
+        client: crate::Client {
+            id: "c".into(),
+            host: "/127.0.0.1".into(),
+            user: None,
+        },
         session_timeout: 30_000,
         rebalance_timeout: 30_000,
         protocol_type: Arc::from("consumer"),
@@ -83,6 +90,12 @@ async fn settle(groups: &Coordinator, address: &GroupAddress) -> (Arc<str>, i32)
     (joined.member_id, joined.generation)
 }
 
+async fn leave(groups: &Coordinator, address: &GroupAddress, member_id: Arc<str>) {
+    let instance = None;
+    let left = groups.leave(address, &[LeavingMember { member_id, instance }]).await;
+    assert_eq!(left, Ok(vec![Ok(())]));
+}
+
 fn sync(member: &str, generation: i32, share: &'static str) -> SyncRequest {
     SyncRequest {
         claim: claim(member, generation),
@@ -93,7 +106,7 @@ fn sync(member: &str, generation: i32, share: &'static str) -> SyncRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_and_generations_survive_a_crash() {
+async fn offsets_and_members_survive_a_crash() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(2)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
@@ -118,16 +131,11 @@ async fn offsets_and_generations_survive_a_crash() {
     let listed = groups.list(None).await.unwrap();
     assert_eq!(listed.len(), 1);
     assert_eq!((&*listed[0].group, &*listed[0].protocol_type), ("billing", "consumer"));
-    assert_eq!(
-        groups.describe(&address).await.unwrap().unwrap().state,
-        GroupState::Empty
-    );
+    assert_eq!(listed[0].state, GroupState::Stable);
 
-    assert_eq!(groups.heartbeat(&address, &me).await, Err(GroupError::UnknownMember));
-    let commit_again = groups.commit(&address, &me, commit(&topic, 1, 43)).await;
-    assert_eq!(commit_again, Err(GroupError::UnknownMember));
-    let back = soon(groups.join(&address, join(&member))).await;
-    assert_eq!(back.error, Some(GroupError::UnknownMember));
+    assert_eq!(groups.heartbeat(&address, &me).await, Ok(()));
+    groups.commit(&address, &me, commit(&topic, 1, 43)).await.unwrap();
+    leave(&groups, &address, member).await;
     let (_, later) = settle(&groups, &address).await;
     assert!(later > generation, "a generation is never given twice");
 }
@@ -150,8 +158,9 @@ async fn the_next_coordinator_continues_the_generations() {
         let groups = Coordinator::new(many.member(id).broker.clone(), quick());
         let coordinates = || groups.term(Some(topic.namespace)).is_ok();
         until("the member knows that it coordinates the group", coordinates).await;
-        let (_, generation) = settle(&groups, &address).await;
+        let (member, generation) = settle(&groups, &address).await;
         assert!(generation > last, "{generation} follows {last}");
+        leave(&groups, &address, member).await;
         last = generation;
     }
 }
@@ -278,11 +287,7 @@ async fn an_empty_group_without_offsets_is_forgotten_and_one_with_offsets_is_kep
             let me = claim(&member, generation);
             groups.commit(&address, &me, commit(&topic, 0, 1)).await.unwrap();
         }
-        let leaving = [LeavingMember {
-            member_id: member,
-            instance: None,
-        }];
-        groups.leave(&address, &leaving).await.unwrap()[0].unwrap();
+        leave(&groups, &address, member).await;
     }
     soon(async {
         while groups.describe(&at("passing", None)).await.unwrap().is_some() || !groups.groups.lock().by_key.is_empty()
@@ -324,11 +329,7 @@ async fn deleted_groups_are_removed_from_the_catalog() {
 
     let (member, _) = settle(&groups, &passes).await;
     assert_eq!(recorded("passes"), Some(topic.namespace));
-    let leaving = [LeavingMember {
-        member_id: member,
-        instance: None,
-    }];
-    groups.leave(&passes, &leaving).await.unwrap()[0].unwrap();
+    leave(&groups, &passes, member).await;
     soon(async {
         while recorded("passes").is_some() {
             tokio::task::yield_now().await;
@@ -421,164 +422,12 @@ async fn a_replaced_coordinator_answers_waiting_requests() {
     });
     let joins = || {
         let groups = groups.groups.lock();
-        groups.by_key.values().any(|live| live.group.joining == 1)
+        groups.by_key.values().any(|live| live.group.size() == 2)
     };
     until("the second member has joined", joins).await;
     many.give(range, 3).await;
     assert_eq!(soon(waiting).await.unwrap().error, Some(GroupError::NotCoordinator));
     assert_eq!(groups.groups.lock().bytes, 0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn limits_on_groups_and_members_are_enforced() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let config = GroupConfig {
-        max_groups: 2,
-        max_bytes: 10_000,
-        ..GroupConfig::default()
-    };
-    let groups = Coordinator::new(store.broker.clone(), config);
-    let refused = async |address: &GroupAddress, join: JoinRequest| soon(groups.join(address, join)).await.error;
-    let g = at("g", Some(&topic));
-    assert_eq!(
-        refused(&at("", Some(&topic)), join("")).await,
-        Some(GroupError::InvalidGroupId)
-    );
-    for session_timeout in [0, 5_999, 1_800_001] {
-        let join = JoinRequest {
-            session_timeout,
-            ..join("")
-        };
-        assert_eq!(refused(&g, join).await, Some(GroupError::InvalidSessionTimeout));
-    }
-    let large = JoinRequest {
-        protocols: vec![AssignmentProtocol::new("range", vec![0; 9_900].into())],
-        ..join("")
-    };
-    assert_eq!(refused(&g, large).await, Some(GroupError::CoordinatorNotAvailable));
-    assert_eq!(refused(&g, join("")).await, None);
-    assert_eq!(refused(&at("h", Some(&topic)), join("")).await, None);
-    let third = refused(&at("i", Some(&topic)), join("")).await;
-    assert_eq!(third, Some(GroupError::CoordinatorNotAvailable));
-}
-
-/// Regression: commits for ever new groups filled the memory and the log of all members.
-#[tokio::test(flavor = "multi_thread")]
-async fn committed_offsets_have_a_memory_limit() {
-    let config = broker::BrokerConfig {
-        max_position_bytes: 1800,
-        ..Default::default()
-    };
-    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
-    let topic = store.topic("orders", partitions(2)).await;
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let no_member = claim("", -1);
-    let mut taken = Vec::new();
-    for n in 0..20 {
-        let address = at(&format!("g{n}"), Some(&topic));
-        let committed = groups.commit(&address, &no_member, commit(&topic, 0, n)).await;
-        match committed {
-            Ok(()) => taken.push(address),
-            Err(refusal) => assert_eq!(refusal, GroupError::NoRoomForOffsets),
-        }
-    }
-    assert!((1..10).contains(&taken.len()), "{} groups", taken.len());
-    let first = &taken[0];
-    groups.commit(first, &no_member, commit(&topic, 0, 77)).await.unwrap();
-    let more = groups.commit(first, &no_member, commit(&topic, 1, 1)).await;
-    assert_eq!(more, Err(GroupError::NoRoomForOffsets));
-    groups.delete(first).await.unwrap();
-    let late = at("late", Some(&topic));
-    groups.commit(&late, &no_member, commit(&topic, 0, 1)).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn long_group_ids_are_refused() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let no_member = claim("", -1);
-    for (length, refused) in [(1024, None), (1025, Some(GroupError::InvalidGroupId))] {
-        let address = at(&"g".repeat(length), Some(&topic));
-        let committed = groups.commit(&address, &no_member, commit(&topic, 0, 1)).await;
-        assert_eq!(committed.err(), refused, "{length}");
-        assert_eq!(soon(groups.join(&address, join(""))).await.error, refused, "{length}");
-        let recorded = store.broker.catalog().view().group_namespace(&address.group);
-        assert_eq!(recorded.is_some(), refused.is_none(), "{length}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn offsets_of_groups_without_members_expire() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(2)).await;
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let no_member = claim("", -1);
-    let (idle, busy) = (at("idle", Some(&topic)), at("busy", Some(&topic)));
-    for index in 0..2 {
-        soon(groups.commit(&idle, &no_member, commit(&topic, index, 5)))
-            .await
-            .unwrap();
-    }
-    let (member, generation) = settle(&groups, &busy).await;
-    let me = claim(&member, generation);
-    soon(groups.commit(&busy, &me, commit(&topic, 0, 7))).await.unwrap();
-
-    let term = groups.term(Some(topic.namespace)).unwrap();
-    let later = || store.broker.now_ms() + 1;
-    let kept = async |address: &GroupAddress| groups.offsets(address).await.unwrap().len();
-    groups.expire(topic.namespace, term, later() - 60_000).await;
-    assert_eq!((kept(&idle).await, kept(&busy).await), (2, 1), "all are newer");
-    groups.expire(topic.namespace, term, later()).await;
-    assert_eq!((kept(&idle).await, kept(&busy).await), (0, 1), "one has a member");
-    let recorded = |group: &str| store.broker.catalog().view().group_namespace(group);
-    assert_eq!((recorded("idle"), recorded("busy")), (None, Some(topic.namespace)));
-
-    // When its last member leaves, the offsets are kept from that time on, although the last commit is old.
-    tokio::time::sleep(Duration::from_millis(5)).await;
-    let left = store.broker.now_ms();
-    let leaving = [LeavingMember {
-        member_id: member,
-        instance: None,
-    }];
-    groups.leave(&busy, &leaving).await.unwrap()[0].unwrap();
-    let reported = || store.broker.positions.readers_before(topic.namespace, left).is_empty();
-    until("the time at which the last member left is stored", reported).await;
-    drop(std::mem::take(&mut *groups.groups.lock()));
-    groups.expire(topic.namespace, term, left).await;
-    assert_eq!(kept(&busy).await, 1);
-    groups.expire(topic.namespace, term, later()).await;
-    assert_eq!(kept(&busy).await, 0);
-}
-
-/// Regression: test runs that each invent a group name filled the catalog's group records, and no new group could join.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_can_read_when_the_catalog_is_full_of_groups() {
-    let store = Store::new().await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let record = |n| CatalogCommand::RecordGroup {
-        group: format!("run {n}"),
-        namespace: topic.namespace,
-    };
-    let all = CatalogCommand::Batch((0..100_000).map(record).collect());
-    store.broker.catalog().propose(all).await.unwrap();
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    let address = at("new", Some(&topic));
-    let (member, generation) = settle(&groups, &address).await;
-    let me = claim(&member, generation);
-    assert_eq!(groups.heartbeat(&address, &me).await, Ok(()));
-    assert!(groups.offsets(&address).await.unwrap().is_empty());
-    let refused = groups.commit(&address, &me, commit(&topic, 0, 5)).await;
-    assert_eq!(refused, Err(GroupError::NoRoomForOffsets));
-
-    let forget = CatalogCommand::ForgetGroup {
-        group: "run 5".into(),
-        namespace: topic.namespace,
-    };
-    store.broker.catalog().propose(forget).await.unwrap();
-    soon(groups.commit(&address, &me, commit(&topic, 0, 5))).await.unwrap();
-    assert_eq!(groups.offsets(&address).await.unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -642,132 +491,4 @@ async fn live(groups: &Coordinator, address: &GroupAddress) -> Bytes {
             tokio::task::yield_now().await;
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_member_describes_a_group_the_same_way() {
-    let many = ReplicatedCluster::new().await;
-    let topic = many.topic(1, "orders", partitions(1)).await;
-    let coordinator_range = {
-        let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(topic.namespace).unwrap().coordinator
-    };
-    many.give(coordinator_range, 2).await;
-    let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
-    until("everybody knows the coordinator", || {
-        let knows =
-            |groups: &Arc<Coordinator>| groups.coordinator(Some(topic.namespace)) == Ok((coordinator_range, NodeId(2)));
-        groups.iter().all(knows) && groups[1].term(Some(topic.namespace)).is_ok()
-    })
-    .await;
-    let address = GroupAddress {
-        scope: Some(topic.namespace),
-        ..at("billing", None)
-    };
-    settle(&groups[1], &address).await;
-    let described = groups[1].describe(&address).await.unwrap().unwrap();
-    assert_eq!((described.state, described.members.len()), (GroupState::Stable, 1));
-    let no_member = GroupAddress {
-        group: Arc::from("nobody"),
-        ..address.clone()
-    };
-    for requested in &groups {
-        assert_eq!(requested.describe_anywhere(&address).await, Ok(Some(described.clone())));
-        assert_eq!(requested.describe_anywhere(&no_member).await, Ok(None));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_member_lists_the_groups_of_all_coordinators() {
-    const GROUPS: usize = 1005;
-    let many = ReplicatedCluster::new().await;
-    let topic = many.topic(1, "orders", partitions(2)).await;
-    let coordinator_range = {
-        let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(topic.namespace).unwrap().coordinator
-    };
-    many.give(coordinator_range, 2).await;
-    let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
-    until("everybody knows the coordinator", || {
-        let knows =
-            |groups: &Arc<Coordinator>| groups.coordinator(Some(topic.namespace)) == Ok((coordinator_range, NodeId(2)));
-        groups.iter().all(knows) && groups[1].term(Some(topic.namespace)).is_ok()
-    })
-    .await;
-    // More than a page.
-    let (broker, topic) = (&many.member(2).broker, &topic);
-    let commits = (0..GROUPS).map(|n| async move {
-        let id = PartitionId {
-            topic: topic.id,
-            index: 1,
-        };
-        let position = Position {
-            offset: n as i64,
-            ..Position::default()
-        };
-        let change = vec![PositionChange::Set(id, position)];
-        broker
-            .positions
-            .change(topic.namespace, &reader_name(&format!("g{n}")), change)
-            .await
-    });
-    for committed in futures::future::join_all(commits).await {
-        committed.unwrap();
-    }
-    let live = GroupAddress {
-        scope: Some(topic.namespace),
-        ..at("live", None)
-    };
-    settle(&groups[1], &live).await;
-    for requested in &groups {
-        let mut all = BTreeMap::new();
-        let mut pages = requested.pages(None).unwrap();
-        while let Some(page) = pages.next().await.unwrap() {
-            all.extend(page.into_iter().map(|group| (group.group.clone(), group)));
-        }
-        assert_eq!(all.len(), GROUPS + 1);
-        let group = &all["g700"];
-        let offsets: Vec<_> = group.positions.iter().map(|at| (at.index, at.offset)).collect();
-        assert_eq!(
-            (&*group.state, group.members, &offsets[..]),
-            ("Empty", 0, &[(1, 700)][..])
-        );
-        assert_eq!((&*all["live"].state, all["live"].members), ("Stable", 1));
-        let mut pages = requested.pages(Some("g7")).unwrap();
-        let named = pages.next().await.unwrap().unwrap();
-        assert_eq!((named.len(), &*named[0].group), (1, "g7"));
-        assert_eq!(pages.next().await.unwrap(), None);
-    }
-}
-
-/// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
-#[tokio::test(flavor = "multi_thread")]
-async fn other_readers_leave_room_for_new_groups() {
-    let config = broker::BrokerConfig {
-        max_position_bytes: 10_000,
-        ..Default::default()
-    };
-    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
-    let topic = store.topic("orders", partitions(1)).await;
-    let set = PositionChange::Set(
-        PartitionId {
-            topic: topic.id,
-            index: 0,
-        },
-        Default::default(),
-    );
-    let mut outcome = Ok(());
-    for n in 0..100 {
-        outcome = store
-            .broker
-            .positions
-            .change(topic.namespace, &format!("reader {n}"), vec![set.clone()])
-            .await;
-    }
-    assert_eq!(outcome, Err(broker::PositionError::NoRoom));
-    let groups = Coordinator::new(store.broker.clone(), quick());
-    groups
-        .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))
-        .await
-        .unwrap();
 }

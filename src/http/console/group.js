@@ -53,7 +53,7 @@ function overall(view, info, lags) {
   const oldest = rows.map((one) => one.behind_since).filter(Boolean).sort()[0];
   return h("div", { class: "beside" },
     facts(["State", groupState({ state: info.state, lag })], ["Oldest unread", oldestUnread(oldest)],
-      ["Members", count(info.members.length)],
+      ["Members", count(info.members.length)], ["Protocol", info.type],
       info.protocol && ["Assignment", info.protocol]),
     chart(view, { title: "Lag", points: sparkPoints(lags, "all"),
       format: (value) => (value === null ? "–" : plural(value, "message")), floor: 10,

@@ -19,7 +19,7 @@ export const oldestUnread = (written) =>
 
 /** `Stable` and `Empty` are Kafka's words. */
 export function groupState({ state, lag }) {
-  const waits = /Rebalance/.test(state) || (state === "Empty" && lag > 0);
+  const waits = /Rebalance|Assigning|Reconciling/.test(state) || (state === "Empty" && lag > 0);
   return status(state === "Stable" ? "ok" : waits ? "warning" : "idle", state);
 }
 
@@ -45,6 +45,7 @@ export function groups(view) {
     { title: "Lag over time", class: "wide",
       cell: (one) => sparkline(sparkPoints(lags, groupId(one)), `Lag of ${one.name} over time`) },
     { title: "State", by: (one) => one.state, cell: groupState },
+    { title: "Protocol", class: "wide", by: (one) => one.type, cell: (one) => one.type },
     { title: "Members", class: "num wide", by: (one) => Number(one.members), cell: (one) => count(one.members) },
     { title: "Topics", class: "wide names", cell: (one) => shortNames(one.topics) },
   ];

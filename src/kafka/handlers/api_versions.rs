@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The feature by which tools recognise a broker's release. Clients ignore it.
 const METADATA_VERSION: &str = "metadata.version";
@@ -22,6 +23,9 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
     if !is_name(&request.client_software_name) || !is_name(&request.client_software_version) {
         return response.with_error_code(ResponseError::InvalidRequest.code());
     }
+    call.peer
+        .is_java
+        .store(&*request.client_software_name == "apache-kafka-java", Relaxed);
     let name = StrBytes::from_static_str(METADATA_VERSION);
     let (oldest, current) = LEVELS;
     let supported = SupportedFeatureKey::default()

@@ -1,5 +1,7 @@
 //! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44).
 
+mod groups;
+
 use super::admin_topics::counted;
 use crate::access::Access;
 use crate::call::KafkaCall;
@@ -25,6 +27,7 @@ use std::collections::HashSet;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 
 /// Operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
@@ -119,6 +122,7 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
             entries.sort_by_key(|entry| entry.value.0);
             Ok(entries)
         }
+        GROUP => groups::entries(call, access, name),
         kind => Err(unknown_kind(kind)),
     }
 }
@@ -264,6 +268,13 @@ async fn alter(
             names_broker(call, &state, &resource.resource_name, Accept::Own)?;
             let why = "a broker's configuration can't be changed at run time";
             return Err(invalid_request(why.to_owned()));
+        }
+        GROUP => {
+            let command = groups::alter(call, &access, resource, replace)?;
+            if !validate_only {
+                call.broker().declarations.declare(command).await?;
+            }
+            return Ok(());
         }
         kind => return Err(unknown_kind(kind)),
     }

@@ -1,9 +1,12 @@
-//! Consumer groups: requests of group members. Committed offsets and administrative requests have modules of their own.
+//! Consumer groups: requests of classic members. KIP-848, committed offsets and administrative requests have modules
+//! of their own.
 
 mod admin;
+mod consumer;
 mod offsets;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups, offset_delete};
+pub(crate) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(crate) use offsets::{offset_commit, offset_fetch};
 
 use crate::access::Access;
@@ -13,7 +16,7 @@ use bytes::Bytes;
 use cluster::ids::NamespaceId;
 use consumer_groups::{
     AssignmentProtocol, GroupAddress, GroupError, JoinAnswer, JoinRequest, LeavingMember, MemberClaim, SyncAnswer,
-    SyncRequest, subscription,
+    SyncRequest, consumer_protocol,
 };
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -27,6 +30,10 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
     match refusal {
         GroupError::UnknownMember => ResponseError::UnknownMemberId,
         GroupError::IllegalGeneration => ResponseError::IllegalGeneration,
+        GroupError::FencedEpoch => ResponseError::FencedMemberEpoch,
+        GroupError::StaleEpoch => ResponseError::StaleMemberEpoch,
+        GroupError::UnreleasedInstance => ResponseError::UnreleasedInstanceId,
+        GroupError::StoreTooOld => ResponseError::UnsupportedVersion,
         GroupError::RebalanceInProgress => ResponseError::RebalanceInProgress,
         GroupError::FencedInstance => ResponseError::FencedInstanceId,
         GroupError::MemberIdRequired => ResponseError::MemberIdRequired,
@@ -37,7 +44,7 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
         GroupError::NoRoomForOffsets => ResponseError::InvalidCommitOffsetSize,
         GroupError::GroupFull => ResponseError::GroupMaxSizeReached,
         GroupError::MemberTooLarge => ResponseError::InvalidRequest,
-        GroupError::UnknownGroup => ResponseError::GroupIdNotFound,
+        GroupError::UnknownGroup | GroupError::NotConvertible => ResponseError::GroupIdNotFound,
         GroupError::NonEmptyGroup => ResponseError::NonEmptyGroup,
         GroupError::NotCoordinator => ResponseError::NotCoordinator,
         GroupError::CoordinatorLoading => ResponseError::CoordinatorLoadInProgress,
@@ -197,15 +204,14 @@ pub(crate) async fn join_group(call: &KafkaCall, request: JoinGroupRequest) -> J
     };
     let millis = |ms: i32| u32::try_from(ms).unwrap_or(0);
     let session_timeout = millis(request.session_timeout_ms);
-    let client_id = call.client_id.clone().unwrap_or_default();
+    let client = call.client();
     let instance = instance(&request.group_instance_id);
-    let prefix = instance.as_deref().unwrap_or(&client_id);
+    let prefix = instance.as_deref().unwrap_or(&client.id);
     let join = JoinRequest {
         member_id: text(&request.member_id),
         fresh_id: Arc::from(format!("{prefix}-{}", uuid::Uuid::new_v4())),
         instance: instance.clone(),
-        client_id: text(&client_id),
-        client_host: Arc::from(call.client_host()),
+        client,
         session_timeout,
         rebalance_timeout: match call.version {
             0 => session_timeout,
@@ -217,9 +223,9 @@ pub(crate) async fn join_group(call: &KafkaCall, request: JoinGroupRequest) -> J
         can_skip_assignment: call.version >= 9,
     };
     let protocols = join.protocols.iter();
-    let mut protocols = protocols.filter(|_| &*join.protocol_type == subscription::CONSUMER);
+    let mut protocols = protocols.filter(|_| &*join.protocol_type == consumer_protocol::CONSUMER);
     let subscribed = protocols
-        .find_map(|p| subscription::topics(&p.metadata))
+        .find_map(|p| consumer_protocol::topics(&p.metadata))
         .unwrap_or_default();
     let address = own_group(call, &request.group_id, subscribed.iter().map(String::as_str));
     drop(request);

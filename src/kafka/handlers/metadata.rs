@@ -14,6 +14,7 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> MetadataResponse {
     if let Some(refused) = refused_whole(call, &request) {
@@ -28,10 +29,15 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
     let state = call.view();
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
+    // Tools name no topic when they look for brokers. They would ask each alias for the same groups.
+    let has_topics = request.topics.as_ref().is_none_or(|topics| !topics.is_empty());
+    let needs_aliases = has_topics && call.peer.is_java.load(Relaxed);
+    let aliases = leaders.brokers().aliases().iter().filter(|_| needs_aliases);
     let brokers = leaders
         .brokers()
         .listed()
         .iter()
+        .chain(aliases)
         .map(|e| {
             MetadataResponseBroker::default()
                 .with_node_id(BrokerId(e.broker))
@@ -102,7 +108,7 @@ impl Topics<'_> {
         if !requested.topic_id.is_nil() {
             // A topic that the caller may not describe is reported as unknown.
             return match self.access.topic_by_id(Action::Describe, requested.topic_id) {
-                Ok(topic) => self.describe(topic, self.access.listed_name(topic)),
+                Ok(topic) => self.describe(topic, self.access.subscribed_name(topic)),
                 Err(_) => failed(None, ResponseError::UnknownTopicId).with_topic_id(requested.topic_id),
             };
         }

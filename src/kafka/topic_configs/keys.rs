@@ -1,6 +1,7 @@
 //! The configuration keys of Kafka 4.3, with its bounds.
 
 use super::values::Values::{self, Boolean, GzipLevel, Int, Long, OneOf, Policies, Ratio, Replicas};
+use cluster::catalog::GroupSetting::{self, AssignmentInterval, HeartbeatInterval, SessionTimeout};
 
 /// A key and its built-in value.
 pub(crate) struct ConfigKey {
@@ -107,4 +108,12 @@ pub(crate) const BROKER_KEYS: &[ConfigKey] = &[
     key("offsets.retention.minutes", Int(0, INT_MAX), "10080", None, "How long the offsets of a group without members are kept."),
     key("socket.request.max.bytes", Int(0, INT_MAX), "104857600", None, "Largest request."),
     key("transaction.max.timeout.ms", Int(0, INT_MAX), "900000", None, "Unused: transactions are refused."),
+];
+
+/// The group keys, sorted by name. Shorter times are allowed than in Kafka.
+#[rustfmt::skip]
+pub(crate) const GROUP_KEYS: &[(GroupSetting, ConfigKey)] = &[
+    (AssignmentInterval, key("consumer.assignment.interval.ms", Int(0, 15_000), "0", None, "Least time between two computations of the assignment. By default, large groups wait a little.")),
+    (HeartbeatInterval, key("consumer.heartbeat.interval.ms", Int(100, 15_000), "1000", None, "Time between a member's heartbeats while nothing changes. The default grows on a coordinator with many members.")),
+    (SessionTimeout, key("consumer.session.timeout.ms", Int(6_000, 1_800_000), "45000", None, "A member is removed after this time without a heartbeat.")),
 ];

@@ -13,8 +13,8 @@ use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Namespace, Topic};
 use cluster::ids::{NamespaceId, TopicId};
 use consumer_groups::{
-    Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, group_of_reader,
-    reader_name, subscription,
+    Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, GroupType,
+    consumer_protocol, group_of_reader, reader_name,
 };
 use partition_log::Offset;
 use std::collections::BTreeMap;
@@ -32,6 +32,8 @@ pub(super) struct GroupRow {
     pub(super) name: String,
     pub(super) namespace: Option<String>,
     pub(super) state: String,
+    /// `classic` or `consumer`.
+    pub(super) group_type: &'static str,
     pub(super) members: u32,
     /// `tessaridb connect` made one of its commits.
     pub(super) is_connector: bool,
@@ -115,6 +117,7 @@ impl GroupDirectory {
             ("protocol", protocol.map(str::to_owned).into()),
             ("state", described.state.name().into()),
             ("topics", Value::Array(topics.collect())),
+            ("type", described.group_type.name().into()),
         ]))
     }
 
@@ -132,6 +135,7 @@ impl GroupDirectory {
                 ("namespace", row.namespace.into()),
                 ("state", row.state.into()),
                 ("topics", Value::Array(topics.collect())),
+                ("type", row.group_type.into()),
             ])
         });
         Ok(Value::Array(rows.collect()))
@@ -329,6 +333,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> Grou
         name: group.group.clone(),
         namespace: namespace_of(group, rights).map(|namespace| namespace.name.clone()),
         state: group.state.clone(),
+        group_type: GroupType::from_flag(group.is_consumer_type).name(),
         members: group.members,
         is_connector: group.is_connector,
         topics: topics.map(|parts| parts[0].topic.full_name()).collect(),
@@ -355,7 +360,7 @@ fn is_listed(group: &GroupSummary, rights: &Rights<'_>) -> bool {
 }
 
 fn member(member: &DescribedMember) -> Value {
-    let assigned = subscription::assigned(&member.assignment).unwrap_or_default();
+    let assigned = consumer_protocol::assigned(&member.assignment).unwrap_or_default();
     let assigned = assigned.into_iter().map(|(topic, partitions)| {
         let partitions = partitions.into_iter().map(|index| Value::Int(index.into()));
         Value::object([

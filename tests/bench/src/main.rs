@@ -1,6 +1,7 @@
 //! Benches over unchanged clients (librdkafka), for any broker that speaks the Kafka protocol.
 //!
 //! * `bench load ..`: one workload against one broker, one line of JSON.
+//! * `bench groups ..`: large consumer groups, and many groups in a failover.
 //! * `bench hop ..`: the cost of a request to a member that does not lead.
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
@@ -13,6 +14,7 @@ mod consume;
 mod disk;
 mod e2e;
 mod failover;
+mod groups;
 mod hop;
 mod latency;
 mod meter;
@@ -36,6 +38,8 @@ enum Command {
     Load(workload::Load),
     /// tessaridb and Apache Kafka side by side.
     Compare(compare::Compare),
+    /// Consumer groups of KIP-848: a large one beside Apache Kafka, and many in a failover.
+    Groups(groups::Groups),
     /// Produce to the leader, and through a member that does not lead.
     Hop(hop::Hop),
     /// One appended 4 KiB pwrite + fdatasync at a time on the same disk.
@@ -46,6 +50,7 @@ fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
         Command::Load(load) => println!("{}", load.run()?),
         Command::Compare(compare) => compare.run()?,
+        Command::Groups(groups) => groups.run()?,
         Command::Hop(hop) => hop.run()?,
         Command::Disk(probe) => println!("{}", probe.run()?),
     }

@@ -163,9 +163,9 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          Unchanged Kafka clients work with tessaridb. This page lists every answer that differs from Apache Kafka 4.3.1, and why.\n\n\
          | feature of Kafka | here |\n\
          |---|---|\n\
-         | produce, fetch, idempotent producers, consumer groups, admin clients | yes |\n\
+         | produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |\n\
          | SASL | PLAIN |\n\
-         | transactions, share groups, the consumer protocol of KIP-848 | no |\n\
+         | transactions, share groups, streams groups | no |\n\
          | topics that are created by their first use | with `--kafka-auto-create` |\n\
          | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](compaction.md) | yes |\n\n\

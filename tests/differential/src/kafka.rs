@@ -169,6 +169,7 @@ fn server_properties(setup: Setup, port: u16, controller: u16, data: &Path) -> S
          share.coordinator.state.topic.replication.factor=1\n\
          share.coordinator.state.topic.min.isr=1\n\
          group.initial.rebalance.delay.ms=0\n\
+         group.consumer.assignment.interval.ms=0\n\
          log.cleaner.backoff.ms=200\n\
          auto.create.topics.enable={}\n",
         data.display(),

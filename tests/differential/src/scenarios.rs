@@ -9,6 +9,7 @@ mod bodies;
 mod compaction;
 mod compaction_configs;
 mod configs;
+mod consumer_groups;
 mod fetches;
 mod groups;
 mod metadata;
@@ -75,6 +76,7 @@ pub fn all() -> Vec<Scenario> {
         configs::SCENARIOS,
         topic_settings::SCENARIOS,
         groups::SCENARIOS,
+        consumer_groups::SCENARIOS,
         offsets::SCENARIOS,
         bodies::SCENARIOS,
         compaction_configs::SCENARIOS,

@@ -33,7 +33,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 6;
-const TOPIC: &str = "shop.orders.balanced";
+pub(super) const TOPIC: &str = "shop.orders.balanced";
 const CLIENTS: [&str; 3] = ["python", "java", "rust"];
 
 /// For how long members are stopped and killed.
@@ -43,13 +43,13 @@ fn length() -> Duration {
 }
 
 /// Three members of a store that advertise only the balancer's address to clients.
-struct Members {
-    nodes: Vec<Process>,
+pub(super) struct Members {
+    pub(super) nodes: Vec<Process>,
     _certificates: Certificates,
 }
 
 impl Members {
-    fn form(advertised: u16) -> Self {
+    pub(super) fn form(advertised: u16) -> Self {
         let certificates = Certificates::make();
         let [credential, key, authority] = ["node.pem", "node.key", "ca.pem"].map(|name| certificates.path(name));
         let peers: Vec<u16> = (0..3).map(|_| free_port()).collect();
@@ -88,19 +88,19 @@ impl Members {
         }
     }
 
-    fn behind(&self) -> [MemberPorts; 3] {
+    pub(super) fn behind(&self) -> [MemberPorts; 3] {
         std::array::from_fn(|n| MemberPorts {
             kafka: self.nodes[n].kafka,
             http: self.nodes[n].http,
         })
     }
+}
 
-    fn all_vote(&self) -> bool {
-        self.nodes.iter().all(|node| {
-            let reported = node.ask("INFO FOR NODE");
-            reported.is_some_and(|(status, text)| status == 200 && text.matches("state: 'voting'").count() == 3)
-        })
-    }
+pub(super) fn all_vote(nodes: &[Process]) -> bool {
+    nodes.iter().all(|node| {
+        let reported = node.ask("INFO FOR NODE");
+        reported.is_some_and(|(status, text)| status == 200 && text.matches("state: 'voting'").count() == 3)
+    })
 }
 
 struct Watch {
@@ -193,7 +193,7 @@ fn clients_of_three_languages_behind_one_address_lose_nothing_while_members_come
         std::thread::sleep(Duration::from_millis(random.random_range(0..3000)));
         node.restart();
         let what = format!("round {rounds}, {how} of member {number}");
-        watch.until(&format!("{what}: all vote again"), |_| members.all_vote());
+        watch.until(&format!("{what}: all vote again"), |_| all_vote(&members.nodes));
         watch.goes_on(&what);
         println!("{what}: all goes on, {} s since the start", start.elapsed().as_secs());
         rounds += 1;
@@ -255,7 +255,7 @@ fn batches_of(port: u16) -> String {
 }
 
 /// Declares the topic through the balancer. Retries while a leader changes.
-fn declare(port: u16) {
+pub(super) fn declare(port: u16) {
     let script = format!(
         "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
          USE DATABASE orders; DEFINE TOPIC IF NOT EXISTS balanced PARTITIONS {PARTITIONS} BY id;"

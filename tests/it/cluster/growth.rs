@@ -4,7 +4,6 @@ use crate::support::acknowledged::Acknowledged;
 use crate::support::cluster::{Cluster, held};
 use crate::support::group_member::{Ledger, Member, until};
 use crate::support::load::{Load, Stream};
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: usize = 4;
@@ -49,7 +48,6 @@ fn a_store_grows_to_five_members_and_shrinks_to_three_under_clients() {
     let acknowledged = Acknowledged::default();
     let load = Load::start(&acknowledged, &first, STREAM);
     let ledger = Ledger::new(&first, STREAM.topic);
-    ledger.restarts.store(true, SeqCst);
     let group = [0, 1].map(|number| Member::start(&ledger, number, &[("group.id", "growing")]));
     let goes_on = |what: &str, since: Instant| {
         for partition in 0..PARTITIONS {

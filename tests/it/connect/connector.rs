@@ -23,8 +23,14 @@ impl Connector {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let observe = free_port();
         let observe_section = if rest.contains("[observe]") { "" } else { "[observe]" };
+        // With KIP-848, the broker sets the session timeout.
+        let session = if rest.contains("group.protocol") {
+            ""
+        } else {
+            "session.timeout.ms = 6000"
+        };
         let file = format!(
-            "{}group.id = \"{group}\"\nsession.timeout.ms = 6000\n{rest}\n{observe_section}\nlisten = \"127.0.0.1:{observe}\"\n",
+            "{}group.id = \"{group}\"\n{session}\n{rest}\n{observe_section}\nlisten = \"127.0.0.1:{observe}\"\n",
             broker.section()
         );
         std::fs::write(dir.path().join("connector.toml"), file).expect("a file");

@@ -116,21 +116,27 @@ fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() 
 #[test]
 #[ignore = "slow"]
 fn partitions_that_move_are_drained_first() {
-    move_partitions(&Broker::start());
+    move_partitions(&Broker::start(), "");
 }
 
 #[test]
 #[ignore = "slow"]
 fn partitions_of_other_brokers_are_drained_first_too() {
-    move_partitions(&Broker::mocked());
+    move_partitions(&Broker::mocked(), "");
 }
 
-/// `CONNECT_MOVES` scales the test.
-fn move_partitions(broker: &Broker) {
+#[test]
+#[ignore = "slow"]
+fn partitions_are_drained_first_with_the_consumer_protocol_too() {
+    move_partitions(&Broker::start(), "group.protocol = \"consumer\"\n");
+}
+
+/// `CONNECT_MOVES` scales the test. `settings`: more lines for the connector's Kafka client.
+fn move_partitions(broker: &Broker, settings: &str) {
     let moves = number("CONNECT_MOVES", 6);
     let topic = broker.topic("moved", 6);
     let run = Run::start();
-    let file = file(&topic, &run);
+    let file = settings.to_owned() + &file(&topic, &run);
     let first = Connector::start(broker, "moved", &file);
     // Records keep coming while the test waits for a move.
     let count = Cell::new(0);

@@ -1,7 +1,7 @@
 //! Consumer groups with librdkafka: members join and leave, and each record is read once between commits.
 
 use crate::support::cluster::Cluster;
-use crate::support::group_member::{Ledger, Member, STATIC, until};
+use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member, STATIC, until};
 use crate::support::process::{Process, TIMEOUT};
 use crate::support::wire::Wire;
 use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, FindCoordinatorResponse};
@@ -71,21 +71,26 @@ fn scale(ledger: &Arc<Ledger>, settings: &[(&str, &str)], mut meanwhile: impl Fn
     ledger.check();
 }
 
-fn scale_at_one_node(strategy: &str) {
+fn scale_at_one_node(setting: (&str, &str)) {
     let node = node(SCALED);
     let ledger = Ledger::new(&node.bootstrap(), "events");
-    let settings = [("group.id", "billing"), ("partition.assignment.strategy", strategy)];
+    let settings = [("group.id", "billing"), setting];
     scale(&ledger, &settings, || ());
 }
 
 #[test]
 fn cooperative_members_rise_to_four_and_fall_to_one() {
-    scale_at_one_node("cooperative-sticky");
+    scale_at_one_node(("partition.assignment.strategy", "cooperative-sticky"));
 }
 
 #[test]
 fn eager_members_rise_to_four_and_fall_to_one() {
-    scale_at_one_node("range");
+    scale_at_one_node(("partition.assignment.strategy", "range"));
+}
+
+#[test]
+fn members_of_the_consumer_protocol_rise_to_four_and_fall_to_one() {
+    scale_at_one_node(CONSUMER_PROTOCOL);
 }
 
 fn coordinator(cluster: &Cluster, group: &str) -> usize {
@@ -104,15 +109,12 @@ fn coordinator(cluster: &Cluster, group: &str) -> usize {
     }
 }
 
-/// Members learn of a new coordinator with their next heartbeat. Until then, a member may read partitions that were
-/// reassigned, but its commits are refused.
 #[test]
 #[ignore = "slow"]
 fn members_rise_and_fall_while_the_coordinator_moves() {
     let cluster = Cluster::form(3);
     cluster.define_topic("events", SCALED as usize);
     let ledger = Ledger::new(&cluster.nodes[0].bootstrap(), "shop.orders.events");
-    ledger.restarts.store(true, SeqCst);
     let settings = [
         ("group.id", "billing"),
         ("partition.assignment.strategy", "cooperative-sticky"),
@@ -173,7 +175,14 @@ fn members_go_on_where_they_were_when_the_node_restarts() {
     let members: Vec<_> = (0..2).map(|n| Member::start(&ledger, n, &settings)).collect();
     produce(&ledger, PARTITIONS, 25);
     until("all is read", || ledger.count() == 100);
-    ledger.restarts.store(true, SeqCst);
+    until("both have their share", || (0..2).all(|n| ledger.partitions_of(n) == 2));
+    let rebalances = || {
+        members
+            .iter()
+            .map(|member| member.rebalances.load(SeqCst))
+            .sum::<usize>()
+    };
+    let before = rebalances();
     for round in 2..=3 {
         if round == 2 {
             node.kill();
@@ -185,6 +194,7 @@ fn members_go_on_where_they_were_when_the_node_restarts() {
         produce(&ledger, PARTITIONS, 25);
         until("all is read", || ledger.count() == 100 * round);
     }
+    assert_eq!(rebalances(), before);
     members.into_iter().for_each(Member::stop);
     ledger.check();
     let info = node.script("USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC events;");

@@ -4,9 +4,8 @@ use crate::support::process::TIMEOUT;
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
-use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::{BorrowedMessage, Message};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -22,10 +21,6 @@ pub struct Ledger {
     pub read: Mutex<HashMap<(i32, i64), usize>>,
     /// The highest offset read in each partition.
     furthest: Mutex<HashMap<i32, i64>>,
-    /// Records whose commit was refused because the member had been removed. Another member may read them again.
-    refused: Mutex<HashSet<(i32, i64)>>,
-    /// The coordinator restarts or moves. A removed member may learn that only after its partitions have new owners.
-    pub restarts: AtomicBool,
     /// Errors found so far.
     wrong: Mutex<Vec<String>>,
 }
@@ -72,9 +67,8 @@ impl Ledger {
     /// Checks that no record was read twice or skipped, and no partition had two owners.
     pub fn check(&self) {
         assert_eq!(*self.wrong.lock().unwrap(), Vec::<String>::new());
-        let refused = self.refused.lock().unwrap();
         let read = self.read.lock().unwrap();
-        let twice = read.iter().filter(|(r, n)| **n > 1 && !refused.contains(*r));
+        let twice = read.iter().filter(|(_, n)| **n > 1);
         let twice: Vec<_> = twice.collect();
         assert!(twice.is_empty(), "read twice: {twice:?}");
     }
@@ -106,8 +100,7 @@ impl ConsumerContext for Events {
             let mut owners = self.ledger.owners.lock().unwrap();
             for partition in partitions.elements() {
                 let had = owners.insert(partition.partition(), self.member);
-                let other = had.filter(|other| *other != self.member);
-                if let Some(other) = other.filter(|_| !self.ledger.restarts.load(SeqCst)) {
+                if let Some(other) = had.filter(|other| *other != self.member) {
                     let both = format!(
                         "partition {} has members {other} and {}",
                         partition.partition(),
@@ -135,8 +128,10 @@ impl Member {
             .set("bootstrap.servers", &ledger.bootstrap)
             .set("auto.offset.reset", "earliest")
             .set("enable.auto.commit", "false")
-            .set("heartbeat.interval.ms", "200")
             .set("topic.metadata.refresh.interval.ms", "1000");
+        if !settings.contains(&CONSUMER_PROTOCOL) {
+            config.set("heartbeat.interval.ms", "200");
+        }
         for (name, value) in settings {
             config.set(*name, *value);
         }
@@ -178,21 +173,11 @@ impl Member {
 fn commit(consumer: &BaseConsumer<Events>, message: &BorrowedMessage<'_>, ledger: &Ledger) {
     let start = Instant::now();
     while let Err(error) = consumer.commit_message(message, CommitMode::Sync) {
-        let record = (message.partition(), message.offset());
-        match error.rdkafka_error_code() {
-            Some(RDKafkaErrorCode::UnknownMemberId | RDKafkaErrorCode::IllegalGeneration)
-                if ledger.restarts.load(SeqCst) =>
-            {
-                ledger.refused.lock().unwrap().insert(record);
-                return;
-            }
-            _ if start.elapsed() > TIMEOUT => {
-                let late = format!("{record:?} not committed: {error}");
-                ledger.wrong.lock().unwrap().push(late);
-                return;
-            }
-            _ => std::thread::sleep(Duration::from_millis(5)),
+        if start.elapsed() > TIMEOUT {
+            let late = format!("{}/{} not committed: {error}", message.partition(), message.offset());
+            return ledger.wrong.lock().unwrap().push(late);
         }
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
@@ -208,6 +193,9 @@ fn leave(consumer: BaseConsumer<Events>, member: usize, ledger: &Ledger) {
     }
     drop(consumer);
 }
+
+/// The setting for the group protocol of KIP-848.
+pub const CONSUMER_PROTOCOL: (&str, &str) = ("group.protocol", "consumer");
 
 /// Members with this number or a higher one are static.
 pub const STATIC: usize = 100;

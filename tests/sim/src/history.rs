@@ -68,6 +68,11 @@ impl History {
         }
     }
 
+    /// Tells the invariants something that breaks none.
+    pub fn record(&self, record: impl FnOnce(&mut Invariants)) {
+        record(&mut self.inner.invariants.lock());
+    }
+
     pub fn violate(&self, violation: Violation) {
         self.note(format_args!("violation: {}: {}", violation.invariant, violation.what));
         let counts = |only: &String| only == violation.invariant;

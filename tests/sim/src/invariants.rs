@@ -6,6 +6,7 @@ pub mod compaction;
 mod leaders;
 mod liveness;
 mod offsets;
+mod owners;
 mod positions;
 mod promises;
 mod replicas;
@@ -23,6 +24,7 @@ pub struct Invariants {
     pub catalog: catalog::Catalogs,
     pub leaders: leaders::Leaders,
     pub offsets: offsets::Offsets,
+    pub owners: owners::Owners,
     pub positions: positions::Positions,
     pub promises: promises::Promises,
     pub replicas: replicas::Replicas,

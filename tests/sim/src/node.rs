@@ -14,6 +14,7 @@ use cluster::peer::{LeadershipFeed, PeerServer, Peers, Transport};
 use cluster::raft::{HostConfig, Range, RangeHost, Start};
 use cluster::routes::Routes;
 use cluster::wal::WalConfig;
+use consumer_groups::{Coordinator, GroupConfig};
 use partition_log::{LogConfig, Logs};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -38,6 +39,7 @@ const WAL: &str = "/data/wal";
 pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
+    pub groups: Arc<Coordinator>,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
     _membership: MembershipTasks,
@@ -130,6 +132,7 @@ impl Beginning {
         });
         Ok(Node {
             id,
+            groups: Coordinator::new(broker.clone(), GroupConfig::default()),
             broker,
             host,
             logs,

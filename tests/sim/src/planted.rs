@@ -27,6 +27,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly => "promises",
         Bug::IdleScrubber => "scrubbed",
+        Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
     }
 }
 

@@ -1,8 +1,9 @@
-//! What clients do: they declare a topic, produce, read, commit offsets and delete records, each through any node, and
-//! try again as Kafka's clients do.
+//! What clients do: they declare a topic, produce, read, join groups, commit offsets and delete records, each through any
+//! node, and try again as Kafka's clients do.
 
 mod declare;
 mod groups;
+mod members;
 mod producer;
 mod reader;
 mod replace;
@@ -15,6 +16,7 @@ use crate::history::Violation;
 use crate::plan::Plan;
 use cluster::catalog::Topic;
 use cluster::raft::ProposeError;
+use consumer_groups::GroupType;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,6 +85,13 @@ impl Clients {
         }
         for group in 0..self.plan.groups {
             working.producers.push(tokio::spawn(groups::run(self.clone(), group)));
+        }
+        for number in 0..members::MEMBERS {
+            for group_type in [GroupType::Classic, GroupType::Consumer] {
+                working
+                    .producers
+                    .push(tokio::spawn(members::run(self.clone(), group_type, number)));
+            }
         }
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
         working.producers.push(tokio::spawn(table::run(self.clone())));

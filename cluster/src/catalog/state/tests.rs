@@ -1,5 +1,6 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
+use super::groups::MAX_GROUPS;
 use super::*;
 use proptest::prelude::*;
 

@@ -42,6 +42,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     node.run(&set(1, 0, 1));
     node.checkpoint(b"1").unwrap();
     let forget = || RangeCommand::ChangePositions {
+        term: None,
         max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "r".into(),
@@ -61,31 +62,69 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
 }
 
 #[test]
-fn a_groups_metadata_survives_a_restart_and_reaches_other_members() {
+fn a_group_survives_a_restart_and_reaches_other_members() {
     let mut node = node();
-    let metadata = GroupMetadata {
-        generation: 7,
-        active_ms: 5,
-        protocol_type: "consumer".into(),
-    };
-    node.run(&RangeCommand::ChangePositions {
-        max_bytes: u64::MAX,
-        namespace: NAMESPACE,
-        reader: "kafka:g".into(),
-        changes: vec![PositionChange::SetGroup(metadata.clone())],
-    });
+    node.run(&change_group(None, with_member()));
     node.checkpoint(b"1").unwrap();
-    let stored = |node: &Node| {
-        let view = node.machine.view();
-        let positions = view.positions.lock();
-        positions.reader(NAMESPACE, "kafka:g").and_then(|r| r.group.clone())
-    };
+    let before = stored_group(&node).unwrap();
+    assert_eq!(
+        (before.group.as_ref().unwrap().generation, before.members.len()),
+        (7, 1)
+    );
     let mut node = node.crash();
-    assert_eq!(stored(&node), Some(metadata.clone()));
+    assert_eq!(stored_group(&node), Some(before.clone()));
 
     let mut other = Node::open(MemoryFs::new(2));
     other.install_from(&mut node, b"1").unwrap();
-    assert_eq!(stored(&other.crash()), Some(metadata));
+    assert_eq!(stored_group(&other.crash()), Some(before));
+}
+
+#[test]
+fn a_coordinator_of_another_term_changes_nothing() {
+    let mut node = node();
+    node.run(&change_group(Some(999), with_member()));
+    assert_eq!(stored_group(&node), None);
+}
+
+#[test]
+fn a_group_with_members_is_not_deleted() {
+    let mut node = node();
+    node.run(&change_group(None, with_member()));
+    for delete in [PositionChange::DeleteGroup, PositionChange::DeleteAll] {
+        node.run(&change_group(None, vec![delete]));
+        assert!(stored_group(&node).is_some());
+    }
+    node.run(&change_group(None, vec![PositionChange::DeleteMembers]));
+    node.run(&change_group(None, vec![PositionChange::DeleteAll]));
+    assert_eq!(stored_group(&node), None);
+}
+
+fn with_member() -> Vec<PositionChange> {
+    let metadata = GroupMetadata {
+        generation: 7,
+        ..GroupMetadata::default()
+    };
+    let member = PositionChange::SetMember("m".into(), Some("row".into()));
+    vec![PositionChange::SetGroup(metadata), member]
+}
+
+fn change_group(term: Option<u64>, changes: Vec<PositionChange>) -> RangeCommand {
+    RangeCommand::ChangePositions {
+        max_bytes: u64::MAX,
+        namespace: NAMESPACE,
+        reader: "kafka:g".into(),
+        changes,
+        term,
+    }
+}
+
+fn stored_group(node: &Node) -> Option<crate::Reader> {
+    node.machine
+        .view()
+        .positions
+        .lock()
+        .reader(NAMESPACE, "kafka:g")
+        .cloned()
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::call::KafkaCall;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
 use cluster::ids::{NamespaceId, TopicId};
-use consumer_groups::{GroupAddress, GroupError, GroupTopics};
+use consumer_groups::{GroupAddress, GroupError, GroupTopics, GroupType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -15,10 +15,7 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use std::collections::HashSet;
-
-/// The type of all groups of the classic protocol (KIP-848).
-const CLASSIC: &str = "classic";
+use std::collections::{BTreeSet, HashSet};
 
 pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
@@ -48,7 +45,7 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
             let error = ResponseError::GroupAuthorizationFailed;
             answer.with_error_code(access.refused(Action::Read, &address.group, error).code())
         }
-        Ok(Some(group)) => {
+        Ok(Some(group)) if group.group_type == GroupType::Classic => {
             let members = group.members.into_iter().map(|m| {
                 DescribedGroupMember::default()
                     .with_member_id(string(&m.id))
@@ -64,12 +61,17 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
                 .with_protocol_data(string(&group.protocol))
                 .with_members(members.collect())
         }
-        Ok(None) => {
+        Ok(other) => {
+            let problem = if other.is_some() {
+                "is not a classic group"
+            } else {
+                "not found"
+            };
             let answer = answer.with_group_state(StrBytes::from_static_str("Dead"));
             match call.version {
                 6.. => answer
                     .with_error_code(ResponseError::GroupIdNotFound.code())
-                    .with_error_message(Some(string(&format!("Group {} not found.", address.group)))),
+                    .with_error_message(Some(string(&format!("Group {} {problem}.", address.group)))),
                 _ => answer,
             }
         }
@@ -84,6 +86,11 @@ async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) 
         // No members, or none with topics.
         return true;
     };
+    may_describe_all(call, access, &topics)
+}
+
+/// True if the caller may describe each of the topics that exists.
+pub(super) fn may_describe_all(call: &KafkaCall, access: &Access<'_>, topics: &BTreeSet<String>) -> bool {
     let names = &call.shared.names;
     topics
         .iter()
@@ -92,7 +99,7 @@ async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) 
 }
 
 /// The namespace of an existing group.
-fn coordinated(state: &CatalogState, address: &GroupAddress) -> Option<NamespaceId> {
+pub(super) fn coordinated(state: &CatalogState, address: &GroupAddress) -> Option<NamespaceId> {
     let recorded = || state.group_namespace(&address.group);
     address.scope.or_else(recorded).or(address.topic_namespace)
 }
@@ -111,13 +118,15 @@ pub(crate) async fn list_groups(call: &KafkaCall, request: ListGroupsRequest) ->
     let groups = listed
         .into_iter()
         .filter(|g| access.may_somewhere(Action::Read, g.namespace))
-        .filter(|g| wanted(&request.states_filter, g.state.name()) && wanted(&request.types_filter, CLASSIC))
+        .filter(|g| {
+            wanted(&request.states_filter, g.state.name()) && wanted(&request.types_filter, g.group_type.name())
+        })
         .map(|g| {
             ListedGroup::default()
                 .with_group_id(GroupId(string(&g.group)))
                 .with_protocol_type(string(&g.protocol_type))
                 .with_group_state(StrBytes::from_static_str(g.state.name()))
-                .with_group_type(StrBytes::from_static_str(CLASSIC))
+                .with_group_type(StrBytes::from_static_str(g.group_type.name()))
         });
     ListGroupsResponse::default().with_groups(groups.collect())
 }

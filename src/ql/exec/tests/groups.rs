@@ -13,8 +13,11 @@ fn join() -> JoinRequest {
         member_id: Arc::from(""),
         fresh_id: Arc::from("m-1"),
         instance: Some(Arc::from("first")),
-        client_id: Arc::from("reports"),
-        client_host: Arc::from("/10.0.0.7"),
+        client: consumer_groups::Client {
+            id: "reports".into(),
+            host: "/10.0.0.7".into(),
+            user: None,
+        },
         session_timeout: 300_000,
         rebalance_timeout: 300_000,
         protocol_type: Arc::from("consumer"),
@@ -70,8 +73,9 @@ async fn info_shows_a_groups_members_and_positions() {
 
     let topics = "topics: [{ database: 'orders', each: [{ lag: 0, partition: 0, position: 0 }, { behind_since: T, lag: 1, partition: 1 }, { behind_since: T, lag: 2, partition: 2, position: 1 }], name: 'orders', namespace: 'shop' }]";
     let member = "{ assigned: [{ partitions: [0, 2], topic: 'shop.orders.orders' }], client: 'reports', host: '10.0.0.7', id: 'm-1', instance: 'first' }";
-    let stable =
-        format!("{{ members: [{member}], name: 'kafka:billing', protocol: 'range', state: 'Stable', {topics} }}\n");
+    let stable = format!(
+        "{{ members: [{member}], name: 'kafka:billing', protocol: 'range', state: 'Stable', {topics}, type: 'classic' }}\n"
+    );
     let info = "INFO FOR GROUP 'billing'";
     for info in [info, "INFO FOR GROUP 'kafka:billing'"] {
         assert_eq!(store.text(info).await, stable);
@@ -81,10 +85,8 @@ async fn info_shows_a_groups_members_and_positions() {
     let other = store.run(&format!("USE NAMESPACE other; {info}")).await.unwrap();
     assert_eq!(timeless(&other[1].to_string()), stable);
 
-    // Positions are stored, members are not.
     let store = store.restart().await;
-    let empty = format!("{{ members: [], name: 'kafka:billing', state: 'Empty', {topics} }}\n");
-    assert_eq!(store.text(info).await, empty);
+    assert_eq!(store.text(info).await, stable);
     for name in ["kafka:none", "none", "kafka:"] {
         let refused = store.refusal(&format!("INFO FOR GROUP '{name}'")).await;
         assert_eq!(refused, format!("the group {name} does not exist"));

@@ -70,8 +70,8 @@ async fn groups_are_listed_with_what_they_have_not_read() {
     assert_eq!(
         listed,
         "[{ behind_since: T, lag: 2, members: 1, name: 'billing', namespace: 'shop', state: 'Stable', topics: \
-         ['shop.orders.orders'] }, { lag: 0, members: 0, name: 'reports', namespace: 'shop', state: 'Empty', topics: \
-         ['shop.orders.orders'] }]\n"
+         ['shop.orders.orders'], type: 'classic' }, { lag: 0, members: 0, name: 'reports', namespace: 'shop', state: \
+         'Empty', topics: ['shop.orders.orders'], type: 'classic' }]\n"
     );
     store.done("DEFINE NAMESPACE other").await;
     assert_eq!(last(store.run("INFO FOR GROUPS").await.unwrap()), listed);

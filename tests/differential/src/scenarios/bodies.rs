@@ -121,6 +121,12 @@ fn groups(s: &mut Session) -> Result<()> {
     broken(s, "delete groups", 0..=2, |_| {
         DeleteGroupsRequest::default().with_groups_names(vec![group.clone().into()])
     })?;
+    broken(s, "consumer heartbeat", 0..=1, |_| {
+        ConsumerGroupHeartbeatRequest::default().with_member_id(no_member.clone())
+    })?;
+    broken(s, "describe consumers", 0..=1, |_| {
+        ConsumerGroupDescribeRequest::default().with_group_ids(vec![group.clone().into()])
+    })?;
     broken(s, "offset delete", 0..=0, |_| {
         OffsetDeleteRequest::default().with_group_id(group.clone().into())
     })

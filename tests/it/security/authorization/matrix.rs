@@ -214,6 +214,31 @@ const MATRIX: &[Row] = &[
         [X, 0, 0, 0, 0, 0, 30, 0],
     ),
     (
+        ApiKey::ConsumerGroupHeartbeat,
+        "",
+        |wire, _, caller| {
+            let request = ConsumerGroupHeartbeatRequest::default()
+                .with_group_id(group(&format!("new {}", caller.name())))
+                .with_rebalance_timeout_ms(60_000)
+                .with_subscribed_topic_names(Some(vec![topic(TOPIC)]))
+                .with_topic_partitions(Some(Vec::new()));
+            let answer: Option<ConsumerGroupHeartbeatResponse> = wire.ask(ApiKey::ConsumerGroupHeartbeat, 0, &request);
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 0, 0, 0, 29, 0, 30, 29],
+    ),
+    (
+        ApiKey::ConsumerGroupDescribe,
+        "",
+        |wire, _, caller| {
+            let id = group(&format!("new {}", caller.name()));
+            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id]);
+            let answer: Option<ConsumerGroupDescribeResponse> = wire.ask(ApiKey::ConsumerGroupDescribe, 1, &request);
+            answer.map_or(CLOSED, |a| a.groups[0].error_code)
+        },
+        [X, 0, 0, 0, 69, 0, 30, 69],
+    ),
+    (
         ApiKey::ListGroups,
         "",
         |wire, _, _| {

@@ -5,10 +5,11 @@ use crate::endpoints::{Endpoints, Gone, Life};
 use crate::node::{address_of, id_of};
 use crate::plan::Plan;
 use cluster::catalog::{
-    Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, MemberCommand, MemberPhase,
-    ReplicaSpec, Topic, TopicSpec,
+    Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, GroupSetting, MemberCommand,
+    MemberPhase, ReplicaSpec, Topic, TopicSpec,
 };
 use cluster::raft::ProposeError;
+use consumer_groups::GroupType;
 use uuid::Uuid;
 
 /// Declares the members, waits until all have joined, declares a plain and a compacted topic, and waits until all know
@@ -35,7 +36,7 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
     let all_joined = move |life: Life| async move {
         let view = life.node().broker.catalog().view();
         let joined = view.members().filter(|member| member.phase == MemberPhase::Joined);
-        joined.count() == nodes
+        joined.count() == nodes && view.replicates_groups()
     };
     while endpoints.ask(0, all_joined).await != Ok(true) {
         endpoints.pause(100).await;
@@ -53,6 +54,12 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
         if_not_exists: true,
     };
     propose(&endpoints, endpoints.some(), database).await;
+    let settings = CatalogCommand::AlterGroup {
+        scope: None,
+        group: GroupType::Consumer.name().into(),
+        changes: vec![(GroupSetting::SessionTimeout, Some(super::members::SESSION_TIMEOUT))],
+    };
+    propose(&endpoints, endpoints.some(), settings).await;
     let plain = TopicSpec {
         partitions: plan.partitions,
         // Longer than a simulation lasts.

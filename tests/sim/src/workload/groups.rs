@@ -21,10 +21,7 @@ pub async fn run(clients: Clients, group: u32) {
         let over = clients.is_over();
         if !over {
             let next = seen.unwrap_or(0) + 1;
-            endpoints.history.report(|i| {
-                i.positions.tried(group, next);
-                Ok(())
-            });
+            endpoints.history.record(|i| i.positions.tried(group, next));
             let position = Position {
                 offset: next,
                 leader_epoch: -1,
@@ -41,10 +38,7 @@ pub async fn run(clients: Clients, group: u32) {
             match committed.await {
                 Ok(Ok(())) => {
                     endpoints.history.note(format_args!("group {group} at {next}"));
-                    endpoints.history.report(|i| {
-                        i.positions.acknowledge(group, next);
-                        Ok(())
-                    });
+                    endpoints.history.record(|i| i.positions.acknowledge(group, next));
                     seen = Some(next);
                     endpoints.pause(2 * clients.plan.pause).await;
                     if endpoints.any(4) > 0 {

@@ -231,7 +231,7 @@ async fn until_rebalance(client: &mut Client, member: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_coordinator_keeps_offsets_and_generations() {
+async fn a_new_coordinator_keeps_offsets_and_members() {
     let cluster = KafkaCluster::new().await;
     let mut client = cluster.client(1).await;
     let id = client.enter(9, "g").await.member_id.to_string();
@@ -260,10 +260,9 @@ async fn a_new_coordinator_keeps_offsets_and_generations() {
     });
     assert_eq!(reported.await.expect("an answer"), 100);
     cluster.known(cluster.coordinator_range, 3).await;
-    // The new coordinator doesn't know the members. They join again, in a later generation.
-    let old = client.call(4, &heartbeat("g", &id, 1)).await;
-    assert_eq!(old.error_code, 25);
-    let joined = client.enter(9, "g").await;
+    // The unfinished rebalance is forgotten, and the member goes on.
+    assert_eq!(client.call(4, &heartbeat("g", &id, 1)).await.error_code, 0);
+    let joined = client.call(9, &join("g", &id)).await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 2));
     cluster.stop().await;
 }
@@ -294,20 +293,18 @@ async fn the_epoch_of_a_committed_offset_is_the_same_at_every_coordinator() {
     cluster.stop().await;
 }
 
-/// A consumer gives up after error 82, but joins again after 25.
+/// A consumer gives up after error 82.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_static_member_is_never_fenced_by_a_move_of_the_coordinator() {
     let cluster = KafkaCluster::new().await;
     let mut client = cluster.client(1).await;
     let instance = || Some("i".into());
     let joining = join("g", "").with_group_instance_id(instance());
-    let mut generation = 0;
     // Also back to a former coordinator, whose state is outdated.
     for coordinator in [3, 2, 1, 2] {
         let joined = client.call(9, &joining).await;
-        assert_eq!(joined.error_code, 0);
-        assert!(joined.generation_id > generation, "{} again", joined.generation_id);
-        generation = joined.generation_id;
+        let generation = joined.generation_id;
+        assert_eq!((joined.error_code, generation), (0, 1), "it replaces itself");
         let id = joined.member_id.to_string();
         let syncs = sync(5, "g", &id, generation).with_group_instance_id(instance());
         assert_eq!(client.call(5, &syncs).await.error_code, 0);
@@ -319,18 +316,15 @@ async fn a_static_member_is_never_fenced_by_a_move_of_the_coordinator() {
         let reported = tokio::time::timeout(Duration::from_secs(60), async {
             loop {
                 match client.call(4, &response).await.error_code {
-                    0 | 14..=16 => tokio::time::sleep(Duration::from_millis(20)).await,
+                    14..=16 => tokio::time::sleep(Duration::from_millis(20)).await,
                     code => return code,
                 }
             }
         });
-        assert_eq!(reported.await.expect("the new coordinator answers"), 25);
         cluster.known(cluster.coordinator_range, coordinator).await;
+        assert_eq!(reported.await.expect("the new coordinator answers"), 0);
         let commits = commit("g", &id, generation, &[(TOPIC, 0, 1)]).with_group_instance_id(instance());
-        assert_eq!(committed(&client.call(9, &commits).await), [25]);
-        assert_eq!(client.call(5, &syncs).await.error_code, 25);
-        let rejoining = join("g", &id).with_group_instance_id(instance());
-        assert_eq!(client.call(9, &rejoining).await.error_code, 25);
+        assert_eq!(committed(&client.call(9, &commits).await), [0]);
     }
     cluster.stop().await;
 }

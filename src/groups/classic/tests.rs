@@ -1,6 +1,8 @@
 //! One test for each rule, with a small group and manual steps.
 
 use super::*;
+use crate::group::Group;
+use crate::writer::GroupWrite;
 use crate::{AssignmentProtocol, JoinRequest, SyncRequest};
 
 const SESSION: u32 = 10_000;
@@ -25,25 +27,24 @@ pub(super) fn claim(id: &str, instance: Option<&str>, generation: i32) -> Member
 
 /// A group with a clock and its responses.
 struct Rig {
-    group: Group,
+    group: ClassicGroup,
     now: Millis,
     tickets: u64,
     joins: HashMap<Ticket, JoinAnswer>,
     syncs: HashMap<Ticket, SyncAnswer>,
-    stores: Vec<i32>,
-    auto_store: bool,
+    /// The group as last stored.
+    stored: GroupWrite,
 }
 
 impl Rig {
     fn new(limits: GroupLimits) -> Self {
         Self {
-            group: Group::new(limits, 0, None),
+            group: ClassicGroup::new(limits, 0, None),
             now: 1_000,
             tickets: 0,
             joins: HashMap::new(),
             syncs: HashMap::new(),
-            stores: Vec::new(),
-            auto_store: true,
+            stored: GroupWrite::default(),
         }
     }
 
@@ -57,19 +58,19 @@ impl Rig {
             match effect {
                 GroupEffect::Joined(t, a) => assert!(self.joins.insert(t, a).is_none(), "{t:?} answered twice"),
                 GroupEffect::Synced(t, a) => assert!(self.syncs.insert(t, a).is_none(), "{t:?} answered twice"),
-                GroupEffect::Store { generation } => self.stores.push(generation),
             }
         }
-        if self.auto_store {
-            for generation in std::mem::take(&mut self.stores) {
-                self.stored(generation, Ok(()));
-            }
+        if let Some(write) = self.group.take_write() {
+            self.stored.merge(write);
         }
     }
 
-    fn stored(&mut self, generation: i32, outcome: Result<(), GroupError>) {
-        self.group.stored(generation, outcome, self.now);
-        self.take();
+    /// Continues with the stored group, as the next coordinator does.
+    fn fail_over(&mut self) {
+        let Group::Classic(group) = self.stored.restore(self.group.limits, self.now) else {
+            panic!("another type was stored");
+        };
+        self.group = group;
     }
 
     fn join(&mut self, join: JoinRequest) -> Ticket {
@@ -149,8 +150,11 @@ fn fresh(name: &str) -> JoinRequest {
         member_id: Arc::from(""),
         fresh_id: Arc::from(name),
         instance: None,
-        client_id: Arc::from("client"),
-        client_host: Arc::from("/127.0.0.1"),
+        client: crate::Client {
+            id: "client".into(),
+            host: "/127.0.0.1".into(),
+            user: None,
+        },
         session_timeout: SESSION,
         rebalance_timeout: REBALANCE,
         protocol_type: Arc::from("consumer"),
@@ -202,7 +206,7 @@ fn first_member_leads_and_is_answered_at_once_without_a_delay() {
     let s = rig.sync("a", &[("a", "all"), ("stranger", "x")]);
     assert_eq!(&rig.synced(s).assignment[..], b"all");
     assert_eq!(rig.group.state, GroupState::Stable);
-    let subscribed = rig.group.subscriptions.and_then(subscription::all_topics);
+    let subscribed = rig.group.subscriptions.and_then(consumer_protocol::all_topics);
     assert_eq!(subscribed, Some(std::collections::BTreeSet::from(["t".to_owned()])));
 }
 
@@ -347,7 +351,7 @@ fn unknown_members_and_old_generations() {
 
 #[test]
 fn commits_to_an_empty_group_need_no_member() {
-    let mut group = Group::new(limits(), 7, None);
+    let mut group = ClassicGroup::new(limits(), 7, None);
     assert_eq!(group.check_commit(&claim("", None, -1), 0), Ok(()));
     assert_eq!(
         group.check_commit(&claim("old", None, 7), 0),
@@ -669,29 +673,6 @@ fn pending_member_ids_are_limited() {
 }
 
 #[test]
-fn assignments_are_sent_after_their_generation_is_stored() {
-    let mut rig = Rig::new(limits());
-    rig.auto_store = false;
-    rig.join(fresh("a"));
-    let s = rig.sync("a", &[("a", "x")]);
-    assert_eq!(rig.stores, [1]);
-    assert!(!rig.syncs.contains_key(&s));
-    rig.stored(1, Err(GroupError::NotCoordinator));
-    assert_eq!(rig.synced(s).error, Some(GroupError::NotCoordinator));
-    assert_eq!(rig.group.state, GroupState::PreparingRebalance);
-    let a = rig.join(known("a"));
-    assert_eq!(rig.joined(a).generation, 2);
-    let s = rig.sync("a", &[("a", "y")]);
-    rig.stored(1, Ok(()));
-    assert!(
-        !rig.syncs.contains_key(&s),
-        "a late answer for generation 1 stores nothing"
-    );
-    rig.stored(2, Ok(()));
-    assert_eq!(&rig.synced(s).assignment[..], b"y");
-}
-
-#[test]
 fn a_join_during_completing_rebalance_restarts_the_rebalance() {
     let mut rig = Rig::new(limits());
     rig.join(fresh("a"));
@@ -721,3 +702,5 @@ fn removing_a_member_answers_what_it_waits_for() {
 }
 
 mod static_members;
+
+mod failover;

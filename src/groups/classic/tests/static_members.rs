@@ -80,7 +80,7 @@ fn a_restart_with_other_topics_rebalances() {
         ..known("one-1")
     });
     assert_eq!(rig.joined(t).generation, generation + 1);
-    let subscribed = rig.group.subscriptions.and_then(subscription::all_topics);
+    let subscribed = rig.group.subscriptions.and_then(consumer_protocol::all_topics);
     assert_eq!(subscribed.unwrap().len(), 2);
 }
 

@@ -20,7 +20,6 @@ enum Act {
     /// Disappears without LeaveGroup.
     Crash(usize),
     Leave(usize),
-    Store(bool),
     Pass(u16),
 }
 
@@ -32,7 +31,6 @@ fn acts() -> impl Strategy<Value = Act> {
         1 => client.clone().prop_map(Act::JoinAgain),
         1 => client.clone().prop_map(Act::Crash),
         1 => client.prop_map(Act::Leave),
-        4 => prop::bool::weighted(0.9).prop_map(Act::Store),
         3 => (0..8_000u16).prop_map(Act::Pass),
     ]
 }
@@ -58,11 +56,10 @@ struct Client {
 }
 
 struct World {
-    group: Group,
+    group: ClassicGroup,
     now: Millis,
     next: u64,
     clients: Vec<Client>,
-    stores: Vec<i32>,
     open: HashSet<Ticket>,
     leaders: HashMap<i32, Arc<str>>,
     /// The members that got a JoinGroup response for each generation.
@@ -94,11 +91,10 @@ impl World {
             })
             .collect();
         Self {
-            group: Group::new(limits, 0, None),
+            group: ClassicGroup::new(limits, 0, None),
             now: 0,
             next: 0,
             clients,
-            stores: Vec::new(),
             open: HashSet::new(),
             leaders: HashMap::new(),
             answered: HashMap::new(),
@@ -142,17 +138,6 @@ impl World {
                 self.clients[n].id = Arc::from("");
                 self.clients[n].phase = Phase::Out;
             }
-            Act::Store(good) => {
-                if !self.stores.is_empty() {
-                    let generation = self.stores.remove(0);
-                    if good {
-                        self.durable.insert(generation);
-                    }
-                    let outcome = if good { Ok(()) } else { Err(GroupError::NotCoordinator) };
-                    self.group.stored(generation, outcome, self.now);
-                    self.take();
-                }
-            }
             Act::Pass(ms) => self.pass(Millis::from(ms)),
         }
         self.check();
@@ -188,8 +173,11 @@ impl World {
             member_id: client.id.clone(),
             fresh_id: Arc::from(format!("client-{n}-{}", ticket.0)),
             instance: client.instance.clone(),
-            client_id: Arc::from("c"),
-            client_host: Arc::from("h"),
+            client: crate::Client {
+                id: "c".into(),
+                host: "h".into(),
+                user: None,
+            },
             session_timeout: SESSION,
             rebalance_timeout: self.rebalance_timeout,
             protocol_type: Arc::from("consumer"),
@@ -248,9 +236,11 @@ impl World {
     }
 
     fn take(&mut self) {
+        if let Some(write) = self.group.take_write().filter(|write| !write.metadata.is_rebalancing) {
+            self.durable.insert(write.metadata.generation);
+        }
         for effect in std::mem::take(&mut self.group.effects) {
             match effect {
-                GroupEffect::Store { generation } => self.stores.push(generation),
                 GroupEffect::Joined(ticket, answer) => {
                     assert!(self.open.remove(&ticket), "{ticket:?} answered twice");
                     self.joined(ticket, answer);
@@ -351,7 +341,7 @@ impl World {
         for (instance, id) in &group.instances {
             assert_eq!(group.members[id].instance.as_ref(), Some(instance));
         }
-        let bytes: usize = group.members.values().map(GroupMember::bytes).sum();
+        let bytes: usize = group.members.values().map(ClassicMember::bytes).sum();
         assert_eq!(bytes, group.bytes);
         match group.state {
             GroupState::Empty => assert!(group.members.is_empty()),
@@ -369,7 +359,7 @@ impl World {
                 }
             }
             GroupState::PreparingRebalance => assert_ne!(group.join_deadline, NEVER, "nothing would end this"),
-            GroupState::Dead => unreachable!(),
+            _ => unreachable!(),
         }
         let earliest = group
             .members
@@ -386,16 +376,10 @@ impl World {
     /// From here on, all clients behave correctly, and the group must become stable with exactly these members.
     fn settle(&mut self, alive: usize) {
         for _ in 0..120 {
-            while !self.stores.is_empty() {
-                self.act(Act::Store(true));
-            }
             for n in 0..alive {
                 self.act(Act::Go(n));
             }
             self.act(Act::Pass(1_000));
-        }
-        while !self.stores.is_empty() {
-            self.act(Act::Store(true));
         }
         assert_eq!(self.group.state, GroupState::Stable);
         assert_eq!(self.group.members.len(), alive);

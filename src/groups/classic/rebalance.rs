@@ -1,23 +1,23 @@
 //! Rebalances: when they begin, which members they wait for, and the generation that results.
 
-use super::answer::{GroupError, GroupState, JoinAnswer, JoinedMember};
-use super::group::Group;
-use super::member::{GroupMember, Millis, NEVER};
+use super::{ClassicGroup, ClassicMember};
+use crate::answer::{GroupError, GroupState, JoinAnswer, JoinedMember};
+use crate::member::{Millis, NEVER};
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The initial rebalance of an empty group, which waits for more members.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct InitialRebalance {
+pub(crate) struct InitialRebalance {
     /// A member has joined since the delay began.
-    pub(super) joined: bool,
+    pub(crate) joined: bool,
     /// The current delay, and the total time left for further ones.
     delay: Millis,
     remaining: Millis,
 }
 
-impl Group {
-    pub(super) fn on_join_deadline(&mut self, now: Millis) {
+impl ClassicGroup {
+    pub(crate) fn on_join_deadline(&mut self, now: Millis) {
         match &mut self.initial_rebalance {
             Some(gathering) if gathering.joined && gathering.remaining > 0 => {
                 let delay = self.limits.initial_rebalance_delay.min(gathering.remaining);
@@ -33,18 +33,15 @@ impl Group {
     }
 
     /// Starts a rebalance after a change, or completes the current one if it waits for nothing else.
-    pub(super) fn rebalance_or_complete(&mut self, now: Millis) {
+    pub(crate) fn rebalance_or_complete(&mut self, now: Millis) {
         match self.state {
             GroupState::PreparingRebalance => self.complete_if_all_joined(now),
-            GroupState::Dead => {}
             GroupState::Empty if self.members.is_empty() => {}
-            GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => {
-                self.prepare_rebalance(now);
-            }
+            _ => self.prepare_rebalance(now),
         }
     }
 
-    pub(super) fn complete_if_all_joined(&mut self, now: Millis) {
+    pub(crate) fn complete_if_all_joined(&mut self, now: Millis) {
         let gathers = self.initial_rebalance.is_some();
         if self.state == GroupState::PreparingRebalance && !gathers && self.all_joined(now) {
             self.complete_join(now);
@@ -61,9 +58,8 @@ impl Group {
     }
 
     /// Starts a rebalance: all members must rejoin.
-    pub(super) fn prepare_rebalance(&mut self, now: Millis) {
+    pub(crate) fn prepare_rebalance(&mut self, now: Millis) {
         if self.state == GroupState::CompletingRebalance {
-            self.pending_assignment = None;
             self.answer_syncs(Some(GroupError::RebalanceInProgress), now);
         }
         self.sync_deadline = NEVER;
@@ -104,16 +100,14 @@ impl Group {
             return;
         }
         self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.is_unsaved = true;
         if self.members.is_empty() {
             self.protocol = None;
             self.subscriptions = self.is_consumer().then(Vec::new);
             self.state = GroupState::Empty;
             return;
         }
-        let protocol = self.choose_protocol();
-        let metadata = self.members.values().map(|m| m.metadata(&protocol));
-        self.subscriptions = self.is_consumer().then(|| metadata.collect());
-        self.protocol = Some(protocol);
+        self.set_protocol(self.choose_protocol());
         self.state = GroupState::CompletingRebalance;
         self.sync_deadline = now + self.rebalance_timeout();
         self.wake = self.wake.min(self.sync_deadline);
@@ -123,9 +117,16 @@ impl Group {
             if let Some(member) = self.members.get_mut(&id) {
                 member.new = false;
                 member.synced = false;
+                member.epoch = None;
             }
             self.renew(&id, now);
         }
+    }
+
+    pub(crate) fn set_protocol(&mut self, protocol: Arc<str>) {
+        let metadata = self.members.values().map(|m| m.metadata(&protocol));
+        self.subscriptions = self.is_consumer().then(|| metadata.collect());
+        self.protocol = Some(protocol);
     }
 
     /// Makes sure that the leader has joined; elects another member if it has not. `false` if no member has joined.
@@ -140,9 +141,9 @@ impl Group {
     }
 
     /// The JoinGroup response for a member of the current generation. The leader gets all members.
-    pub(super) fn joined(&self, member_id: &Arc<str>) -> JoinAnswer {
+    pub(crate) fn joined(&self, member_id: &Arc<str>) -> JoinAnswer {
         let protocol = self.protocol.as_deref().unwrap_or("");
-        let member = |m: &GroupMember| JoinedMember {
+        let member = |m: &ClassicMember| JoinedMember {
             id: m.id.clone(),
             instance: m.instance.clone(),
             metadata: m.metadata(protocol),
@@ -161,7 +162,7 @@ impl Group {
     }
 
     /// Chooses the protocol by majority among those that all members support. The leader's preference breaks a tie.
-    pub(super) fn choose_protocol(&self) -> Arc<str> {
+    pub(crate) fn choose_protocol(&self) -> Arc<str> {
         let mut votes: HashMap<&Arc<str>, usize> = HashMap::new();
         for member in self.members.values() {
             let choice = member.protocols.iter().find(|p| self.supported_by_all(&p.name));

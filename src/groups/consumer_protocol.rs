@@ -1,14 +1,15 @@
 //! Kafka's embedded consumer protocol: the metadata and assignments that consumers exchange through a group.
 //!
 //! ```text
-//!   subscription   version i16 | topics: count i32, (length i16, utf-8).. | fields of later versions
+//!   subscription   version i16 | topics: count i32, (length i16, utf-8).. | user data | owned partitions (version 1)
 //!   assignment     version i16 | topics: count i32, (length i16, utf-8, partitions: count i32, i32..).. | user data
 //! ```
 //!
-//! Every version begins with these fields. The coordinator ignores the rest.
+//! User data is a length i32 and bytes. Owned partitions have the form of assigned ones. Every version begins with
+//! these fields. The coordinator ignores the rest.
 
 use super::member::MAX_METADATA;
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -48,16 +49,55 @@ pub fn all_topics(subscriptions: Vec<Bytes>) -> Option<BTreeSet<String>> {
     Some(all)
 }
 
-/// Topics and their partitions; `None` if the bytes are not a consumer's assignment.
-pub fn assigned(assignment: &[u8]) -> Option<Vec<(String, Vec<i32>)>> {
+/// Topics and their partitions.
+type TopicPartitions = Vec<(String, Vec<i32>)>;
+
+/// The assigned partitions; `None` if the bytes are not a consumer's assignment.
+pub fn assigned(assignment: &[u8]) -> Option<TopicPartitions> {
     let (count, mut rest) = head(assignment)?;
+    partitions(count, &mut rest)
+}
+
+/// Whether an assignment has data of its assignor.
+pub(super) fn has_user_data(assignment: &[u8]) -> bool {
+    let length = head(assignment).and_then(|(count, mut rest)| partitions(count, &mut rest).and(number(&mut rest)));
+    length.is_some_and(|length| length > 0)
+}
+
+/// The partitions that the sender of a subscription still owns. Only cooperative consumers keep any.
+pub(super) fn owned(metadata: &[u8]) -> Option<TopicPartitions> {
+    let (count, mut rest) = head(metadata).filter(|_| metadata[..2] != [0, 0])?;
+    (0..count).try_for_each(|_| name(&mut rest).map(drop))?;
+    let user_data = usize::try_from(number(&mut rest)?).unwrap_or(0);
+    rest = rest.get(user_data..)?;
+    partitions(number(&mut rest)?, &mut rest)
+}
+
+/// An assignment of version 0, without user data.
+pub(super) fn encode_assignment<'t>(topics: impl ExactSizeIterator<Item = (&'t str, &'t [i32])>) -> Bytes {
+    let mut bytes = vec![0, 0];
+    bytes.put_i32(topics.len() as i32);
+    for (name, partitions) in topics {
+        bytes.put_i16(name.len() as i16);
+        bytes.put_slice(name.as_bytes());
+        bytes.put_i32(partitions.len() as i32);
+        partitions.iter().for_each(|index| bytes.put_i32(*index));
+    }
+    bytes.put_i32(-1);
+    bytes.into()
+}
+
+fn partitions(topics: i32, rest: &mut &[u8]) -> Option<TopicPartitions> {
     let topic = |_| {
-        let name = name(&mut rest)?;
-        let count = i32::from_be_bytes(*take(&mut rest)?);
-        let partitions = (0..count).map(|_| take(&mut rest).map(|index| i32::from_be_bytes(*index)));
-        Some((name, partitions.collect::<Option<_>>()?))
+        let name = name(rest)?;
+        let indexes = (0..number(rest)?).map(|_| number(rest));
+        Some((name, indexes.collect::<Option<_>>()?))
     };
-    (0..count).map(topic).collect()
+    (0..topics).map(topic).collect()
+}
+
+fn number(rest: &mut &[u8]) -> Option<i32> {
+    take(rest).map(|bytes| i32::from_be_bytes(*bytes))
 }
 
 /// The number of topics, and the bytes after it.

@@ -1,14 +1,15 @@
-//! SyncGroup: the leader sends the assignment, and the members get it once the generation is stored.
+//! SyncGroup: the leader sends the assignment, and each member gets its part.
 
-use super::answer::{GroupEffect, GroupError, GroupState, SyncAnswer};
-use super::group::Group;
-use super::member::{Millis, NEVER, SyncRequest, Ticket};
+use super::ClassicGroup;
+use crate::answer::{GroupEffect, GroupError, GroupState, SyncAnswer};
+use crate::member::{Millis, NEVER, SyncRequest, Ticket};
 use bytes::Bytes;
+use std::collections::HashMap;
 use std::sync::Arc;
 
-impl Group {
+impl ClassicGroup {
     /// SyncGroup. The leader sends the assignment; the others receive theirs.
-    pub(super) fn sync(&mut self, sync: SyncRequest, ticket: Ticket, now: Millis) {
+    pub(crate) fn sync(&mut self, sync: SyncRequest, ticket: Ticket, now: Millis) {
         if let Err(refusal) = self.check_sync(&sync) {
             return self.refuse_sync(ticket, refusal);
         }
@@ -28,11 +29,7 @@ impl Group {
                 self.refuse_sync(earlier, GroupError::RebalanceInProgress);
             }
             if is_leader {
-                let assignments = sync.assignments.into_iter();
-                let assignments = assignments.filter(|(id, _)| self.members.contains_key(id));
-                self.pending_assignment = Some(assignments.collect());
-                let generation = self.generation;
-                self.effects.push(GroupEffect::Store { generation });
+                self.assign(sync.assignments.into_iter().collect(), now);
             }
         }
         if self.members.values().all(|m| m.synced) {
@@ -63,18 +60,7 @@ impl Group {
         }
     }
 
-    /// Handles the result of [`GroupEffect::Store`]. If the generation was not stored, the members must rejoin.
-    pub(super) fn stored(&mut self, generation: i32, outcome: Result<(), GroupError>, now: Millis) {
-        if self.state != GroupState::CompletingRebalance || generation != self.generation {
-            return;
-        }
-        let Some(mut assignments) = self.pending_assignment.take() else {
-            return;
-        };
-        if let Err(refusal) = outcome {
-            self.answer_syncs(Some(refusal), now);
-            return self.prepare_rebalance(now);
-        }
+    fn assign(&mut self, mut assignments: HashMap<Arc<str>, Bytes>, now: Millis) {
         for member in self.members.values_mut() {
             self.bytes -= member.assignment.len();
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
@@ -82,10 +68,11 @@ impl Group {
         }
         self.answer_syncs(None, now);
         self.state = GroupState::Stable;
+        self.is_unsaved = true;
     }
 
     /// Sends the waiting members their assignments, or refuses all and clears the assignments.
-    pub(super) fn answer_syncs(&mut self, refusal: Option<GroupError>, now: Millis) {
+    pub(crate) fn answer_syncs(&mut self, refusal: Option<GroupError>, now: Millis) {
         let good = self.synced(Bytes::new());
         for member in self.members.values_mut() {
             if refusal.is_some() {
@@ -107,7 +94,7 @@ impl Group {
         }
     }
 
-    pub(super) fn on_sync_deadline(&mut self, now: Millis) {
+    pub(crate) fn on_sync_deadline(&mut self, now: Millis) {
         self.sync_deadline = NEVER;
         let missing = self.ids_of(|m| !m.synced);
         for id in &missing {

@@ -1,15 +1,15 @@
 //! JoinGroup: new members, known ones, and restarted static members.
 
-use super::answer::{GroupEffect, GroupError, GroupState, JoinAnswer};
-use super::group::Group;
-use super::member::{AssignmentProtocol, GroupMember, JoinRequest, Millis, Ticket, protocols_bytes};
-use super::subscription;
+use super::{ClassicGroup, ClassicMember};
+use crate::answer::{GroupEffect, GroupError, GroupState, JoinAnswer};
+use crate::consumer_protocol;
+use crate::member::{AssignmentProtocol, JoinRequest, Millis, Ticket, protocols_bytes};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-impl Group {
+impl ClassicGroup {
     /// JoinGroup. [`GroupEffect::Joined`] answers `ticket`, now or when the next generation begins.
-    pub(super) fn join(&mut self, mut join: JoinRequest, ticket: Ticket, now: Millis) {
+    pub(crate) fn join(&mut self, mut join: JoinRequest, ticket: Ticket, now: Millis) {
         let mut seen = HashSet::new();
         join.protocols.retain(|p| seen.insert(p.name.clone()));
         let id = join.member_id.clone();
@@ -37,9 +37,9 @@ impl Group {
         let most = self.limits.max_members;
         let member = self.members.get(id);
         let known = match self.state {
-            GroupState::Empty | GroupState::Dead => return self.pending.len() < most || self.pending.contains_key(id),
+            GroupState::Empty => return self.pending.len() < most || self.pending.contains_key(id),
             GroupState::PreparingRebalance => member.is_some_and(|m| m.joining.is_some()) || self.joining < most,
-            GroupState::CompletingRebalance | GroupState::Stable => member.is_some() || self.members.len() < most,
+            _ => member.is_some() || self.members.len() < most,
         };
         known && (member.is_some() || self.pending.len() < most || self.pending.contains_key(id))
     }
@@ -92,7 +92,7 @@ impl Group {
         if let Some(gathering) = &mut self.initial_rebalance {
             gathering.joined = true;
         }
-        let mut member = GroupMember::new(id, join, ticket);
+        let mut member = ClassicMember::new(id, join, ticket);
         member.deadline = now + self.limits.new_member_timeout;
         self.add(member);
         self.rebalance_or_complete(now);
@@ -106,7 +106,7 @@ impl Group {
             GroupState::CompletingRebalance => unchanged,
             // The leader rejoins to trigger a new assignment.
             GroupState::Stable => unchanged && !self.is_leader(&id),
-            GroupState::PreparingRebalance | GroupState::Empty | GroupState::Dead => false,
+            _ => false,
         };
         if answer_at_once {
             self.renew(&id, now);
@@ -141,11 +141,11 @@ impl Group {
         };
         let same_topics = same_topics(&old, &join, self.protocol.as_deref());
         let can_skip_assignment = join.can_skip_assignment;
-        self.add(GroupMember {
+        self.add(ClassicMember {
             assignment: old.assignment,
             synced: old.synced,
             new: false,
-            ..GroupMember::new(id.clone(), join, ticket)
+            ..ClassicMember::new(id.clone(), join, ticket)
         });
         if was_leader {
             self.leader = Some(id.clone());
@@ -155,6 +155,8 @@ impl Group {
             // In CompletingRebalance, the leader may already assign partitions to the old id.
             return self.rebalance_or_complete(now);
         }
+        // Otherwise the next coordinator would fence the new member id (KAFKA-10284).
+        self.is_unsaved = true;
         let mut answer = self.joined(&id);
         answer.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
@@ -168,8 +170,8 @@ impl Group {
 
 /// Whether the new member subscribes to the same topics as its predecessor. The metadata itself may differ: sticky
 /// assignors include the owned partitions. Metadata that can't be decoded counts as equal.
-fn same_topics(member: &GroupMember, join: &JoinRequest, protocol: Option<&str>) -> bool {
-    let Some(protocol) = protocol.filter(|_| &*join.protocol_type == subscription::CONSUMER) else {
+fn same_topics(member: &ClassicMember, join: &JoinRequest, protocol: Option<&str>) -> bool {
+    let Some(protocol) = protocol.filter(|_| &*join.protocol_type == consumer_protocol::CONSUMER) else {
         return true;
     };
     let topics = |protocols: &[AssignmentProtocol]| protocols.iter().find(|p| &*p.name == protocol)?.topics;

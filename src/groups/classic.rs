@@ -1,0 +1,382 @@
+//! The state machine of one consumer group, with the classic protocol. Each step takes a request or the current time,
+//! and leaves its effects in [`ClassicGroup::effects`]. It has no clock, no I/O and no waits.
+//!
+//! ```text
+//!             first join                     all joined, or time is up
+//!   Empty ---------------> PreparingRebalance ---------------> CompletingRebalance
+//!     ^                     ^   |         ^                      |          |
+//!     |   no member left    |   |         | join, leave, expiry  |          | the leader's SyncGroup
+//!     +---------------------|---+         +----------------------+          v
+//!                           +------------------------------------------- Stable
+//! ```
+//!
+//! A generation is one pass through CompletingRebalance. Its number is one above the last, and never reused. A waiting
+//! request is identified by a [`Ticket`]. Each ticket is answered exactly once, by a [`GroupEffect`].
+
+mod join;
+mod member;
+mod rebalance;
+mod stored;
+mod sync;
+
+pub(crate) use member::ClassicMember;
+
+use crate::answer::{
+    DescribedMember, GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinAnswer, SyncAnswer,
+};
+use crate::consumer_protocol;
+use crate::group::GroupLimits;
+use crate::member::{LeavingMember, MEMBER_BYTES, MemberClaim, Millis, NEVER, RemovedMember, Ticket};
+use bytes::Bytes;
+use rebalance::InitialRebalance;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// How long a rebalance waits for a client that got a member id but has not joined with it. Clients join at once; if
+/// one does not, its connection ended before it got the id. Apache Kafka waits for the whole session timeout, and
+/// blocks the other members.
+const PENDING_TIMEOUT: Millis = 3_000;
+
+/// A group with the classic protocol.
+pub(crate) struct ClassicGroup {
+    pub(crate) limits: GroupLimits,
+    /// One of the four in the diagram.
+    pub(crate) state: GroupState,
+    /// Set during the initial rebalance of an empty group.
+    pub(crate) initial_rebalance: Option<InitialRebalance>,
+    /// The current generation.
+    pub(crate) generation: i32,
+    /// The protocol type of the current or last members.
+    pub(crate) protocol_type: Option<Arc<str>>,
+    pub(crate) protocol: Option<Arc<str>>,
+    pub(crate) leader: Option<Arc<str>>,
+    pub(crate) members: BTreeMap<Arc<str>, ClassicMember>,
+    /// Member ids by instance id.
+    pub(crate) instances: BTreeMap<Arc<str>, Arc<str>>,
+    /// Member ids that were returned with MEMBER_ID_REQUIRED and not used yet.
+    pub(crate) pending: BTreeMap<Arc<str>, PendingMember>,
+    /// Number of members that support each protocol.
+    supported: HashMap<Arc<str>, usize>,
+    /// Number of waiting JoinGroup requests.
+    pub(crate) joining: usize,
+    /// The members' subscriptions when the generation began; `None` if they are no consumers. Not decoded, because that
+    /// can take long, and each step locks all groups.
+    pub(crate) subscriptions: Option<Vec<Bytes>>,
+    /// Whether the group must be stored before the next answer: it has a new generation, assignment or static member.
+    pub(crate) is_unsaved: bool,
+    /// When the rebalance continues without members that have not rejoined.
+    pub(crate) join_deadline: Millis,
+    /// When members that have not sent SyncGroup are removed.
+    pub(crate) sync_deadline: Millis,
+    /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
+    pub(crate) wake: Millis,
+    pub(crate) bytes: usize,
+    /// The caller takes them after each step and carries them out.
+    pub(crate) effects: Vec<GroupEffect>,
+    /// Members that were removed. The caller takes them after each step and logs them.
+    pub(crate) removed: Vec<RemovedMember>,
+}
+
+/// A member id that was assigned but not used yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingMember {
+    /// Rebalances stop waiting for it at this time.
+    pub(crate) awaited: Millis,
+    /// It becomes invalid at this time.
+    pub(crate) deadline: Millis,
+}
+
+impl PendingMember {
+    /// Its next deadline.
+    fn next(&self, now: Millis) -> Millis {
+        if self.awaited > now {
+            self.awaited.min(self.deadline)
+        } else {
+            self.deadline
+        }
+    }
+}
+
+impl ClassicGroup {
+    /// An empty group. Its next generation is `generation` plus one.
+    pub(crate) fn new(limits: GroupLimits, generation: i32, protocol_type: Option<Arc<str>>) -> Self {
+        Self {
+            limits,
+            state: GroupState::Empty,
+            initial_rebalance: None,
+            generation,
+            protocol_type,
+            protocol: None,
+            leader: None,
+            members: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            supported: HashMap::new(),
+            joining: 0,
+            subscriptions: None,
+            is_unsaved: false,
+            join_deadline: NEVER,
+            sync_deadline: NEVER,
+            wake: NEVER,
+            bytes: 0,
+            effects: Vec::new(),
+            removed: Vec::new(),
+        }
+    }
+
+    /// Number of members and of unused member ids.
+    pub(crate) fn size(&self) -> usize {
+        self.members.len() + self.pending.len()
+    }
+
+    /// Approximate memory of metadata, assignments and members, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.pending.len() * MEMBER_BYTES
+    }
+
+    /// Whether the members use the protocol type of consumers.
+    pub(crate) fn is_consumer(&self) -> bool {
+        self.protocol_type.as_deref() == Some(consumer_protocol::CONSUMER)
+    }
+
+    /// The DescribeGroups response, without the topics in [`Self::subscriptions`].
+    pub(crate) fn describe(&self) -> GroupDescription {
+        let protocol = self.protocol.clone().filter(|_| self.state == GroupState::Stable);
+        let member = |m: &ClassicMember| DescribedMember {
+            id: m.id.to_string(),
+            instance: m.instance.as_deref().map(str::to_owned),
+            client_id: m.client.id.to_string(),
+            client_host: m.client.host.to_string(),
+            metadata: protocol.as_deref().map(|p| m.metadata(p)).unwrap_or_default(),
+            assignment: m.assignment.clone(),
+        };
+        GroupDescription {
+            group_type: GroupType::Classic,
+            state: self.state,
+            protocol_type: self.protocol_type.clone().unwrap_or_default(),
+            members: self.members.values().map(member).collect(),
+            protocol: protocol.unwrap_or_default(),
+            subscribed: None,
+        }
+    }
+
+    /// Heartbeat: renews the session.
+    pub(crate) fn heartbeat(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
+        self.check_claim(claim)?;
+        self.renew(&claim.member_id, now);
+        match self.state {
+            GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks whether an OffsetCommit is allowed. It also counts as a heartbeat.
+    pub(crate) fn check_commit(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
+        if claim.generation < 0 && self.state == GroupState::Empty {
+            // An administrator, or a consumer that assigns partitions manually.
+            return Ok(());
+        }
+        self.check_claim(claim)?;
+        if self.state == GroupState::CompletingRebalance {
+            return Err(GroupError::RebalanceInProgress);
+        }
+        self.renew(&claim.member_id, now);
+        Ok(())
+    }
+
+    /// LeaveGroup. Returns a result for each entry, in order.
+    pub(crate) fn leave(&mut self, leaving: &[LeavingMember], now: Millis) -> Vec<Result<(), GroupError>> {
+        let results: Vec<_> = leaving.iter().map(|l| self.leave_one(l)).collect();
+        if results.iter().any(Result::is_ok) {
+            self.rebalance_or_complete(now);
+        }
+        results
+    }
+
+    fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
+        if leaving.member_id.is_empty() {
+            let known = leaving.instance.as_ref().and_then(|i| self.instances.get(i));
+            let id = known.cloned().ok_or(GroupError::UnknownMember)?;
+            self.remove(&id, "an administrator removed it");
+        } else if self.pending.remove(&leaving.member_id).is_none() {
+            self.check_member(&leaving.member_id, leaving.instance.as_deref())?;
+            self.remove(&leaving.member_id, "it left");
+        }
+        Ok(())
+    }
+
+    /// Handles deadlines: ends sessions, and completes rebalances without missing members.
+    pub(crate) fn tick(&mut self, now: Millis) {
+        if now < self.wake {
+            return;
+        }
+        if self.join_deadline <= now {
+            self.on_join_deadline(now);
+        }
+        if self.sync_deadline <= now {
+            self.on_sync_deadline(now);
+        }
+        self.end_sessions(now);
+        let sessions = self.members.values().map(|m| m.deadline);
+        self.wake = sessions
+            .chain(self.pending.values().map(|p| p.next(now)))
+            .chain([self.join_deadline, self.sync_deadline])
+            .min()
+            .unwrap_or(NEVER);
+    }
+
+    fn end_sessions(&mut self, now: Millis) {
+        if !self.pending.is_empty() {
+            self.pending.retain(|_, pending| pending.deadline > now);
+            self.complete_if_all_joined(now);
+        }
+        for id in self.ids_of(|m| m.deadline <= now) {
+            // The removal of another member may have renewed the session.
+            let Some(member) = self.members.get_mut(&id).filter(|m| m.deadline <= now) else {
+                continue;
+            };
+            if !member.new && (member.joining.is_some() || member.syncing.is_some()) {
+                // A waiting member sends no heartbeats. Its session restarts with the answer.
+                member.deadline = NEVER;
+                continue;
+            }
+            self.remove(&id, "its session ended");
+            self.rebalance_or_complete(now);
+        }
+    }
+
+    /// The ids of the members that match.
+    pub(crate) fn ids_of(&self, matches: impl Fn(&ClassicMember) -> bool) -> Vec<Arc<str>> {
+        let members = self.members.values().filter(|m| matches(m));
+        members.map(|m| m.id.clone()).collect()
+    }
+
+    /// Checks that the member exists and was not fenced by a newer one with the same instance id.
+    pub(crate) fn check_member(&self, member_id: &str, instance: Option<&str>) -> Result<(), GroupError> {
+        if let Some(instance) = instance {
+            match self.instances.get(instance) {
+                None => return Err(GroupError::UnknownMember),
+                Some(id) if **id != *member_id => return Err(GroupError::FencedInstance),
+                Some(_) => {}
+            }
+        }
+        if !self.members.contains_key(member_id) {
+            return Err(GroupError::UnknownMember);
+        }
+        Ok(())
+    }
+
+    /// [`Self::check_member`], and that it knows the current generation.
+    pub(crate) fn check_claim(&self, claim: &MemberClaim) -> Result<(), GroupError> {
+        self.check_member(&claim.member_id, claim.instance.as_deref())?;
+        if claim.generation != self.generation && self.members[&claim.member_id].epoch != Some(claim.generation) {
+            return Err(GroupError::IllegalGeneration);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_leader(&self, member_id: &str) -> bool {
+        self.leader.as_deref() == Some(member_id)
+    }
+
+    /// Restarts the member's session.
+    pub(crate) fn renew(&mut self, member_id: &str, now: Millis) {
+        if let Some(member) = self.members.get_mut(member_id) {
+            member.deadline = now + Millis::from(member.session_timeout);
+            self.wake = self.wake.min(member.deadline);
+        }
+    }
+
+    /// Assigns a member id that a client will join with.
+    pub(crate) fn add_pending(&mut self, id: Arc<str>, session_timeout: u32, now: Millis) {
+        let pending = PendingMember {
+            awaited: now + PENDING_TIMEOUT,
+            deadline: now + Millis::from(session_timeout),
+        };
+        self.wake = self.wake.min(pending.next(now));
+        self.pending.insert(id, pending);
+    }
+
+    /// Adds a member. The caller must start or complete a rebalance.
+    pub(crate) fn add(&mut self, member: ClassicMember) {
+        if let Some(instance) = &member.instance {
+            self.instances.insert(instance.clone(), member.id.clone());
+        }
+        if self.leader.is_none() {
+            self.leader = Some(member.id.clone());
+        }
+        for protocol in &member.protocols {
+            *self.supported.entry(protocol.name.clone()).or_default() += 1;
+        }
+        self.bytes += member.bytes();
+        self.joining += usize::from(member.joining.is_some());
+        self.wake = self.wake.min(member.deadline);
+        self.members.insert(member.id.clone(), member);
+    }
+
+    /// Takes a member out, to change it and [`Self::add`] it again.
+    pub(crate) fn take(&mut self, member_id: &str) -> Option<ClassicMember> {
+        let member = self.members.remove(member_id)?;
+        for protocol in &member.protocols {
+            if let Some(count) = self.supported.get_mut(&protocol.name) {
+                *count -= 1;
+            }
+        }
+        self.supported.retain(|_, count| *count > 0);
+        self.bytes -= member.bytes();
+        self.joining -= usize::from(member.joining.is_some());
+        Some(member)
+    }
+
+    /// Removes a member and answers its waiting requests. The caller must start or complete a rebalance. `reason` is
+    /// logged.
+    pub(crate) fn remove(&mut self, member_id: &str, reason: &'static str) -> Option<ClassicMember> {
+        let mut member = self.take(member_id)?;
+        self.removed.push(RemovedMember {
+            id: member.id.clone(),
+            client_host: member.client.host.clone(),
+            reason,
+        });
+        if let Some(ticket) = member.joining.take() {
+            self.refuse_join(ticket, GroupError::UnknownMember, Arc::default());
+        }
+        if let Some(ticket) = member.syncing.take() {
+            self.refuse_sync(ticket, GroupError::UnknownMember);
+        }
+        if let Some(instance) = &member.instance {
+            self.instances.remove(instance);
+        }
+        if self.is_leader(member_id) {
+            self.leader = self.members.keys().next().cloned();
+        }
+        Some(member)
+    }
+
+    /// Answers the member's waiting JoinGroup, if any.
+    pub(crate) fn answer_join(&mut self, member_id: &str, answer: JoinAnswer) {
+        if let Some(ticket) = self.members.get_mut(member_id).and_then(|m| m.joining.take()) {
+            self.joining -= 1;
+            self.effects.push(GroupEffect::Joined(ticket, answer));
+        }
+    }
+
+    pub(crate) fn refuse_join(&mut self, ticket: Ticket, refusal: GroupError, member_id: Arc<str>) {
+        let answer = JoinAnswer::refused(refusal, member_id);
+        self.effects.push(GroupEffect::Joined(ticket, answer));
+    }
+
+    pub(crate) fn refuse_sync(&mut self, ticket: Ticket, refusal: GroupError) {
+        let answer = SyncAnswer::refused(refusal);
+        self.effects.push(GroupEffect::Synced(ticket, answer));
+    }
+
+    pub(crate) fn supported_by_all(&self, protocol: &str) -> bool {
+        self.supported.get(protocol).copied().unwrap_or(0) == self.members.len()
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod property_tests;

@@ -1,0 +1,92 @@
+//! A member of a classic group.
+
+use crate::member::{AssignmentProtocol, Client, JoinRequest, MEMBER_BYTES, Millis, NEVER, Ticket, protocols_bytes};
+use bytes::Bytes;
+use cluster::peer::proto::MemberRow;
+use std::sync::Arc;
+
+/// A member of the group, from its first JoinGroup on.
+#[derive(Clone, Debug)]
+pub(crate) struct ClassicMember {
+    pub(crate) id: Arc<str>,
+    pub(crate) instance: Option<Arc<str>>,
+    pub(crate) client: Client,
+    pub(crate) session_timeout: u32,
+    pub(crate) rebalance_timeout: u32,
+    pub(crate) protocols: Vec<AssignmentProtocol>,
+    pub(crate) assignment: Bytes,
+    /// Its member epoch, if the group has just changed from KIP-848. It counts as the current generation.
+    pub(crate) epoch: Option<i32>,
+    /// Its waiting JoinGroup request.
+    pub(crate) joining: Option<Ticket>,
+    /// Its waiting SyncGroup request.
+    pub(crate) syncing: Option<Ticket>,
+    /// Whether it sent SyncGroup in this generation.
+    pub(crate) synced: bool,
+    /// Its first JoinGroup is still waiting. It can't send heartbeats yet, so its session may end meanwhile.
+    pub(crate) new: bool,
+    /// When its session ends.
+    pub(crate) deadline: Millis,
+}
+
+impl ClassicMember {
+    pub(crate) fn new(id: Arc<str>, join: JoinRequest, ticket: Ticket) -> Self {
+        Self {
+            id,
+            instance: join.instance,
+            client: join.client,
+            session_timeout: join.session_timeout,
+            rebalance_timeout: join.rebalance_timeout,
+            protocols: join.protocols,
+            assignment: Bytes::new(),
+            epoch: None,
+            joining: Some(ticket),
+            syncing: None,
+            synced: false,
+            new: true,
+            deadline: NEVER,
+        }
+    }
+
+    /// A stored member, with a full new session.
+    pub(crate) fn from_row(id: Arc<str>, row: MemberRow, now: Millis) -> Self {
+        Self {
+            id,
+            instance: row.instance.as_deref().map(Arc::from),
+            client: Client::from_row(&row),
+            session_timeout: row.session_timeout_ms,
+            rebalance_timeout: row.rebalance_timeout_ms,
+            protocols: AssignmentProtocol::all_of(&row),
+            epoch: row.epoch,
+            joining: None,
+            syncing: None,
+            synced: true,
+            new: false,
+            deadline: now + Millis::from(row.session_timeout_ms),
+            assignment: row.assignment,
+        }
+    }
+
+    pub(crate) fn row(&self) -> MemberRow {
+        MemberRow {
+            session_timeout_ms: self.session_timeout,
+            rebalance_timeout_ms: self.rebalance_timeout,
+            assignment: self.assignment.clone(),
+            epoch: self.epoch,
+            ..self.client.row(self.instance.as_deref(), &self.protocols)
+        }
+    }
+
+    /// Approximate memory of the member, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        protocols_bytes(&self.protocols) + self.assignment.len() + MEMBER_BYTES
+    }
+
+    pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
+        self.protocols
+            .iter()
+            .find(|p| &*p.name == protocol)
+            .map(|p| p.metadata.clone())
+            .unwrap_or_default()
+    }
+}

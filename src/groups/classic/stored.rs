@@ -1,0 +1,58 @@
+//! What is stored of a classic group, and how the next coordinator continues from it.
+//!
+//! The whole group is stored twice in a rebalance: before members learn the new generation, and before they get their
+//! assignments. So each coordinator knows every member id and generation that a member can claim. Kafka stores only the
+//! assignment, and members lose their partitions if it fails in between.
+
+use super::{ClassicGroup, ClassicMember};
+use crate::answer::GroupState;
+use crate::group::GroupLimits;
+use crate::member::Millis;
+use crate::writer::GroupWrite;
+use broker::GroupMetadata;
+use cluster::peer::proto::MemberRow;
+use std::sync::Arc;
+
+impl ClassicGroup {
+    /// The stored group. A rebalance that was under way begins again.
+    pub(crate) fn restore(
+        limits: GroupLimits,
+        stored: GroupMetadata,
+        members: impl Iterator<Item = (Arc<str>, MemberRow)>,
+        now: Millis,
+    ) -> Self {
+        let protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
+        let mut group = Self::new(limits, stored.generation, protocol_type.map(Arc::from));
+        for (id, row) in members {
+            group.add(ClassicMember::from_row(id, row, now));
+        }
+        if group.members.is_empty() {
+            return group;
+        }
+        if group.members.contains_key(&*stored.leader) {
+            group.leader = Some(stored.leader.into());
+        }
+        group.set_protocol(stored.protocol.into());
+        group.state = GroupState::Stable;
+        if stored.is_rebalancing {
+            group.prepare_rebalance(now);
+        }
+        group
+    }
+
+    /// The whole group, if it must be stored.
+    pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
+        std::mem::take(&mut self.is_unsaved).then(|| {
+            let text = |text: &Option<Arc<str>>| text.as_deref().unwrap_or_default().to_owned();
+            let metadata = GroupMetadata {
+                generation: self.generation,
+                protocol_type: text(&self.protocol_type),
+                protocol: text(&self.protocol),
+                leader: text(&self.leader),
+                is_rebalancing: self.state != GroupState::Stable,
+                ..GroupMetadata::default()
+            };
+            GroupWrite::whole(metadata, self.members.values().map(|m| (m.id.clone(), m.row())))
+        })
+    }
+}

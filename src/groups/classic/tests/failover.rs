@@ -1,0 +1,57 @@
+//! What the next coordinator makes of a stored group.
+
+use super::*;
+
+#[test]
+fn a_stable_group_goes_on_without_a_rebalance() {
+    let mut rig = Rig::two(limits());
+    let before = rig.group.describe();
+    rig.advance(u64::from(SESSION) - 1);
+    rig.fail_over();
+    assert_eq!(rig.group.describe(), before);
+    rig.advance(u64::from(SESSION) - 1);
+    assert_eq!((rig.heartbeat("a"), rig.heartbeat("b")), (Ok(()), Ok(())));
+    assert!(rig.group.take_write().is_none(), "heartbeats write nothing");
+    let synced = rig.sync("b", &[]);
+    assert_eq!(&rig.synced(synced).assignment[..], b"b");
+}
+
+#[test]
+fn a_member_that_died_with_its_coordinator_expires() {
+    let mut rig = Rig::two(limits());
+    rig.fail_over();
+    rig.advance(u64::from(SESSION));
+    assert_eq!(rig.group.state, GroupState::Empty);
+    assert!(rig.stored.members.is_empty());
+}
+
+#[test]
+fn members_keep_a_generation_whose_assignment_was_not_stored() {
+    let mut rig = Rig::two(limits());
+    rig.join(fresh("c"));
+    rig.join(known("a"));
+    let joined = rig.join(known("b"));
+    let generation = rig.joined(joined).generation;
+    rig.fail_over();
+    for id in ["a", "b", "c"] {
+        let answer = rig.group.heartbeat(&claim(id, None, generation), rig.now);
+        assert_eq!(answer, Err(GroupError::RebalanceInProgress));
+    }
+    let joins = ["a", "b", "c"].map(|id| rig.join(known(id)));
+    assert_eq!(rig.joined(joins[0]).generation, generation + 1);
+}
+
+/// KAFKA-10284.
+#[test]
+fn the_new_id_of_a_static_member_survives_a_failover() {
+    let mut rig = Rig::new(limits());
+    rig.join(named("one", "old"));
+    rig.sync("old", &[("old", "all")]);
+    rig.join(named("one", "new"));
+    rig.fail_over();
+    let mut heartbeat = |id| rig.group.heartbeat(&claim(id, Some("one"), 1), rig.now);
+    assert_eq!(
+        (heartbeat("new"), heartbeat("old")),
+        (Ok(()), Err(GroupError::FencedInstance))
+    );
+}

@@ -1,0 +1,295 @@
+//! The state machine of a group with the protocol of KIP-848. Like the classic one, it has no clock, no I/O and no waits.
+//!
+//! ```text
+//!   members, subscriptions or topics change --> group epoch + 1 --> the assignor computes each member's target
+//!
+//!   a member's heartbeats:  revoke what is not in its target --> it reports that --> new member epoch
+//!                           --> it gets each partition of its target once no other member holds it
+//! ```
+//!
+//! A member holds the partitions that are assigned to it or that it is revoking. No partition has two holders.
+
+mod assignor;
+mod classic_members;
+mod describe;
+mod heartbeat;
+mod member;
+mod migration;
+mod reconcile;
+mod stored;
+mod subscriptions;
+
+pub use assignor::Assignor;
+pub use describe::{ConsumerDescription, DescribedConsumer, NamedPartitions};
+pub(crate) use heartbeat::Timing;
+pub use heartbeat::{ConsumerHeartbeat, HeartbeatAnswer, STATIC_LEAVE_EPOCH};
+pub(crate) use subscriptions::ResolveJob;
+
+use crate::answer::{GroupEffect, GroupError, GroupState};
+use crate::group::GroupLimits;
+use crate::member::{LeavingMember, MemberClaim, Millis, NEVER, RemovedMember};
+use crate::topics::Subscription;
+use cluster::ids::PartitionId;
+use member::ConsumerMember;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use subscriptions::Subscriptions;
+
+/// Approximate memory of a partition that is in a target and held, in bytes.
+const PARTITION_BYTES: usize = 96;
+
+/// A group with the protocol of KIP-848.
+pub(crate) struct ConsumerGroup {
+    limits: GroupLimits,
+    /// The group epoch. At least 1, because a member joins with epoch 0.
+    epoch: i32,
+    /// The group epoch for which the targets were computed.
+    assignment_epoch: i32,
+    members: BTreeMap<Arc<str>, ConsumerMember>,
+    /// Member ids by instance id.
+    instances: BTreeMap<Arc<str>, Arc<str>>,
+    /// Number of members with the classic protocol.
+    classic_members: usize,
+    pub(crate) subscriptions: Subscriptions,
+    /// The partitions that a member holds.
+    held: HashSet<PartitionId>,
+    /// Number of partitions in all targets.
+    partitions: usize,
+    /// When this coordinator last raised the group epoch, and when it last computed the targets.
+    changed_at: Option<Millis>,
+    assigned_at: Option<Millis>,
+    /// The sum of [`ConsumerMember::bytes`].
+    member_bytes: usize,
+    /// The members that have changed since the last write. `None`: nothing has, not even an epoch of the group.
+    unsaved: Option<BTreeSet<Arc<str>>>,
+    /// Whether this coordinator has stored the whole group. Until then, a write of the last one may still be applied.
+    is_stored: bool,
+    /// When to call [`Self::tick`] next: a lower bound of all deadlines.
+    pub(crate) wake: Millis,
+    /// Answers to classic members. The caller takes them after each step.
+    pub(crate) effects: Vec<GroupEffect>,
+    /// Members that were removed. The caller takes them after each step.
+    pub(crate) removed: Vec<RemovedMember>,
+}
+
+impl ConsumerGroup {
+    /// An empty group that continues after the generation or group epoch `epoch`.
+    pub(crate) fn new(limits: GroupLimits, epoch: i32) -> Self {
+        Self {
+            limits,
+            epoch: epoch.max(1),
+            assignment_epoch: epoch.max(1),
+            members: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            classic_members: 0,
+            subscriptions: Subscriptions::default(),
+            held: HashSet::new(),
+            partitions: 0,
+            changed_at: None,
+            assigned_at: None,
+            member_bytes: 0,
+            unsaved: None,
+            is_stored: false,
+            wake: NEVER,
+            effects: Vec::new(),
+            removed: Vec::new(),
+        }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Approximate memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.member_bytes + self.subscriptions.bytes() + self.partitions * PARTITION_BYTES
+    }
+
+    pub(crate) fn state(&self) -> GroupState {
+        if self.members.is_empty() {
+            GroupState::Empty
+        } else if self.epoch != self.assignment_epoch {
+            GroupState::Assigning
+        } else if self.members.values().all(|m| m.is_reconciled(self.assignment_epoch)) {
+            GroupState::Stable
+        } else {
+            GroupState::Reconciling
+        }
+    }
+
+    pub(crate) fn has_only_classic_members(&self) -> bool {
+        self.classic_members > 0 && self.classic_members == self.members.len()
+    }
+
+    /// Checks whether an OffsetCommit is allowed. An older epoch is enough for partitions that the member has held
+    /// since then (KIP-1251): its epoch grows while its commits are on their way.
+    pub(crate) fn check_commit(
+        &self,
+        claim: &MemberClaim,
+        mut partitions: impl Iterator<Item = PartitionId>,
+    ) -> Result<(), GroupError> {
+        if claim.generation < 0 && self.members.is_empty() {
+            return Ok(());
+        }
+        let member = self.members.get(&claim.member_id).ok_or(GroupError::UnknownMember)?;
+        let was_held = |partition| {
+            member
+                .held_since(partition)
+                .is_some_and(|since| since <= claim.generation)
+        };
+        if claim.generation == member.epoch || claim.generation < member.epoch && partitions.all(was_held) {
+            Ok(())
+        } else if member.is_classic() {
+            Err(GroupError::IllegalGeneration)
+        } else {
+            Err(GroupError::StaleEpoch)
+        }
+    }
+
+    /// LeaveGroup, from classic members and from administrators. Returns a result for each entry, in order.
+    pub(crate) fn leave(&mut self, leaving: &[LeavingMember], now: Millis) -> Vec<Result<(), GroupError>> {
+        let leave = |leaving: &LeavingMember| {
+            let id = match &leaving.instance {
+                Some(instance) if leaving.member_id.is_empty() => self.instances.get(instance).cloned(),
+                instance => Some(self.member(&leaving.member_id, instance.as_deref())?.id.clone()),
+            };
+            self.remove(&id.ok_or(GroupError::UnknownMember)?, "it left", now);
+            Ok(())
+        };
+        leaving.iter().map(leave).collect()
+    }
+
+    /// Removes the members that have missed a deadline.
+    pub(crate) fn tick(&mut self, now: Millis) {
+        if now < self.wake {
+            return;
+        }
+        let late = self.members.values().filter(|member| member.deadline() <= now);
+        let late: Vec<_> = late.map(|m| (m.id.clone(), m.session_deadline <= now)).collect();
+        for (id, has_expired) in late {
+            let reason = if has_expired {
+                "its session ended"
+            } else {
+                "it did not give up its partitions in time"
+            };
+            self.remove(&id, reason, now);
+        }
+        self.wake = self
+            .members
+            .values()
+            .map(ConsumerMember::deadline)
+            .min()
+            .unwrap_or(NEVER);
+    }
+
+    /// The member, unless a newer one has its instance id.
+    fn member(&self, id: &str, instance: Option<&str>) -> Result<&ConsumerMember, GroupError> {
+        match instance.map(|instance| self.instances.get(instance)) {
+            Some(None) => Err(GroupError::UnknownMember),
+            Some(Some(holder)) if **holder != *id => Err(GroupError::FencedInstance),
+            _ => self.members.get(id).ok_or(GroupError::UnknownMember),
+        }
+    }
+
+    /// Checks the limits before `member` takes the place of `replaced`, if any.
+    fn check_room(
+        &self,
+        replaced: Option<&ConsumerMember>,
+        member: &ConsumerMember,
+        subscription: &Subscription,
+    ) -> Result<(), GroupError> {
+        let grows = member.bytes().saturating_sub(replaced.map_or(0, ConsumerMember::bytes));
+        let more = grows + self.subscriptions.bytes_to_add(subscription);
+        let is_full = replaced.is_none() && self.members.len() >= self.limits.max_members;
+        if is_full || more > 0 && self.bytes() + more > self.limits.max_bytes {
+            return Err(GroupError::GroupFull);
+        }
+        Ok(())
+    }
+
+    /// Adds `member`, or puts it in the place of `replaced`, whose partitions it then has. Starts a new group epoch if
+    /// the targets may change.
+    fn admit(
+        &mut self,
+        replaced: Option<Arc<str>>,
+        mut member: ConsumerMember,
+        subscription: Subscription,
+        now: Millis,
+    ) -> Result<(), GroupError> {
+        self.check_room(
+            replaced.as_ref().and_then(|id| self.members.get(id)),
+            &member,
+            &subscription,
+        )?;
+        member.subscription = self.subscriptions.add(subscription);
+        let old = replaced.and_then(|id| self.take(&id));
+        let inputs = |member: &ConsumerMember| (member.subscription, member.assignor);
+        if old.as_ref().map(inputs) != Some(inputs(&member)) {
+            self.next_epoch(now);
+        }
+        if let Some(old) = old {
+            member.inherit(old);
+        }
+        self.mark(&member.id);
+        self.insert(member);
+        Ok(())
+    }
+
+    /// Adds a member whose subscription was added.
+    fn insert(&mut self, member: ConsumerMember) {
+        if let Some(instance) = &member.instance {
+            self.instances.insert(instance.clone(), member.id.clone());
+        }
+        self.held.extend(member.held());
+        self.partitions += member.target.len();
+        self.classic_members += usize::from(member.is_classic());
+        self.member_bytes += member.bytes();
+        self.wake = self.wake.min(member.deadline());
+        self.members.insert(member.id.clone(), member);
+    }
+
+    /// Takes a member out, with its subscription and its partitions.
+    fn take(&mut self, id: &str) -> Option<ConsumerMember> {
+        let member = self.members.remove(id)?;
+        if let Some(instance) = &member.instance {
+            self.instances.remove(instance);
+        }
+        for partition in member.held() {
+            self.held.remove(&partition);
+        }
+        self.partitions -= member.target.len();
+        self.classic_members -= usize::from(member.is_classic());
+        self.member_bytes -= member.bytes();
+        self.subscriptions.remove(member.subscription);
+        self.mark(&member.id);
+        Some(member)
+    }
+
+    /// Removes a member for good. `reason` is logged.
+    fn remove(&mut self, id: &str, reason: &'static str, now: Millis) {
+        let Some(member) = self.take(id) else { return };
+        self.removed.push(RemovedMember {
+            id: member.id,
+            client_host: member.client.host,
+            reason,
+        });
+        self.next_epoch(now);
+    }
+
+    fn next_epoch(&mut self, now: Millis) {
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.changed_at = Some(now);
+        self.unsaved.get_or_insert_default();
+    }
+
+    /// Notes that a member must be stored, or deleted.
+    fn mark(&mut self, id: &Arc<str>) {
+        self.unsaved.get_or_insert_default().insert(id.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod property_tests;

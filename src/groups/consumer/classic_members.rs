@@ -1,0 +1,154 @@
+//! Members with the classic protocol in a KIP-848 group, while an application migrates.
+//!
+//! No member is the leader. JoinGroup reconciles the member, and its generation is the member epoch. SyncGroup returns
+//! the assigned partitions. Heartbeat calls a member to rejoin only if its own partitions must change.
+
+use super::ConsumerGroup;
+use super::member::ConsumerMember;
+use crate::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
+use crate::consumer_protocol::{self, CONSUMER};
+use crate::member::{AssignmentProtocol, JoinRequest, MemberClaim, Millis, NEVER, SyncRequest, Ticket};
+use crate::topics::{Subscription, TopicView};
+use cluster::ids::PartitionId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The existing ones among partitions that are named by topic name.
+pub(super) fn partition_ids(named: Vec<(String, Vec<i32>)>, view: &TopicView) -> BTreeSet<PartitionId> {
+    let topics = named
+        .into_iter()
+        .filter_map(|(name, all)| Some((view.find(&name)?, all)));
+    let ids = topics.flat_map(|(topic, all)| {
+        let indexes = all.into_iter().filter_map(|index| u32::try_from(index).ok());
+        let existing = indexes.filter(|index| (*index as usize) < topic.partitions.len());
+        existing.map(|index| PartitionId { topic: topic.id, index })
+    });
+    ids.collect()
+}
+
+impl ConsumerGroup {
+    /// JoinGroup. It never waits for other members.
+    pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+        let is_new = join.member_id.is_empty();
+        let id = if is_new { &join.fresh_id } else { &join.member_id }.clone();
+        let answer = if is_new && join.instance.is_none() && join.requires_known_id {
+            JoinAnswer::refused(GroupError::MemberIdRequired, id)
+        } else {
+            let sent_id = join.member_id.clone();
+            let joined = self.try_join(id, join, view, now);
+            joined.unwrap_or_else(|refusal| JoinAnswer::refused(refusal, sent_id))
+        };
+        self.effects.push(GroupEffect::Joined(ticket, answer));
+    }
+
+    fn try_join(
+        &mut self,
+        id: Arc<str>,
+        join: JoinRequest,
+        view: &TopicView,
+        now: Millis,
+    ) -> Result<JoinAnswer, GroupError> {
+        let is_consumer = &*join.protocol_type == CONSUMER && self.shares_a_protocol(&join.protocols);
+        let protocol = join.protocols.first().filter(|_| is_consumer).cloned();
+        let protocol = protocol.ok_or(GroupError::InconsistentProtocol)?;
+        let subscription = Subscription {
+            names: consumer_protocol::topics(&protocol.metadata).ok_or(GroupError::InconsistentProtocol)?,
+            pattern: String::new(),
+            user: join.client.user,
+        };
+        let replaced = match &join.instance {
+            Some(instance) if join.member_id.is_empty() => self.instances.get(instance).cloned(),
+            Some(instance) => Some(self.member(&id, Some(instance))?.id.clone()),
+            None => self.members.contains_key(&id).then(|| id.clone()),
+        };
+        let member = ConsumerMember {
+            protocols: join.protocols,
+            session_timeout: join.session_timeout,
+            rebalance_timeout: join.rebalance_timeout,
+            ..ConsumerMember::new(id.clone(), join.instance, join.client)
+        };
+        self.admit(replaced, member, subscription, now)?;
+        self.update_targets(view, None, now);
+        let owned = consumer_protocol::owned(&protocol.metadata).unwrap_or_default();
+        self.reconcile(
+            &id,
+            self.members[&id].epoch,
+            Some(&partition_ids(owned, view)),
+            view,
+            now,
+        );
+        let member = self.members.get_mut(&id).expect("it was admitted");
+        if member.revoking.is_empty() {
+            member.rebalance_deadline = NEVER;
+        }
+        Ok(JoinAnswer {
+            generation: member.epoch,
+            protocol_type: Some(CONSUMER.into()),
+            protocol: Some(protocol.name),
+            member_id: id,
+            ..JoinAnswer::default()
+        })
+    }
+
+    /// Whether all classic members support one of the protocols. They need one when the group becomes classic again.
+    fn shares_a_protocol(&self, protocols: &[AssignmentProtocol]) -> bool {
+        protocols.iter().any(|protocol| {
+            let mut classic = self.members.values().filter(|member| member.is_classic());
+            classic.all(|member| member.protocols.iter().any(|own| own.name == protocol.name))
+        })
+    }
+
+    /// SyncGroup.
+    pub(crate) fn sync(&mut self, sync: &SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+        self.subscriptions.refresh(view);
+        let answer = self.classic_member(&sync.claim).and_then(|member| {
+            let topics = self.subscriptions.topics(member.subscription);
+            let topics = topics.ok_or(GroupError::CoordinatorLoading)?;
+            Ok(SyncAnswer {
+                error: None,
+                protocol_type: Some(CONSUMER.into()),
+                protocol: sync.protocol.clone(),
+                assignment: super::describe::encode(&super::describe::named(member.assigned.keys(), Some(topics))),
+            })
+        });
+        if answer.is_ok() {
+            self.renew(&sync.claim.member_id, now);
+        }
+        let answer = answer.unwrap_or_else(SyncAnswer::refused);
+        self.effects.push(GroupEffect::Synced(ticket, answer));
+    }
+
+    /// Heartbeat.
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        claim: &MemberClaim,
+        view: &TopicView,
+        now: Millis,
+    ) -> Result<(), GroupError> {
+        self.classic_member(claim)?;
+        self.renew(&claim.member_id, now);
+        self.update_targets(view, None, now);
+        let member = self.members.get_mut(&claim.member_id).expect("it was checked");
+        let loses = !member.revoking.is_empty() || member.assigned.keys().any(|id| !member.target.contains(id));
+        let gains = member.target.iter().any(|id| !self.held.contains(id));
+        if !loses && !gains {
+            // The targets may have changed back before it rejoined.
+            member.rebalance_deadline = NEVER;
+            return Ok(());
+        }
+        member.expect_rebalance(now);
+        self.wake = self.wake.min(member.rebalance_deadline);
+        Err(GroupError::RebalanceInProgress)
+    }
+
+    fn classic_member(&self, claim: &MemberClaim) -> Result<&ConsumerMember, GroupError> {
+        let member = self.member(&claim.member_id, claim.instance.as_deref())?;
+        if !member.is_classic() {
+            Err(GroupError::UnknownMember)
+        } else if claim.generation != member.epoch {
+            Err(GroupError::IllegalGeneration)
+        } else {
+            Ok(member)
+        }
+    }
+}

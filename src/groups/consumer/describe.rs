@@ -1,0 +1,143 @@
+//! Descriptions of a KIP-848 group, for tools.
+
+use super::member::ConsumerMember;
+use super::{Assignor, ConsumerGroup};
+use crate::answer::{DescribedMember, GroupDescription, GroupState, GroupType};
+use crate::consumer_protocol::{CONSUMER, encode_assignment};
+use crate::member::Client;
+use crate::topics::{Subscription, TopicView, Topics};
+use bytes::Bytes;
+use cluster::ids::{PartitionId, TopicId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A group in a ConsumerGroupDescribe response.
+#[derive(Clone, Debug)]
+pub struct ConsumerDescription {
+    /// The group's state.
+    pub state: GroupState,
+    /// The group epoch.
+    pub epoch: i32,
+    /// The group epoch for which the targets were computed.
+    pub assignment_epoch: i32,
+    /// The assignor that most members prefer.
+    pub assignor: Assignor,
+    /// Its members.
+    pub members: Vec<DescribedConsumer>,
+    /// The topics that members name or that their patterns match.
+    pub subscribed: BTreeSet<String>,
+}
+
+/// A member in a ConsumerGroupDescribe response.
+#[derive(Clone, Debug)]
+pub struct DescribedConsumer {
+    /// The member id.
+    pub id: Arc<str>,
+    /// The instance id of a static member.
+    pub instance: Option<Arc<str>>,
+    /// The client's rack.
+    pub rack: Option<Arc<str>>,
+    /// The client.
+    pub client: Client,
+    /// The member epoch.
+    pub epoch: i32,
+    /// Whether it uses the classic protocol.
+    pub is_classic: bool,
+    /// The partitions that it may use.
+    pub assigned: Vec<NamedPartitions>,
+    /// The partitions that it will have.
+    pub target: Vec<NamedPartitions>,
+    subscription: Arc<Subscription>,
+}
+
+impl DescribedConsumer {
+    /// The topic names in its subscription.
+    pub fn topics(&self) -> &BTreeSet<String> {
+        &self.subscription.names
+    }
+
+    /// The pattern in its subscription; empty for none.
+    pub fn pattern(&self) -> &str {
+        &self.subscription.pattern
+    }
+}
+
+/// Partitions of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedPartitions {
+    /// The topic.
+    pub topic: TopicId,
+    /// The name by which the member subscribes to it; `None` if it no longer does, or if that is not resolved yet.
+    pub name: Option<String>,
+    /// Ascending.
+    pub indexes: Vec<i32>,
+}
+
+/// Groups ordered partitions by topic. `topics` has the names.
+pub(super) fn named<'p>(
+    partitions: impl Iterator<Item = &'p PartitionId>,
+    topics: Option<&Topics>,
+) -> Vec<NamedPartitions> {
+    let partitions: Vec<_> = partitions.collect();
+    let of_topic = |ids: &[&PartitionId]| NamedPartitions {
+        topic: ids[0].topic,
+        name: topics.and_then(|topics| Some(topics.get(&ids[0].topic)?.name.clone())),
+        indexes: ids.iter().map(|id| id.index as i32).collect(),
+    };
+    partitions.chunk_by(|a, b| a.topic == b.topic).map(of_topic).collect()
+}
+
+/// The partitions that have a name, as an assignment of the classic protocol.
+pub(super) fn encode(topics: &[NamedPartitions]) -> Bytes {
+    let named = topics.iter().filter_map(|t| Some((t.name.as_deref()?, &t.indexes[..])));
+    encode_assignment(named.collect::<Vec<_>>().into_iter())
+}
+
+impl ConsumerGroup {
+    pub(crate) fn describe(&mut self, view: &TopicView) -> ConsumerDescription {
+        self.subscriptions.refresh(view);
+        let member = |member: &ConsumerMember| {
+            let topics = self.subscriptions.topics(member.subscription);
+            DescribedConsumer {
+                id: member.id.clone(),
+                instance: member.instance.clone(),
+                rack: member.rack.clone(),
+                client: member.client.clone(),
+                epoch: member.epoch,
+                is_classic: member.is_classic(),
+                assigned: named(member.assigned.keys(), topics),
+                target: named(member.target.iter(), topics),
+                subscription: self.subscriptions.get(member.subscription).clone(),
+            }
+        };
+        ConsumerDescription {
+            state: self.state(),
+            epoch: self.epoch,
+            assignment_epoch: self.assignment_epoch,
+            assignor: self.assignor(),
+            members: self.members.values().map(member).collect(),
+            subscribed: self.subscriptions.names().cloned().collect(),
+        }
+    }
+}
+
+impl From<ConsumerDescription> for GroupDescription {
+    fn from(group: ConsumerDescription) -> Self {
+        let member = |member: &DescribedConsumer| DescribedMember {
+            id: member.id.to_string(),
+            instance: member.instance.as_deref().map(str::to_owned),
+            client_id: member.client.id.to_string(),
+            client_host: member.client.host.to_string(),
+            metadata: Bytes::new(),
+            assignment: encode(&member.assigned),
+        };
+        Self {
+            group_type: GroupType::Consumer,
+            state: group.state,
+            protocol_type: CONSUMER.into(),
+            protocol: group.assignor.name().into(),
+            members: group.members.iter().map(member).collect(),
+            subscribed: Some(group.subscribed),
+        }
+    }
+}

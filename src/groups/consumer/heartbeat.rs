@@ -1,0 +1,239 @@
+//! ConsumerGroupHeartbeat: a member joins, changes its subscription, reports its partitions, or leaves.
+
+use super::member::ConsumerMember;
+use super::{Assignor, ConsumerGroup};
+use crate::answer::GroupError;
+use crate::member::{Client, MEMBER_BYTES, Millis, NEVER};
+use crate::topics::{NAME_BYTES, Subscription, TopicView};
+use cluster::catalog::{GroupSetting, GroupSettings};
+use cluster::ids::PartitionId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The epoch with which a static member leaves. Its partitions stay reserved for one session timeout.
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// The default time between the heartbeats of a KIP-848 member. Kafka's is 5 s, and a partition needs up to two
+/// intervals to move. A coordinator with many members chooses a longer one.
+const HEARTBEAT_INTERVAL_MS: u32 = 1_000;
+/// The default session timeout of a KIP-848 member, as in Kafka.
+const SESSION_TIMEOUT_MS: u32 = 45_000;
+/// The shortest heartbeat interval while a group reconciles, and the longest default one, in milliseconds.
+const MIN_INTERVAL: u32 = 100;
+const MAX_INTERVAL: u32 = 5_000;
+/// The default interval grows by so many milliseconds for each member of the coordinator.
+const INTERVAL_PER_MEMBER: usize = 4;
+
+/// A ConsumerGroupHeartbeat request. A field that is `None` has not changed since the member's last heartbeat.
+#[derive(Clone, Debug, Default)]
+pub struct ConsumerHeartbeat {
+    /// The member id, also in a join.
+    pub member_id: Arc<str>,
+    /// The member's epoch, 0 to join, -1 to leave, or [`STATIC_LEAVE_EPOCH`].
+    pub epoch: i32,
+    /// The instance id of a static member.
+    pub instance: Option<Arc<str>>,
+    /// The client's rack.
+    pub rack: Option<Arc<str>>,
+    /// Who sends the request.
+    pub client: Client,
+    /// How long the member may take to give up partitions, in milliseconds.
+    pub rebalance_timeout: Option<u32>,
+    /// The names of the subscribed topics.
+    pub topics: Option<BTreeSet<String>>,
+    /// A pattern that has passed [`check_pattern`](crate::check_pattern); empty for none.
+    pub pattern: Option<String>,
+    /// The assignor that the member prefers.
+    pub assignor: Option<Assignor>,
+    /// The partitions that the member owns.
+    pub owned: Option<BTreeSet<PartitionId>>,
+}
+
+impl ConsumerHeartbeat {
+    /// Whether it has all fields. A client sends them after it has lost an answer.
+    fn is_full(&self) -> bool {
+        self.rebalance_timeout.is_some() && (self.topics.is_some() || self.pattern.is_some()) && self.owned.is_some()
+    }
+
+    /// Approximate memory of a member with this request, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let names: usize = self.topics.iter().flatten().map(|name| name.len() + NAME_BYTES).sum();
+        MEMBER_BYTES + names + self.pattern.as_ref().map_or(0, String::len)
+    }
+}
+
+/// The ConsumerGroupHeartbeat response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HeartbeatAnswer {
+    /// The member's epoch.
+    pub epoch: i32,
+    /// When to send the next heartbeat, in milliseconds.
+    pub interval: u32,
+    /// The partitions that the member may use, in order. `None`: they have not changed.
+    pub assignment: Option<Vec<PartitionId>>,
+}
+
+/// The times that apply to a group, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    session_timeout: u32,
+    /// The heartbeat interval while nothing changes.
+    heartbeat_interval: u32,
+    assignment_interval: Option<u32>,
+}
+
+impl Timing {
+    /// `members`: the number of members in all groups of the coordinator.
+    pub(crate) fn new(settings: &GroupSettings, members: usize) -> Self {
+        let get = |setting| settings.get(&setting).copied();
+        let session_timeout = get(GroupSetting::SessionTimeout).unwrap_or(SESSION_TIMEOUT_MS);
+        let by_load = u32::try_from(members * INTERVAL_PER_MEMBER).unwrap_or(MAX_INTERVAL);
+        let by_load = by_load.clamp(HEARTBEAT_INTERVAL_MS, MAX_INTERVAL);
+        Self {
+            session_timeout,
+            heartbeat_interval: get(GroupSetting::HeartbeatInterval)
+                .unwrap_or(by_load)
+                .min(session_timeout / 3),
+            assignment_interval: get(GroupSetting::AssignmentInterval),
+        }
+    }
+}
+
+impl ConsumerGroup {
+    pub(crate) fn heartbeat(
+        &mut self,
+        request: &ConsumerHeartbeat,
+        timing: Timing,
+        view: &TopicView,
+        now: Millis,
+    ) -> Result<HeartbeatAnswer, GroupError> {
+        let id = &request.member_id;
+        if request.epoch < 0 {
+            return self.depart(request, now);
+        }
+        let known = if request.epoch == 0 {
+            self.replaced_by(request)?
+        } else {
+            Some(self.check_epoch(request)?)
+        };
+        if let Some((member, subscription)) = self.updated(known, request, timing) {
+            self.admit(known.map(|known| known.id.clone()), member, subscription, now)?;
+        }
+        self.update_targets(view, timing.assignment_interval, now);
+        let has_missed_answer = self.members[id].epoch != request.epoch;
+        let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
+        let member = &self.members[id];
+        let needs_assignment = request.epoch == 0 || has_changed || has_missed_answer || request.is_full();
+        Ok(HeartbeatAnswer {
+            epoch: member.epoch,
+            interval: self.interval(timing, now),
+            assignment: needs_assignment.then(|| member.assigned.keys().copied().collect()),
+        })
+    }
+
+    /// The heartbeat interval. Partitions move with the heartbeats, so it is short after a change, and then grows.
+    fn interval(&self, timing: Timing, now: Millis) -> u32 {
+        let quiet = self.changed_at.and_then(|at| u32::try_from((now - at) / 4).ok());
+        let shortest = MIN_INTERVAL.max(self.members.len() as u32 / 2);
+        quiet.unwrap_or(u32::MAX).max(shortest).min(timing.heartbeat_interval)
+    }
+
+    /// The member whose place a joining one takes: itself, or a static member that has left.
+    fn replaced_by(&self, join: &ConsumerHeartbeat) -> Result<Option<&ConsumerMember>, GroupError> {
+        let holder = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
+        let same_id = self.members.get(&join.member_id);
+        match holder
+            .filter(|holder| **holder != join.member_id)
+            .map(|id| &self.members[id])
+        {
+            None => Ok(same_id),
+            Some(old) if same_id.is_none() && (old.epoch == STATIC_LEAVE_EPOCH || old.is_classic()) => Ok(Some(old)),
+            Some(_) => Err(GroupError::UnreleasedInstance),
+        }
+    }
+
+    fn check_epoch(&self, request: &ConsumerHeartbeat) -> Result<&ConsumerMember, GroupError> {
+        let member = self.member(&request.member_id, request.instance.as_deref())?;
+        let holds = |partition: &PartitionId| member.held_since(*partition).is_some();
+        let has_missed_answer = request.epoch == member.previous_epoch && request.owned.iter().flatten().all(holds);
+        if member.is_classic() {
+            Err(GroupError::UnknownMember)
+        } else if request.epoch == member.epoch || has_missed_answer && request.epoch < member.epoch {
+            Ok(member)
+        } else {
+            Err(GroupError::FencedEpoch)
+        }
+    }
+
+    /// The member and its subscription after the request; `None` if neither changes.
+    fn updated(
+        &self,
+        known: Option<&ConsumerMember>,
+        request: &ConsumerHeartbeat,
+        timing: Timing,
+    ) -> Option<(ConsumerMember, Subscription)> {
+        // A join says everything.
+        let before = known.filter(|_| request.epoch > 0);
+        let instance = request.instance.clone().or_else(|| before?.instance.clone());
+        let rebalance_timeout = request.rebalance_timeout.or_else(|| Some(before?.rebalance_timeout));
+        let member = ConsumerMember {
+            rack: request.rack.clone().or_else(|| before?.rack.clone()),
+            assignor: request.assignor.or_else(|| before?.assignor),
+            session_timeout: timing.session_timeout,
+            rebalance_timeout: rebalance_timeout.unwrap_or_default(),
+            ..ConsumerMember::new(request.member_id.clone(), instance, request.client.clone())
+        };
+        let subscribed = before.map(|before| self.subscriptions.get(before.subscription));
+        // The host is left out: behind a balancer, it can change with each connection.
+        let fields = |m: &ConsumerMember| {
+            (
+                m.rack.clone(),
+                m.assignor,
+                m.session_timeout,
+                m.rebalance_timeout,
+                m.client.user,
+            )
+        };
+        let is_unchanged = before.zip(subscribed).is_some_and(|(before, subscribed)| {
+            fields(before) == fields(&member)
+                && request.topics.as_ref().is_none_or(|names| *names == subscribed.names)
+                && request
+                    .pattern
+                    .as_ref()
+                    .is_none_or(|pattern| *pattern == subscribed.pattern)
+        });
+        if is_unchanged {
+            return None;
+        }
+        let names = request.topics.as_ref().or_else(|| Some(&subscribed?.names));
+        let pattern = request.pattern.as_ref().or_else(|| Some(&subscribed?.pattern));
+        let subscription = Subscription {
+            names: names.cloned().unwrap_or_default(),
+            pattern: pattern.cloned().unwrap_or_default(),
+            user: request.client.user,
+        };
+        Some((member, subscription))
+    }
+
+    /// A heartbeat with which the member leaves.
+    fn depart(&mut self, request: &ConsumerHeartbeat, now: Millis) -> Result<HeartbeatAnswer, GroupError> {
+        let id = &request.member_id;
+        self.member(id, request.instance.as_deref())?;
+        match self.members.get_mut(id) {
+            Some(member) if request.epoch == STATIC_LEAVE_EPOCH => {
+                member.epoch = STATIC_LEAVE_EPOCH;
+                member.rebalance_deadline = NEVER;
+                for released in std::mem::take(&mut member.revoking).keys() {
+                    self.held.remove(released);
+                }
+                self.renew(id, now);
+                self.mark(id);
+            }
+            _ => self.remove(id, "it left", now),
+        }
+        Ok(HeartbeatAnswer {
+            epoch: request.epoch,
+            ..HeartbeatAnswer::default()
+        })
+    }
+}

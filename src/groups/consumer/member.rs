@@ -1,0 +1,131 @@
+//! A member of a KIP-848 group.
+
+use super::Assignor;
+use super::subscriptions::SubscriptionId;
+use crate::member::{AssignmentProtocol, Client, MEMBER_BYTES, Millis, NEVER, protocols_bytes};
+use crate::topics::TopicView;
+use cluster::ids::PartitionId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Partitions, each with the member epoch in which the member got it.
+pub(super) type HeldPartitions = BTreeMap<PartitionId, i32>;
+
+#[derive(Clone, Debug)]
+pub(super) struct ConsumerMember {
+    pub(super) id: Arc<str>,
+    pub(super) instance: Option<Arc<str>>,
+    pub(super) rack: Option<Arc<str>>,
+    pub(super) client: Client,
+    pub(super) subscription: SubscriptionId,
+    /// The assignor that it prefers.
+    pub(super) assignor: Option<Assignor>,
+    /// Only a member with the classic protocol has some.
+    pub(super) protocols: Vec<AssignmentProtocol>,
+    /// Milliseconds.
+    pub(super) session_timeout: u32,
+    pub(super) rebalance_timeout: u32,
+    /// The assignment epoch that it has reached; [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while it is away.
+    pub(super) epoch: i32,
+    /// The epoch that it claimed when it got the current one. It claims that again if the answer was lost.
+    pub(super) previous_epoch: i32,
+    /// The partitions that it should have in the assignment epoch.
+    pub(super) target: BTreeSet<PartitionId>,
+    /// The partitions that it may use.
+    pub(super) assigned: HeldPartitions,
+    /// The partitions that it must give up, until it reports that it has.
+    pub(super) revoking: HeldPartitions,
+    pub(super) session_deadline: Millis,
+    /// It is removed unless it has given up `revoking` by then. A classic member must also have rejoined.
+    pub(super) rebalance_deadline: Millis,
+}
+
+impl ConsumerMember {
+    /// A member without subscription, timeouts and partitions.
+    pub(super) fn new(id: Arc<str>, instance: Option<Arc<str>>, client: Client) -> Self {
+        Self {
+            id,
+            instance,
+            rack: None,
+            client,
+            subscription: SubscriptionId::default(),
+            assignor: None,
+            protocols: Vec::new(),
+            session_timeout: 0,
+            rebalance_timeout: 0,
+            epoch: 0,
+            previous_epoch: 0,
+            target: BTreeSet::new(),
+            assigned: HeldPartitions::new(),
+            revoking: HeldPartitions::new(),
+            session_deadline: NEVER,
+            rebalance_deadline: NEVER,
+        }
+    }
+
+    /// Continues with the epoch and the partitions of `old`.
+    pub(super) fn inherit(&mut self, old: Self) {
+        (self.epoch, self.previous_epoch) = (old.epoch.max(0), old.previous_epoch);
+        (self.target, self.assigned, self.revoking) = (old.target, old.assigned, old.revoking);
+        self.rebalance_deadline = old.rebalance_deadline;
+    }
+
+    pub(super) fn is_classic(&self) -> bool {
+        !self.protocols.is_empty()
+    }
+
+    /// Whether it has exactly its target. A classic member is not called to rejoin only for a new epoch.
+    pub(super) fn is_reconciled(&self, assignment_epoch: i32) -> bool {
+        // In the assignment epoch, all assigned partitions are in the target.
+        let has_target = if self.epoch == assignment_epoch {
+            self.assigned.len() == self.target.len()
+        } else {
+            self.is_classic() && self.assigned.keys().eq(&self.target)
+        };
+        has_target && self.revoking.is_empty()
+    }
+
+    /// Whether it has nothing left to give up, if it reports `owned`.
+    ///
+    /// The report must also list all assigned partitions. While librdkafka takes up an assignment, it reports the one
+    /// before. That lacks the revoked partitions, although the application is about to get them.
+    pub(super) fn has_released(&self, owned: Option<&BTreeSet<PartitionId>>, view: &TopicView) -> bool {
+        let is_acknowledged = |owned: &BTreeSet<PartitionId>| {
+            let is_dropped = |id: &PartitionId| view.state.topic_by_id(id.topic).is_none();
+            let is_current = self.is_classic() || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
+            is_current && !self.revoking.keys().any(|id| owned.contains(id))
+        };
+        self.revoking.is_empty() || owned.is_some_and(is_acknowledged)
+    }
+
+    pub(super) fn held(&self) -> impl Iterator<Item = PartitionId> {
+        self.assigned.keys().chain(self.revoking.keys()).copied()
+    }
+
+    /// The member epoch in which it got the partition; `None` if it does not hold it.
+    pub(super) fn held_since(&self, partition: PartitionId) -> Option<i32> {
+        let since = self.assigned.get(&partition).or_else(|| self.revoking.get(&partition));
+        since.copied()
+    }
+
+    pub(super) fn deadline(&self) -> Millis {
+        self.session_deadline.min(self.rebalance_deadline)
+    }
+
+    /// Starts the rebalance timeout, unless it runs.
+    pub(super) fn expect_rebalance(&mut self, now: Millis) {
+        self.rebalance_deadline = self.rebalance_deadline.min(now + Millis::from(self.rebalance_timeout));
+    }
+
+    /// Approximate memory without its subscription and partitions, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let texts = [
+            Some(&self.id),
+            self.instance.as_ref(),
+            self.rack.as_ref(),
+            Some(&self.client.id),
+        ];
+        let texts: usize = texts.into_iter().flatten().map(|text| text.len()).sum();
+        MEMBER_BYTES + texts + protocols_bytes(&self.protocols)
+    }
+}

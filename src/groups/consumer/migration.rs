@@ -1,0 +1,123 @@
+//! Changes the type of a group. The members stay, with their ids and partitions. One write stores the result.
+
+use super::ConsumerGroup;
+use super::classic_members::partition_ids;
+use super::describe::{encode, named};
+use super::member::{ConsumerMember, HeldPartitions};
+use crate::answer::{GroupError, GroupState, JoinAnswer};
+use crate::classic::{ClassicGroup, ClassicMember};
+use crate::consumer_protocol::{self, CONSUMER};
+use crate::member::Millis;
+use crate::topics::{Subscription, TopicView};
+use broker::GroupMetadata;
+use cluster::ids::PartitionId;
+use cluster::peer::proto::MemberRow;
+use std::collections::BTreeSet;
+
+/// The assignors of Kafka's clients. librdkafka adds user data to their assignments, but does not need it.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
+impl ConsumerGroup {
+    /// Takes over a classic group. Its generation becomes the epoch, and its waiting members must rejoin.
+    ///
+    /// # Errors
+    /// The group is full, or not one of plain consumers (KAFKA-18134). It is left as it was.
+    pub(crate) fn from_classic(classic: &mut ClassicGroup, view: &TopicView, now: Millis) -> Result<Self, GroupError> {
+        if classic.members.len() >= classic.limits.max_members {
+            return Err(GroupError::GroupFull);
+        }
+        if !classic.members.is_empty() && !classic.is_consumer() {
+            return Err(GroupError::NotConvertible);
+        }
+        let mut group = Self::new(classic.limits, classic.generation);
+        let protocol = classic.protocol.as_deref().unwrap_or_default();
+        let mut reported = Vec::new();
+        for old in classic.members.values() {
+            let has_user_data = consumer_protocol::has_user_data(&old.assignment);
+            if has_user_data && !STANDARD_ASSIGNORS.contains(&protocol) {
+                return Err(GroupError::NotConvertible);
+            }
+            group.adopt(old, view, now).ok_or(GroupError::NotConvertible)?;
+            let owned = consumer_protocol::owned(&old.metadata(protocol)).unwrap_or_default();
+            reported.push((old.id.clone(), partition_ids(owned, view)));
+        }
+        // During a cooperative rebalance, a member still owns partitions that are in no assignment.
+        for (id, owned) in reported {
+            let revoking = group.unheld(owned);
+            group.held.extend(revoking.keys());
+            group.members.get_mut(&id).expect("it was adopted").revoking = revoking;
+        }
+        for id in classic.ids_of(|_| true) {
+            classic.answer_join(&id, JoinAnswer::refused(GroupError::RebalanceInProgress, id.clone()));
+        }
+        if classic.state == GroupState::CompletingRebalance {
+            classic.answer_syncs(Some(GroupError::RebalanceInProgress), now);
+        }
+        group.effects = std::mem::take(&mut classic.effects);
+        group.mark_unsaved();
+        Ok(group)
+    }
+
+    /// Adds a member of a classic group. `None` if its subscription or its assignment can't be read.
+    fn adopt(&mut self, old: &ClassicMember, view: &TopicView, now: Millis) -> Option<()> {
+        let subscription = Subscription {
+            names: consumer_protocol::topics(&old.protocols.first()?.metadata)?,
+            pattern: String::new(),
+            user: old.client.user,
+        };
+        let assigned = match &old.assignment[..] {
+            [] => HeldPartitions::new(),
+            assignment => self.unheld(partition_ids(consumer_protocol::assigned(assignment)?, view)),
+        };
+        let member = ConsumerMember {
+            subscription: self.subscriptions.add(subscription),
+            protocols: old.protocols.clone(),
+            session_timeout: old.session_timeout,
+            rebalance_timeout: old.rebalance_timeout,
+            epoch: old.epoch.unwrap_or(self.epoch),
+            target: assigned.keys().copied().collect(),
+            assigned,
+            session_deadline: now + Millis::from(old.session_timeout),
+            ..ConsumerMember::new(old.id.clone(), old.instance.clone(), old.client.clone())
+        };
+        self.insert(member);
+        Some(())
+    }
+
+    /// Those of the partitions that no member holds, as if they were assigned now.
+    fn unheld(&self, partitions: BTreeSet<PartitionId>) -> HeldPartitions {
+        let unheld = partitions.into_iter().filter(|id| !self.held.contains(id));
+        unheld.map(|id| (id, self.epoch)).collect()
+    }
+
+    /// The group as a classic one. It must have no other members than classic ones. They rebalance.
+    pub(crate) fn to_classic(&mut self, view: &TopicView, now: Millis) -> ClassicGroup {
+        let stored = GroupMetadata {
+            generation: self.epoch,
+            protocol_type: CONSUMER.into(),
+            is_rebalancing: true,
+            ..GroupMetadata::default()
+        };
+        let rows = self.members.values().map(|member| {
+            // The group may change back before it has rebalanced. It must then know what each member owns.
+            let mut assigned = named(member.assigned.keys(), self.subscriptions.topics(member.subscription));
+            for unnamed in assigned.iter_mut().filter(|partitions| partitions.name.is_none()) {
+                let topic = view.state.topic_by_id(unnamed.topic);
+                unnamed.name = topic.and_then(|topic| view.names.listed_name(topic));
+            }
+            let row = MemberRow {
+                assignment: encode(&assigned),
+                ..self.row(member)
+            };
+            (member.id.clone(), row)
+        });
+        let mut classic = ClassicGroup::restore(self.limits, stored, rows, now);
+        if !self.members.is_empty() {
+            classic.set_protocol(classic.choose_protocol());
+        }
+        classic.effects.append(&mut self.effects);
+        classic.removed.append(&mut self.removed);
+        classic.is_unsaved = true;
+        classic
+    }
+}

@@ -1,0 +1,130 @@
+//! Computes the targets, and moves each member towards its own.
+
+use super::assignor::Subscriber;
+use super::member::ConsumerMember;
+use super::{Assignor, ConsumerGroup};
+use crate::member::{Millis, NEVER};
+use crate::topics::TopicView;
+use cluster::ids::PartitionId;
+use cluster::planted::{self, Bug};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// By default, the targets are computed at most once in a millisecond for each so many members and partitions. So a
+/// small group never waits, and many members that join together cause few computations.
+const SIZE_PER_MILLISECOND: usize = 100;
+
+impl ConsumerGroup {
+    /// The assignor that most members prefer.
+    pub(super) fn assignor(&self) -> Assignor {
+        let votes = |assignor| self.members.values().filter(|m| m.assignor == Some(assignor)).count();
+        if votes(Assignor::Range) > votes(Assignor::Uniform) {
+            Assignor::Range
+        } else {
+            Assignor::Uniform
+        }
+    }
+
+    /// Computes the targets if they are outdated, all topics are resolved, and `interval` has passed since the last time.
+    pub(super) fn update_targets(&mut self, view: &TopicView, interval: Option<u32>, now: Millis) {
+        self.subscriptions.refresh(view);
+        let by_size = (self.members.len() + self.partitions) / SIZE_PER_MILLISECOND;
+        let interval = interval.map_or(by_size as Millis, Millis::from);
+        let is_outdated = self.epoch != self.assignment_epoch || self.subscriptions.have_changed;
+        if !is_outdated || self.assigned_at.is_some_and(|at| now < at + interval) {
+            return;
+        }
+        let Some(changed) = self.changed_targets() else { return };
+        if self.epoch == self.assignment_epoch && !changed.is_empty() {
+            self.next_epoch(now);
+        }
+        for (id, target) in changed {
+            let Some(member) = self.members.get_mut(&id) else {
+                continue;
+            };
+            self.partitions = self.partitions + target.len() - member.target.len();
+            member.target = target;
+            self.mark(&id);
+        }
+        if self.assignment_epoch != self.epoch {
+            self.assignment_epoch = self.epoch;
+            self.unsaved.get_or_insert_default();
+        }
+        self.subscriptions.have_changed = false;
+        self.assigned_at = Some(now);
+    }
+
+    /// The members whose targets change, with the new ones. `None` if a subscription is not resolved yet.
+    fn changed_targets(&self) -> Option<Vec<(Arc<str>, BTreeSet<PartitionId>)>> {
+        let topics = self.subscriptions.all_topics()?;
+        let mut members: Vec<_> = self.members.values().collect();
+        // A static member keeps its rank when it returns with another member id.
+        members.sort_by_key(|&member| (member.instance.is_none(), &member.instance));
+        let subscribers = members.iter().map(|member| Subscriber {
+            subscription: member.subscription,
+            target: &member.target,
+        });
+        let targets = self.assignor().assign(&subscribers.collect::<Vec<_>>(), &topics);
+        let pairs = members.into_iter().zip(targets);
+        let changed = pairs.filter(|(member, target)| member.target != *target);
+        Some(changed.map(|(member, target)| (member.id.clone(), target)).collect())
+    }
+
+    /// Renews a member's session, and moves it one step towards its target. `claimed` is the epoch in its request, and
+    /// `owned` the partitions that it reports, if it does. Returns whether its assigned partitions have changed.
+    pub(super) fn reconcile(
+        &mut self,
+        id: &Arc<str>,
+        claimed: i32,
+        owned: Option<&BTreeSet<PartitionId>>,
+        view: &TopicView,
+        now: Millis,
+    ) -> bool {
+        self.renew(id, now);
+        let member = self.members.get_mut(id).expect("the caller has checked the member");
+        let is_revoking = |member: &ConsumerMember| !member.has_released(owned, view);
+        let is_current = member.epoch == self.assignment_epoch && member.is_reconciled(self.assignment_epoch);
+        // A partition that has returned to the target is revoked all the same (KAFKA-16147).
+        if is_current || is_revoking(member) {
+            return false;
+        }
+        let before = (member.epoch, member.assigned.len(), member.revoking.len());
+        let (kept, lost) = member.assigned.iter().partition(|(id, _)| member.target.contains(id));
+        member.assigned = kept;
+        for released in std::mem::replace(&mut member.revoking, lost).keys() {
+            self.held.remove(released);
+        }
+        let mut has_changed = !member.revoking.is_empty();
+        member.rebalance_deadline = NEVER;
+        if is_revoking(member) {
+            member.expect_rebalance(now);
+            self.wake = self.wake.min(member.rebalance_deadline);
+        } else {
+            for released in std::mem::take(&mut member.revoking).keys() {
+                self.held.remove(released);
+            }
+            if member.epoch != self.assignment_epoch {
+                (member.previous_epoch, member.epoch) = (claimed, self.assignment_epoch);
+            }
+            for partition in &member.target {
+                let is_free = self.held.insert(*partition) || planted::has(Bug::EarlyAssignment);
+                if is_free && !member.assigned.contains_key(partition) {
+                    member.assigned.insert(*partition, member.epoch);
+                    has_changed = true;
+                }
+            }
+        }
+        if has_changed || before != (member.epoch, member.assigned.len(), member.revoking.len()) {
+            self.mark(id);
+        }
+        has_changed
+    }
+
+    /// Restarts a member's session.
+    pub(super) fn renew(&mut self, id: &str, now: Millis) {
+        if let Some(member) = self.members.get_mut(id) {
+            member.session_deadline = now + Millis::from(member.session_timeout);
+            self.wake = self.wake.min(member.session_deadline);
+        }
+    }
+}

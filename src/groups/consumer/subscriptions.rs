@@ -1,0 +1,181 @@
+//! The different subscriptions of a group's members, and their topics. Most groups have one.
+//!
+//! Topics are not stored. They are resolved again when the catalog changes, and by each new coordinator.
+
+use crate::topics::{NAME_BYTES, Subscription, TopicView, Topics};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// So many names are resolved within a step, while all groups are locked. More, and patterns, are resolved by a job.
+const MAX_NAMES_IN_STEP: usize = 1_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SubscriptionId(u64);
+
+#[derive(Default)]
+pub(crate) struct Subscriptions {
+    entries: BTreeMap<SubscriptionId, SharedSubscription>,
+    ids: HashMap<Arc<Subscription>, SubscriptionId>,
+    last_id: u64,
+    bytes: usize,
+    /// The [`TopicView::version`] with which all entries are resolved, or will be by a job.
+    version: Option<u64>,
+    /// A job that the coordinator has not taken yet.
+    job: Option<ResolveJob>,
+    is_job_running: bool,
+    /// Whether topics have changed since the targets were computed.
+    pub(super) have_changed: bool,
+}
+
+struct SharedSubscription {
+    subscription: Arc<Subscription>,
+    members: usize,
+    /// Its topics, and the [`TopicView::version`] that they are of.
+    resolved: Option<(u64, Topics)>,
+}
+
+impl SharedSubscription {
+    fn bytes(&self) -> usize {
+        let topics = self.resolved.iter().flat_map(|(_, topics)| topics.values());
+        self.subscription.bytes() + topics.map(|topic| topic.name.len() + NAME_BYTES).sum::<usize>()
+    }
+}
+
+/// Resolves subscriptions.
+pub(crate) struct ResolveJob {
+    view: TopicView,
+    subscriptions: Vec<Arc<Subscription>>,
+}
+
+/// The result of a [`ResolveJob`].
+pub(crate) struct ResolvedTopics {
+    version: u64,
+    topics: Vec<(Arc<Subscription>, Topics)>,
+}
+
+impl ResolveJob {
+    /// Can take long.
+    pub(crate) fn run(self) -> ResolvedTopics {
+        let resolve = |subscription: Arc<Subscription>| {
+            let topics = self.view.resolve(&subscription);
+            (subscription, topics)
+        };
+        ResolvedTopics {
+            version: self.view.version,
+            topics: self.subscriptions.iter().cloned().map(resolve).collect(),
+        }
+    }
+
+    fn is_quick(&self) -> bool {
+        let names: usize = self.subscriptions.iter().map(|one| one.names.len() + 1).sum();
+        names <= MAX_NAMES_IN_STEP && self.subscriptions.iter().all(|one| one.pattern.is_empty())
+    }
+}
+
+impl Subscriptions {
+    /// Adds a member's subscription.
+    pub(super) fn add(&mut self, subscription: Subscription) -> SubscriptionId {
+        let subscription = Arc::new(subscription);
+        let id = *self.ids.entry(subscription.clone()).or_insert_with(|| {
+            self.last_id += 1;
+            self.bytes += subscription.bytes();
+            self.version = None;
+            SubscriptionId(self.last_id)
+        });
+        let shared = SharedSubscription {
+            subscription,
+            members: 0,
+            resolved: None,
+        };
+        self.entries.entry(id).or_insert(shared).members += 1;
+        id
+    }
+
+    /// Removes a member's subscription.
+    pub(super) fn remove(&mut self, id: SubscriptionId) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        entry.members -= 1;
+        if entry.members == 0 {
+            self.bytes -= entry.bytes();
+            self.ids.remove(&entry.subscription);
+            self.entries.remove(&id);
+        }
+    }
+
+    /// The subscription of a member.
+    pub(super) fn get(&self, id: SubscriptionId) -> &Arc<Subscription> {
+        &self.entries[&id].subscription
+    }
+
+    /// The topics of a member; `None` if they are not resolved yet.
+    pub(super) fn topics(&self, id: SubscriptionId) -> Option<&Topics> {
+        self.entries[&id].resolved.as_ref().map(|(_, topics)| topics)
+    }
+
+    /// The topics of all subscriptions; `None` if one is not resolved yet.
+    pub(super) fn all_topics(&self) -> Option<BTreeMap<SubscriptionId, &Topics>> {
+        self.entries.keys().map(|id| Some((*id, self.topics(*id)?))).collect()
+    }
+
+    /// All names that members have given, and those of the topics that patterns match.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.entries.values().flat_map(|entry| {
+            let topics = entry.resolved.iter().flat_map(|(_, topics)| topics.values());
+            entry.subscription.names.iter().chain(topics.map(|topic| &topic.name))
+        })
+    }
+
+    /// Approximate memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn bytes_to_add(&self, subscription: &Subscription) -> usize {
+        if self.ids.contains_key(subscription) {
+            0
+        } else {
+            subscription.bytes()
+        }
+    }
+
+    /// Resolves what is new or older than `view`: at once, or by a job.
+    pub(super) fn refresh(&mut self, view: &TopicView) {
+        if self.is_job_running || self.version >= Some(view.version) {
+            return;
+        }
+        self.version = Some(view.version);
+        let is_stale = |entry: &&SharedSubscription| entry.resolved.as_ref().is_none_or(|(of, _)| *of < view.version);
+        let stale = self.entries.values().filter(is_stale);
+        let job = ResolveJob {
+            view: view.clone(),
+            subscriptions: stale.map(|entry| entry.subscription.clone()).collect(),
+        };
+        if job.is_quick() {
+            self.finish(job.run());
+        } else {
+            (self.job, self.is_job_running) = (Some(job), true);
+        }
+    }
+
+    /// The caller must run the job, and pass its result to [`Self::finish`].
+    pub(crate) fn take_job(&mut self) -> Option<ResolveJob> {
+        self.job.take()
+    }
+
+    pub(crate) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics) {
+        self.is_job_running = false;
+        for (subscription, topics) in topics {
+            // Its last member may have left.
+            let Some(entry) = self.ids.get(&subscription).and_then(|id| self.entries.get_mut(id)) else {
+                continue;
+            };
+            if entry.resolved.as_ref().is_some_and(|(of, _)| *of > version) {
+                continue;
+            }
+            self.have_changed |= entry.resolved.as_ref().is_none_or(|(_, before)| *before != topics);
+            self.bytes -= entry.bytes();
+            entry.resolved = Some((version, topics));
+            self.bytes += entry.bytes();
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! One test for each rule, with a small group and manual steps.
+
+mod assignors;
+mod migration;
+
+use super::*;
+use crate::group::Group;
+use crate::topics::TopicView;
+use crate::writer::GroupWrite;
+use auth::topic_names::TopicNames;
+use cluster::catalog::{Acknowledge, CatalogCommand, CatalogState, GroupSettings, TopicChange, TopicSpec};
+use cluster::ids::NodeId;
+
+const SESSION: Millis = 45_000;
+const REBALANCE: u32 = 20_000;
+
+const LIMITS: GroupLimits = GroupLimits {
+    initial_rebalance_delay: 0,
+    new_member_timeout: 300_000,
+    max_members: 50,
+    max_bytes: 1 << 20,
+};
+
+/// A group with a clock, a catalog and a copy of what is stored. The topic `t` has six partitions.
+pub(super) struct Rig {
+    pub(super) group: Group,
+    pub(super) view: TopicView,
+    pub(super) now: Millis,
+    stored: GroupWrite,
+    writes: usize,
+}
+
+impl Rig {
+    pub(super) fn new() -> Self {
+        let view = TopicView {
+            state: Arc::new(CatalogState::default()),
+            names: Arc::new(TopicNames::plain(None)),
+            version: 0,
+        };
+        let stored = GroupWrite::default();
+        let mut rig = Self {
+            group: stored.restore(LIMITS, 0),
+            view,
+            now: 0,
+            stored,
+            writes: 0,
+        };
+        rig.declare(CatalogCommand::JoinNode { node: NodeId(1) });
+        rig.declare(CatalogCommand::DefineNamespace {
+            name: "main".into(),
+            if_not_exists: false,
+            replication: None,
+            acknowledge: Acknowledge::Majority,
+        });
+        rig.declare(CatalogCommand::DefineDatabase {
+            namespace: "main".into(),
+            name: "main".into(),
+            if_not_exists: false,
+        });
+        rig.define("t", 6);
+        rig
+    }
+
+    fn declare(&mut self, command: CatalogCommand) {
+        let mut state = CatalogState::clone(&self.view.state);
+        state.apply(command).unwrap();
+        self.view.update(Arc::new(state));
+    }
+
+    fn define(&mut self, name: &str, partitions: u32) {
+        self.declare(CatalogCommand::DefineTopic {
+            namespace: "main".into(),
+            database: "main".into(),
+            name: name.into(),
+            if_not_exists: true,
+            spec: TopicSpec {
+                partitions,
+                ..TopicSpec::default()
+            },
+            uuid: uuid::Uuid::new_v4(),
+            now_ms: 0,
+        });
+    }
+
+    /// Does what the coordinator does after a step.
+    pub(super) fn finish_step(&mut self) {
+        self.group.tick(|| self.view.clone(), self.now);
+        if let Some(write) = self.group.take_write() {
+            self.stored.merge(write);
+            self.writes += 1;
+        }
+        if let Some(group) = self.group.as_consumer()
+            && let Some(job) = group.subscriptions.take_job()
+        {
+            group.subscriptions.finish(job.run());
+        }
+    }
+
+    pub(super) fn send(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatAnswer, GroupError> {
+        let group = match request.epoch {
+            0 => self.group.upgrade(&self.view, self.now)?,
+            _ => self.group.as_consumer().ok_or(GroupError::UnknownMember)?,
+        };
+        let answer = group.heartbeat(request, Timing::new(&GroupSettings::new(), 0), &self.view, self.now);
+        self.finish_step();
+        answer
+    }
+
+    /// Sends a member's full state, takes the answer into it, and returns its partition numbers.
+    fn beat(&mut self, member: &mut ConsumerHeartbeat) -> Vec<u32> {
+        let answer = self.send(member).unwrap();
+        member.epoch = answer.epoch;
+        member.owned = answer.assignment.map(BTreeSet::from_iter);
+        member.owned.iter().flatten().map(|id| id.index).collect()
+    }
+
+    fn settle(&mut self, members: &mut [&mut ConsumerHeartbeat]) {
+        for _ in 0..4 {
+            members.iter_mut().for_each(|member| drop(self.beat(member)));
+        }
+        assert_eq!(self.group.state(), GroupState::Stable);
+    }
+
+    fn advance(&mut self, by: Millis) {
+        self.now += by;
+        self.finish_step();
+    }
+
+    pub(super) fn fail_over(&mut self) {
+        self.group = self.stored.restore(LIMITS, self.now);
+    }
+
+    fn commit(&mut self, member: &str, epoch: i32, index: u32) -> Result<(), GroupError> {
+        let topic = self.view.find("t").unwrap().id;
+        let partitions = [PartitionId { topic, index }].into_iter();
+        self.group.check_commit(&claim(member, epoch), partitions, self.now)
+    }
+}
+
+pub(super) fn claim(member: &str, generation: i32) -> MemberClaim {
+    MemberClaim {
+        member_id: member.into(),
+        instance: None,
+        generation,
+    }
+}
+
+pub(super) fn joining(id: &str) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        member_id: id.into(),
+        rebalance_timeout: Some(REBALANCE),
+        topics: Some(["t".to_owned()].into()),
+        owned: Some(BTreeSet::new()),
+        ..ConsumerHeartbeat::default()
+    }
+}
+
+fn with_instance(id: &str) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        instance: Some("one".into()),
+        ..joining(id)
+    }
+}
+
+/// A heartbeat that says that nothing has changed.
+fn plain(member: &ConsumerHeartbeat) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        member_id: member.member_id.clone(),
+        epoch: member.epoch,
+        ..ConsumerHeartbeat::default()
+    }
+}
+
+#[test]
+fn a_partition_moves_only_after_its_owner_has_released_it() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    assert_eq!(rig.beat(&mut a).len(), 6);
+    assert!(rig.beat(&mut b).is_empty());
+    let epoch = a.epoch;
+    assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch));
+    assert_eq!(rig.send(&plain(&a)).unwrap().assignment, None);
+    rig.fail_over();
+    assert_eq!((rig.beat(&mut b), rig.group.state()), (vec![], GroupState::Reconciling));
+    assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch + 1));
+    assert_eq!(
+        (rig.beat(&mut b), rig.group.state()),
+        (vec![3, 4, 5], GroupState::Stable)
+    );
+}
+
+#[test]
+fn a_failover_changes_nothing_and_heartbeats_write_nothing() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    b.pattern = Some("t.*".into());
+    rig.settle(&mut [&mut a, &mut b]);
+    let before = (rig.writes, a.epoch, a.owned.clone(), rig.group.bytes());
+    rig.advance(SESSION - 1);
+    rig.fail_over();
+    rig.advance(SESSION - 1);
+    rig.settle(&mut [&mut a, &mut b]);
+    assert_eq!((rig.writes, a.epoch, a.owned, rig.group.bytes()), before);
+}
+
+#[test]
+fn the_interval_is_short_after_a_change_and_then_grows() {
+    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    rig.beat(&mut a);
+    let intervals = [0, 2_000, 20_000].map(|pause| {
+        rig.advance(pause);
+        rig.send(&plain(&a)).unwrap().interval
+    });
+    assert_eq!(intervals, [100, 500, 1_000]);
+}
+
+#[test]
+fn a_member_that_has_lost_several_answers_is_not_fenced() {
+    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    rig.beat(&mut a);
+    for other in ["b", "c"] {
+        rig.beat(&mut ConsumerHeartbeat {
+            topics: Some(BTreeSet::new()),
+            ..joining(other)
+        });
+        assert!(rig.send(&a).unwrap().epoch > a.epoch);
+    }
+    assert_eq!(rig.send(&plain(&a)).unwrap().assignment.unwrap().len(), 6);
+    a.epoch += 100;
+    assert_eq!(rig.send(&a), Err(GroupError::FencedEpoch));
+}
+
+#[test]
+fn an_old_epoch_with_released_partitions_is_fenced() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    rig.beat(&mut a);
+    let old = a.clone();
+    rig.settle(&mut [&mut a, &mut b]);
+    assert_eq!(rig.send(&old), Err(GroupError::FencedEpoch));
+}
+
+/// KIP-1251.
+#[test]
+fn an_older_epoch_commits_the_partitions_that_it_had() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    rig.beat(&mut a);
+    let first = a.epoch;
+    rig.settle(&mut [&mut a, &mut b]);
+    assert_eq!(rig.commit("a", first, 0), Ok(()));
+    assert_eq!(rig.commit("a", first, 5), Err(GroupError::StaleEpoch));
+    assert_eq!(rig.commit("b", first, 5), Err(GroupError::StaleEpoch));
+    assert_eq!(rig.commit("a", a.epoch + 1, 0), Err(GroupError::StaleEpoch));
+    assert_eq!(rig.commit("", -1, 0), Err(GroupError::UnknownMember));
+}
+
+#[test]
+fn a_member_that_does_not_release_its_partitions_is_removed_also_after_a_failover() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    rig.beat(&mut a);
+    rig.beat(&mut b);
+    rig.send(&plain(&a)).unwrap();
+    rig.fail_over();
+    rig.advance(REBALANCE.into());
+    assert_eq!(rig.send(&plain(&a)), Err(GroupError::UnknownMember));
+    assert_eq!(rig.beat(&mut b).len(), 6);
+}
+
+/// Regression: librdkafka reported no partitions while it waited for the topic's name, and then took all six.
+#[test]
+fn a_report_from_before_the_assignment_releases_nothing() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    a.epoch = rig.send(&a).unwrap().epoch;
+    rig.beat(&mut b);
+    for _ in 0..2 {
+        assert_eq!(rig.send(&a).unwrap().epoch, a.epoch);
+        assert!(rig.beat(&mut b).is_empty());
+    }
+    rig.settle(&mut [&mut a, &mut b]);
+}
+
+/// KAFKA-16147.
+#[test]
+fn a_partition_that_returns_during_its_revocation_keeps_one_holder() {
+    let (mut rig, mut a, mut b, mut c) = (Rig::new(), joining("a"), joining("b"), joining("c"));
+    rig.beat(&mut a);
+    rig.beat(&mut b);
+    rig.send(&plain(&a)).unwrap();
+    rig.send(&ConsumerHeartbeat { epoch: -1, ..b }).unwrap();
+    rig.send(&a).unwrap();
+    assert!(rig.beat(&mut c).is_empty());
+}
+
+#[test]
+fn a_static_member_inherits_its_partitions_without_a_rebalance() {
+    let (mut rig, mut old, mut new) = (Rig::new(), with_instance("old"), with_instance("new"));
+    rig.beat(&mut old);
+    assert_eq!(rig.send(&new), Err(GroupError::UnreleasedInstance));
+    assert!(rig.send(&with_instance("old")).is_ok(), "it may repeat its own join");
+    let epoch = std::mem::replace(&mut old.epoch, STATIC_LEAVE_EPOCH);
+    rig.send(&old).unwrap();
+    rig.fail_over();
+    assert_eq!((rig.beat(&mut new).len(), new.epoch), (6, epoch));
+    assert_eq!(
+        rig.send(&ConsumerHeartbeat { epoch, ..old }),
+        Err(GroupError::FencedInstance)
+    );
+}
+
+#[test]
+fn topics_that_come_grow_and_go_change_the_assignment() {
+    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    a.topics = Some(["t".to_owned(), "u".to_owned()].into());
+    rig.beat(&mut a);
+    rig.define("u", 1);
+    assert_eq!(rig.beat(&mut a).len(), 7);
+    let topic = rig.view.find("u").unwrap().id;
+    let changes = vec![TopicChange::Partitions(3)];
+    rig.declare(CatalogCommand::AlterTopic { topic, changes });
+    rig.fail_over();
+    assert_eq!(rig.beat(&mut a).len(), 9);
+    rig.declare(CatalogCommand::DropTopic { topic });
+    assert_eq!(rig.beat(&mut a).len(), 6);
+}
+
+#[test]
+fn a_full_group_refuses_members_and_bytes() {
+    let mut rig = Rig::new();
+    let names = (0..20_000).map(|n| n.to_string());
+    let large = ConsumerHeartbeat {
+        topics: Some(names.collect()),
+        ..joining("large")
+    };
+    assert_eq!(rig.send(&large), Err(GroupError::GroupFull));
+    (0..LIMITS.max_members).for_each(|n| drop(rig.beat(&mut joining(&n.to_string()))));
+    assert_eq!(rig.send(&joining("late")), Err(GroupError::GroupFull));
+    rig.advance(SESSION);
+    assert_eq!((rig.group.state(), rig.group.bytes()), (GroupState::Empty, 0));
+}

@@ -1,0 +1,114 @@
+//! Groups that change their type while they have members.
+
+use super::*;
+use crate::answer::{GroupEffect, GroupType, JoinAnswer};
+use crate::consumer::property_tests::{classic_join, classic_sync};
+use crate::consumer_protocol::{assigned, encode_assignment};
+use crate::member::{JoinRequest, Ticket};
+use bytes::Bytes;
+
+impl Rig {
+    fn join(&mut self, join: JoinRequest) -> Option<JoinAnswer> {
+        self.group.join(join, Ticket(0), &self.view, self.now);
+        self.finish_step();
+        match self.group.take_effects().0.pop()? {
+            GroupEffect::Joined(_, answer) => Some(answer),
+            GroupEffect::Synced(..) => None,
+        }
+    }
+
+    /// Returns the partition numbers.
+    fn sync(&mut self, generation: i32, assignment: Bytes) -> Vec<i32> {
+        let sync = classic_sync("old", generation, vec![("old".into(), assignment)]);
+        self.group.sync(sync, Ticket(0), &self.view, self.now);
+        self.finish_step();
+        let Some(GroupEffect::Synced(_, answer)) = self.group.take_effects().0.pop() else {
+            panic!("SyncGroup should not wait");
+        };
+        assigned(&answer.assignment)
+            .unwrap()
+            .into_iter()
+            .flat_map(|(_, indexes)| indexes)
+            .collect()
+    }
+
+    fn classic_heartbeat(&mut self, generation: i32) -> Result<(), GroupError> {
+        self.group.heartbeat(&claim("old", generation), &self.view, self.now)
+    }
+
+    /// A classic group whose member `old` has this assignment in generation 1.
+    fn classic(protocol: &str, assignment: Bytes) -> Self {
+        let mut rig = Self::new();
+        rig.join(classic_join("", "old", protocol, &[]));
+        rig.sync(1, assignment);
+        rig
+    }
+}
+
+fn everything() -> Bytes {
+    encode_assignment([("t", &[0, 1, 2, 3, 4, 5][..])].into_iter())
+}
+
+#[test]
+fn a_live_group_becomes_a_consumer_group_and_classic_again() {
+    let (mut rig, mut new) = (Rig::classic("cooperative-sticky", everything()), joining("new"));
+    assert!(rig.beat(&mut new).is_empty());
+    rig.fail_over();
+    assert_eq!(
+        (rig.group.group_type(), rig.commit("old", 1, 5)),
+        (GroupType::Consumer, Ok(()))
+    );
+    assert_eq!(rig.classic_heartbeat(1), Err(GroupError::RebalanceInProgress));
+    let rejoin = |owned| classic_join("old", "", "cooperative-sticky", owned);
+    let joined = rig.join(rejoin(&[0, 1, 2, 3, 4, 5])).unwrap();
+    assert_eq!((joined.generation, &*joined.leader), (1, ""));
+    assert_eq!((rig.sync(1, Bytes::new()), rig.beat(&mut new)), (vec![0, 1, 2], vec![]));
+    let generation = rig.join(rejoin(&[0, 1, 2])).unwrap().generation;
+    assert_eq!(
+        (rig.beat(&mut new), rig.classic_heartbeat(generation)),
+        (vec![3, 4, 5], Ok(()))
+    );
+
+    rig.send(&ConsumerHeartbeat { epoch: -1, ..new }).unwrap();
+    rig.fail_over();
+    assert_eq!(
+        (rig.group.group_type(), rig.commit("old", generation, 0)),
+        (GroupType::Classic, Ok(()))
+    );
+    assert_eq!(rig.classic_heartbeat(generation), Err(GroupError::RebalanceInProgress));
+    let joined = rig.join(rejoin(&[0, 1, 2])).unwrap();
+    assert!(joined.generation > generation && &*joined.leader == "old");
+}
+
+/// KAFKA-18134.
+#[test]
+fn a_custom_assignor_with_user_data_keeps_its_group_classic() {
+    let with_data = [&everything()[..everything().len() - 4], &[0, 0, 0, 1, 7]].concat();
+    let mut rig = Rig::classic("stream", with_data.clone().into());
+    assert_eq!(rig.send(&joining("new")), Err(GroupError::NotConvertible));
+    assert_eq!(rig.classic_heartbeat(1), Ok(()));
+    assert!(
+        Rig::classic("cooperative-sticky", with_data.into())
+            .send(&joining("new"))
+            .is_ok()
+    );
+}
+
+#[test]
+fn an_empty_group_changes_its_type_and_its_generation_grows() {
+    let (mut rig, mut new) = (Rig::new(), joining("new"));
+    rig.beat(&mut new);
+    rig.advance(SESSION);
+    assert!(rig.join(classic_join("", "old", "range", &[])).unwrap().generation > new.epoch);
+    assert_eq!(rig.group.group_type(), GroupType::Classic);
+}
+
+/// Regression: after a failover the topics were not resolved yet, and the classic group got empty assignments.
+#[test]
+fn a_group_that_changes_its_type_twice_knows_what_its_members_own() {
+    let (mut rig, mut new) = (Rig::classic("range", everything()), joining("new"));
+    rig.beat(&mut new);
+    rig.fail_over();
+    rig.send(&ConsumerHeartbeat { epoch: -1, ..new }).unwrap();
+    assert!(rig.beat(&mut joining("newer")).is_empty());
+}

@@ -1,0 +1,89 @@
+//! KIP-848 groups with a real broker, and what a takeover does for both types.
+
+use super::*;
+use crate::{ConsumerHeartbeat, HeartbeatAnswer};
+
+fn joining(member: &str, pattern: Option<&str>) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        member_id: member.into(),
+        rebalance_timeout: Some(60_000),
+        topics: pattern.is_none().then(|| ["shop.orders.orders".to_owned()].into()),
+        pattern: pattern.map(str::to_owned),
+        owned: Some([].into()),
+        ..ConsumerHeartbeat::default()
+    }
+}
+
+/// Sends full heartbeats until the member has `count` partitions.
+async fn reach(groups: &Coordinator, address: &GroupAddress, member: &mut ConsumerHeartbeat, count: usize) {
+    soon(async {
+        while member.owned.as_ref().unwrap().len() != count {
+            match groups.consumer_heartbeat(address, member).await {
+                Ok(HeartbeatAnswer { epoch, assignment, .. }) => {
+                    (member.epoch, member.owned) = (epoch, Some(assignment.unwrap().into_iter().collect()));
+                }
+                Err(GroupError::NotCoordinator) => {}
+                Err(error) => panic!("{error}"),
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pattern_decides_the_namespace_before_any_partition_is_assigned() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(2)).await;
+    store.topic("others", partitions(1)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let (address, mut member) = (at("g", None), joining("m", Some(r".*\.ord.rs")));
+    reach(&groups, &address, &mut member, 2).await;
+    assert_eq!(groups.namespace(&address), Some(topic.namespace));
+    groups.close();
+
+    let store = store.crash().await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let answer = groups.consumer_heartbeat(&address, &member).await.unwrap();
+    assert_eq!((answer.epoch, answer.assignment.unwrap().len()), (member.epoch, 2));
+    store.topic("ordars", partitions(3)).await;
+    reach(&groups, &address, &mut member, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_expire_after_a_takeover_without_any_request() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let short = JoinRequest {
+        session_timeout: 300,
+        ..join("")
+    };
+    assert_eq!(soon(groups.join(&at("g", Some(&topic)), short)).await.error, None);
+    groups.close();
+
+    let store = store.crash().await;
+    let _groups = Coordinator::new(store.broker.clone(), quick());
+    let stored = || store.broker.positions.local_group(topic.namespace, "kafka:g");
+    until("the member is removed", || {
+        stored().is_some_and(|(_, members)| members.is_empty())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_assignment_is_sent_before_it_is_stored() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(2)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let address = at("g", Some(&topic));
+    for n in 0..20 {
+        groups
+            .consumer_heartbeat(&address, &joining(&format!("m{n}"), None))
+            .await
+            .unwrap();
+        let (_, members) = store.broker.positions.local_group(topic.namespace, "kafka:g").unwrap();
+        assert_eq!(members.len(), n + 1);
+    }
+    assert_eq!(groups.delete(&address).await, Err(GroupError::NonEmptyGroup));
+}

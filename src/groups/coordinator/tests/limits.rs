@@ -1,0 +1,181 @@
+//! Limits, and the expiry of offsets.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_on_groups_and_members_are_enforced() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let config = GroupConfig {
+        max_groups: 2,
+        max_bytes: 10_000,
+        ..GroupConfig::default()
+    };
+    let groups = Coordinator::new(store.broker.clone(), config);
+    let refused = async |address: &GroupAddress, join: JoinRequest| soon(groups.join(address, join)).await.error;
+    let g = at("g", Some(&topic));
+    assert_eq!(
+        refused(&at("", Some(&topic)), join("")).await,
+        Some(GroupError::InvalidGroupId)
+    );
+    for session_timeout in [0, 5_999, 1_800_001] {
+        let join = JoinRequest {
+            session_timeout,
+            ..join("")
+        };
+        assert_eq!(refused(&g, join).await, Some(GroupError::InvalidSessionTimeout));
+    }
+    let large = JoinRequest {
+        protocols: vec![AssignmentProtocol::new("range", vec![0; 9_900].into())],
+        ..join("")
+    };
+    assert_eq!(refused(&g, large).await, Some(GroupError::CoordinatorNotAvailable));
+    assert_eq!(refused(&g, join("")).await, None);
+    assert_eq!(refused(&at("h", Some(&topic)), join("")).await, None);
+    let third = refused(&at("i", Some(&topic)), join("")).await;
+    assert_eq!(third, Some(GroupError::CoordinatorNotAvailable));
+}
+
+/// Regression: commits for ever new groups filled the memory and the log of all members.
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_offsets_have_a_memory_limit() {
+    let config = broker::BrokerConfig {
+        max_position_bytes: 1800,
+        ..Default::default()
+    };
+    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
+    let topic = store.topic("orders", partitions(2)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let no_member = claim("", -1);
+    let mut taken = Vec::new();
+    for n in 0..20 {
+        let address = at(&format!("g{n}"), Some(&topic));
+        let committed = groups.commit(&address, &no_member, commit(&topic, 0, n)).await;
+        match committed {
+            Ok(()) => taken.push(address),
+            Err(refusal) => assert_eq!(refusal, GroupError::NoRoomForOffsets),
+        }
+    }
+    assert!((1..10).contains(&taken.len()), "{} groups", taken.len());
+    let first = &taken[0];
+    groups.commit(first, &no_member, commit(&topic, 0, 77)).await.unwrap();
+    let more = groups.commit(first, &no_member, commit(&topic, 1, 1)).await;
+    assert_eq!(more, Err(GroupError::NoRoomForOffsets));
+    groups.delete(first).await.unwrap();
+    let late = at("late", Some(&topic));
+    groups.commit(&late, &no_member, commit(&topic, 0, 1)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_group_ids_are_refused() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let no_member = claim("", -1);
+    for (length, refused) in [(1024, None), (1025, Some(GroupError::InvalidGroupId))] {
+        let address = at(&"g".repeat(length), Some(&topic));
+        let committed = groups.commit(&address, &no_member, commit(&topic, 0, 1)).await;
+        assert_eq!(committed.err(), refused, "{length}");
+        assert_eq!(soon(groups.join(&address, join(""))).await.error, refused, "{length}");
+        let recorded = store.broker.catalog().view().group_namespace(&address.group);
+        assert_eq!(recorded.is_some(), refused.is_none(), "{length}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_of_groups_without_members_expire() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(2)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let no_member = claim("", -1);
+    let (idle, busy) = (at("idle", Some(&topic)), at("busy", Some(&topic)));
+    for index in 0..2 {
+        soon(groups.commit(&idle, &no_member, commit(&topic, index, 5)))
+            .await
+            .unwrap();
+    }
+    let (member, generation) = settle(&groups, &busy).await;
+    let me = claim(&member, generation);
+    soon(groups.commit(&busy, &me, commit(&topic, 0, 7))).await.unwrap();
+
+    let term = groups.term(Some(topic.namespace)).unwrap();
+    let later = || store.broker.now_ms() + 1;
+    let kept = async |address: &GroupAddress| groups.offsets(address).await.unwrap().len();
+    groups.expire(topic.namespace, term, later() - 60_000).await;
+    assert_eq!((kept(&idle).await, kept(&busy).await), (2, 1), "all are newer");
+    groups.expire(topic.namespace, term, later()).await;
+    assert_eq!((kept(&idle).await, kept(&busy).await), (0, 1), "one has a member");
+    let recorded = |group: &str| store.broker.catalog().view().group_namespace(group);
+    assert_eq!((recorded("idle"), recorded("busy")), (None, Some(topic.namespace)));
+
+    // When its last member leaves, the offsets are kept from that time on, although the last commit is old.
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let left = store.broker.now_ms();
+    leave(&groups, &busy, member).await;
+    drop(std::mem::take(&mut *groups.groups.lock()));
+    groups.expire(topic.namespace, term, left).await;
+    assert_eq!(kept(&busy).await, 1);
+    groups.expire(topic.namespace, term, later()).await;
+    assert_eq!(kept(&busy).await, 0);
+}
+
+/// Regression: test runs that each invent a group name filled the catalog's group records, and no new group could join.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_group_can_read_when_the_catalog_is_full_of_groups() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let record = |n| CatalogCommand::RecordGroup {
+        group: format!("run {n}"),
+        namespace: topic.namespace,
+    };
+    let all = CatalogCommand::Batch((0..100_000).map(record).collect());
+    store.broker.catalog().propose(all).await.unwrap();
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let address = at("new", Some(&topic));
+    let (member, generation) = settle(&groups, &address).await;
+    let me = claim(&member, generation);
+    assert_eq!(groups.heartbeat(&address, &me).await, Ok(()));
+    assert!(groups.offsets(&address).await.unwrap().is_empty());
+    let refused = groups.commit(&address, &me, commit(&topic, 0, 5)).await;
+    assert_eq!(refused, Err(GroupError::NoRoomForOffsets));
+
+    let forget = CatalogCommand::ForgetGroup {
+        group: "run 5".into(),
+        namespace: topic.namespace,
+    };
+    store.broker.catalog().propose(forget).await.unwrap();
+    soon(groups.commit(&address, &me, commit(&topic, 0, 5))).await.unwrap();
+    assert_eq!(groups.offsets(&address).await.unwrap().len(), 1);
+}
+
+/// Regression: readers of TessariQL had no limit, and once they had filled the range, no new group could commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn other_readers_leave_room_for_new_groups() {
+    let config = broker::BrokerConfig {
+        max_position_bytes: 10_000,
+        ..Default::default()
+    };
+    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let set = PositionChange::Set(
+        PartitionId {
+            topic: topic.id,
+            index: 0,
+        },
+        Default::default(),
+    );
+    let mut outcome = Ok(());
+    for n in 0..100 {
+        outcome = store
+            .broker
+            .positions
+            .change(topic.namespace, &format!("reader {n}"), vec![set.clone()])
+            .await;
+    }
+    assert_eq!(outcome, Err(broker::PositionError::NoRoom));
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    groups
+        .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))
+        .await
+        .unwrap();
+}

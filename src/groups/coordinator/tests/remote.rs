@@ -1,0 +1,99 @@
+//! Groups of other coordinators.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_describes_a_group_the_same_way() {
+    let many = ReplicatedCluster::new().await;
+    let topic = many.topic(1, "orders", partitions(1)).await;
+    let coordinator_range = {
+        let view = many.member(1).broker.catalog().view();
+        view.namespace_by_id(topic.namespace).unwrap().coordinator
+    };
+    many.give(coordinator_range, 2).await;
+    let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
+    until("everybody knows the coordinator", || {
+        let knows =
+            |groups: &Arc<Coordinator>| groups.coordinator(Some(topic.namespace)) == Ok((coordinator_range, NodeId(2)));
+        groups.iter().all(knows) && groups[1].term(Some(topic.namespace)).is_ok()
+    })
+    .await;
+    let address = GroupAddress {
+        scope: Some(topic.namespace),
+        ..at("billing", None)
+    };
+    settle(&groups[1], &address).await;
+    let described = groups[1].describe(&address).await.unwrap().unwrap();
+    assert_eq!((described.state, described.members.len()), (GroupState::Stable, 1));
+    let no_member = GroupAddress {
+        group: Arc::from("nobody"),
+        ..address.clone()
+    };
+    for requested in &groups {
+        assert_eq!(requested.describe_anywhere(&address).await, Ok(Some(described.clone())));
+        assert_eq!(requested.describe_anywhere(&no_member).await, Ok(None));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_lists_the_groups_of_all_coordinators() {
+    const GROUPS: usize = 1005;
+    let many = ReplicatedCluster::new().await;
+    let topic = many.topic(1, "orders", partitions(2)).await;
+    let coordinator_range = {
+        let view = many.member(1).broker.catalog().view();
+        view.namespace_by_id(topic.namespace).unwrap().coordinator
+    };
+    many.give(coordinator_range, 2).await;
+    let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
+    until("everybody knows the coordinator", || {
+        let knows =
+            |groups: &Arc<Coordinator>| groups.coordinator(Some(topic.namespace)) == Ok((coordinator_range, NodeId(2)));
+        groups.iter().all(knows) && groups[1].term(Some(topic.namespace)).is_ok()
+    })
+    .await;
+    // More than a page.
+    let (broker, topic) = (&many.member(2).broker, &topic);
+    let commits = (0..GROUPS).map(|n| async move {
+        let id = PartitionId {
+            topic: topic.id,
+            index: 1,
+        };
+        let position = Position {
+            offset: n as i64,
+            ..Position::default()
+        };
+        let change = vec![PositionChange::Set(id, position)];
+        broker
+            .positions
+            .change(topic.namespace, &reader_name(&format!("g{n}")), change)
+            .await
+    });
+    for committed in futures::future::join_all(commits).await {
+        committed.unwrap();
+    }
+    let live = GroupAddress {
+        scope: Some(topic.namespace),
+        ..at("live", None)
+    };
+    settle(&groups[1], &live).await;
+    for requested in &groups {
+        let mut all = BTreeMap::new();
+        let mut pages = requested.pages(None).unwrap();
+        while let Some(page) = pages.next().await.unwrap() {
+            all.extend(page.into_iter().map(|group| (group.group.clone(), group)));
+        }
+        assert_eq!(all.len(), GROUPS + 1);
+        let group = &all["g700"];
+        let offsets: Vec<_> = group.positions.iter().map(|at| (at.index, at.offset)).collect();
+        assert_eq!(
+            (&*group.state, group.members, &offsets[..]),
+            ("Empty", 0, &[(1, 700)][..])
+        );
+        assert_eq!((&*all["live"].state, all["live"].members), ("Stable", 1));
+        let mut pages = requested.pages(Some("g7")).unwrap();
+        let named = pages.next().await.unwrap().unwrap();
+        assert_eq!((named.len(), &*named[0].group), (1, "g7"));
+        assert_eq!(pages.next().await.unwrap(), None);
+    }
+}

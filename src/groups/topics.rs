@@ -1,0 +1,156 @@
+//! Resolves subscriptions to topics.
+
+use auth::topic_names::TopicNames;
+use auth::{AccessRights, AccessTarget, Action};
+use cluster::catalog::{CatalogState, Topic};
+use cluster::ids::{TopicId, UserId};
+use regex::bytes::{Regex, RegexBuilder};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Most bytes of a pattern, and of its compiled form.
+const MAX_PATTERN: usize = i16::MAX as usize;
+const MAX_COMPILED: usize = 1 << 20;
+/// Approximate memory of a topic name in a set, without its text.
+pub(crate) const NAME_BYTES: usize = 64;
+
+/// What a member wants to read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Subscription {
+    pub(crate) names: BTreeSet<String>,
+    /// Empty if there is none. It is matched against whole names, in the form that Metadata lists.
+    pub(crate) pattern: String,
+    /// Topics that this user may not describe are left out.
+    pub(crate) user: Option<UserId>,
+}
+
+impl Subscription {
+    /// Approximate memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.pattern.len() + self.names.iter().map(|name| name.len() + NAME_BYTES).sum::<usize>()
+    }
+}
+
+/// A topic of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SubscribedTopic {
+    /// The name that the member uses.
+    pub(crate) name: String,
+    pub(crate) partitions: u32,
+}
+
+/// The topics of a subscription that exist.
+pub(crate) type Topics = BTreeMap<TopicId, SubscribedTopic>;
+
+/// A view of the catalog. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct TopicView {
+    pub(crate) state: Arc<CatalogState>,
+    pub(crate) names: Arc<TopicNames>,
+    /// Grows when topics or rights change.
+    pub(crate) version: u64,
+}
+
+impl TopicView {
+    /// Moves on to a newer state of the catalog.
+    pub(crate) fn update(&mut self, state: Arc<CatalogState>) {
+        self.version += u64::from(!state.has_topics_of(&self.state) || !state.has_users_of(&self.state));
+        self.state = state;
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.names.topic(&self.state, name).ok()
+    }
+
+    /// With a pattern, this takes time in proportion to the topics of the store.
+    pub(crate) fn resolve(&self, subscription: &Subscription) -> Topics {
+        let Some(rights) = AccessRights::of(&self.state, subscription.user) else {
+            return Topics::new();
+        };
+        let pattern = Some(&subscription.pattern).filter(|pattern| !pattern.is_empty());
+        let pattern = pattern.and_then(|pattern| compile(pattern).ok());
+        let matched = pattern.iter().flat_map(|pattern| {
+            let topics = self.state.topics();
+            let listed = topics.filter_map(|topic| Some((topic, self.names.listed_name(topic)?)));
+            listed.filter(|(_, name)| pattern.is_match(name.as_bytes()))
+        });
+        let named = subscription.names.iter();
+        let named = named.filter_map(|name| Some((self.find(name)?, name.clone())));
+        let entry = |(topic, name): (&Arc<Topic>, String)| {
+            let partitions = topic.partitions.len() as u32;
+            (topic.id, SubscribedTopic { name, partitions })
+        };
+        // A name that the member has given replaces the listed one.
+        matched
+            .chain(named)
+            .filter(|(topic, _)| rights.may(Action::Describe, AccessTarget::Topic(topic)))
+            .map(entry)
+            .collect()
+    }
+}
+
+/// Checks the pattern of a subscription. It has the syntax of RE2, without Unicode classes.
+///
+/// # Errors
+/// Says what is wrong with it.
+pub fn check_pattern(pattern: &str) -> Result<(), String> {
+    if pattern.len() > MAX_PATTERN {
+        return Err(format!("it is longer than {MAX_PATTERN} bytes"));
+    }
+    // Alone, too: `a)(b` is valid only inside the group that anchors it.
+    let compiled = build(&unquote(pattern)).and_then(|_| compile(pattern));
+    compiled.map(drop).map_err(|error| error.to_string())
+}
+
+fn compile(pattern: &str) -> Result<Regex, regex::Error> {
+    build(&format!("^(?:{})$", unquote(pattern)))
+}
+
+fn build(pattern: &str) -> Result<Regex, regex::Error> {
+    RegexBuilder::new(pattern)
+        .unicode(false)
+        .size_limit(MAX_COMPILED)
+        .build()
+}
+
+/// Replaces `\Q..\E`, which Java's `Pattern.quote` writes and the `regex` crate lacks, with escapes.
+fn unquote(mut pattern: &str) -> String {
+    let mut plain = String::new();
+    while let Some((before, escaped)) = pattern.split_once('\\') {
+        plain.push_str(before);
+        let mut rest = escaped.chars();
+        match rest.next() {
+            Some('Q') => {
+                let (literal, after) = rest.as_str().split_once(r"\E").unwrap_or((rest.as_str(), ""));
+                plain.push_str(&regex::escape(literal));
+                pattern = after;
+            }
+            other => {
+                plain.push('\\');
+                plain.extend(other);
+                pattern = rest.as_str();
+            }
+        }
+    }
+    plain + pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_names() {
+        let matches = |pattern, name: &str| compile(pattern).unwrap().is_match(name.as_bytes());
+        assert!(matches("a|ab", "ab") && matches(r"(?i)A\d+", "a12") && matches(r"(^a.*)|(^b)", "ax"));
+        assert!(!matches("a", "ab") && !matches("a|b", "xb"));
+        assert!(matches(r"\Qa.b\E\..*", "a.b.c") && !matches(r"\Qa.b\E", "axb") && matches(r"\\Q|a", "a"));
+    }
+
+    #[test]
+    fn invalid_and_huge_patterns_are_refused() {
+        for pattern in ["[", "a)(b", "a\\", "(?=a)", "(a{1000}){1000}", &"a".repeat(40_000)] {
+            assert!(check_pattern(pattern).is_err(), "{pattern}");
+        }
+    }
+}

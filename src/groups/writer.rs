@@ -1,0 +1,215 @@
+//! Stores a group in its coordinator range.
+//!
+//! A step changes the group in memory at once, and its answer waits until the change is durable. A group has one write
+//! in flight. The changes that come meanwhile are merged into the next one. A write that fails is repeated until the
+//! group is removed from memory. Its answers are dropped, and clients recover as from any lost answer.
+
+use super::answer::GroupError;
+use super::placement::reader_name;
+use broker::{Broker, GroupMetadata, PositionChange};
+use bytes::Bytes;
+use cluster::ids::NamespaceId;
+use cluster::peer::proto::MemberRow;
+use cluster::planted::{self, Bug};
+use parking_lot::Mutex;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The pause before a failed write is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A change of a stored group. It is applied atomically.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupWrite {
+    pub(crate) metadata: GroupMetadata,
+    /// Whether all other members are deleted.
+    pub(crate) is_whole: bool,
+    /// Encoded rows. `None` deletes the member.
+    pub(crate) members: BTreeMap<Arc<str>, Option<Bytes>>,
+}
+
+impl GroupWrite {
+    /// Replaces the stored group.
+    pub(crate) fn whole(metadata: GroupMetadata, members: impl Iterator<Item = (Arc<str>, MemberRow)>) -> Self {
+        Self {
+            is_whole: true,
+            ..Self::partial(metadata, members.map(|(id, row)| (id, Some(row))))
+        }
+    }
+
+    /// Sets or deletes some members.
+    pub(crate) fn partial(
+        metadata: GroupMetadata,
+        members: impl Iterator<Item = (Arc<str>, Option<MemberRow>)>,
+    ) -> Self {
+        let members = members.map(|(id, row)| (id, row.map(|row| row.encode_to_vec().into())));
+        Self {
+            metadata,
+            is_whole: false,
+            members: members.collect(),
+        }
+    }
+
+    /// Merges a later write into this one.
+    pub(crate) fn merge(&mut self, later: Self) {
+        if later.is_whole {
+            *self = later;
+        } else {
+            self.metadata = later.metadata;
+            self.members.extend(later.members);
+        }
+    }
+
+    fn changes(&self, broker: &Broker) -> Vec<PositionChange> {
+        let metadata = GroupMetadata {
+            active_ms: broker.now_ms(),
+            ..self.metadata.clone()
+        };
+        let omits_members = planted::has(Bug::UnsavedGroup) && metadata.assignment_epoch.is_none();
+        if omits_members || !broker.catalog().view().replicates_groups() {
+            return vec![PositionChange::SetGroup(GroupMetadata {
+                generation: metadata.generation,
+                active_ms: metadata.active_ms,
+                protocol_type: metadata.protocol_type,
+                ..GroupMetadata::default()
+            })];
+        }
+        let mut changes = vec![PositionChange::SetGroup(metadata)];
+        changes.extend(self.is_whole.then_some(PositionChange::DeleteMembers));
+        let members = self.members.iter();
+        changes.extend(members.map(|(id, row)| PositionChange::SetMember(id.to_string(), row.clone())));
+        changes
+    }
+}
+
+/// Tells when a group's state, as of some step, is durable.
+#[derive(Clone, Default)]
+pub(super) struct Durable(Option<watch::Receiver<bool>>);
+
+impl Durable {
+    /// # Errors
+    /// The write has failed, or this node no longer coordinates the group.
+    pub(super) async fn wait(self) -> Result<(), GroupError> {
+        let Some(mut written) = self.0 else { return Ok(()) };
+        let written = written.wait_for(|is_durable| *is_durable).await;
+        written.map(drop).map_err(|_| GroupError::CoordinatorNotAvailable)
+    }
+}
+
+/// Writes one group, in one term. Dropping it ends the writes and their waits.
+pub(super) struct GroupWriter {
+    target: Arc<WriteTarget>,
+    queue: Arc<Mutex<WriteQueue>>,
+}
+
+struct WriteTarget {
+    broker: Arc<Broker>,
+    namespace: NamespaceId,
+    reader: String,
+    term: u64,
+}
+
+/// Each write has a channel for those that wait for it. A task runs while the queue is not empty.
+#[derive(Default)]
+struct WriteQueue {
+    in_flight: Option<watch::Sender<bool>>,
+    next: Option<(GroupWrite, watch::Sender<bool>)>,
+}
+
+impl WriteQueue {
+    fn last(&self) -> Option<&watch::Sender<bool>> {
+        self.next.as_ref().map(|(_, done)| done).or(self.in_flight.as_ref())
+    }
+
+    fn begin(&mut self) -> Option<GroupWrite> {
+        let (write, done) = self.next.take()?;
+        self.in_flight = Some(done);
+        Some(write)
+    }
+
+    /// Ends the write in flight, and begins the next one.
+    fn succeed(&mut self) -> Option<GroupWrite> {
+        self.in_flight.take()?.send_replace(true);
+        self.begin()
+    }
+
+    /// Fails all waits, and puts the write back.
+    fn fail(&mut self, mut write: GroupWrite) {
+        self.in_flight = None;
+        if let Some((later, _)) = self.next.take() {
+            write.merge(later);
+        }
+        self.next = Some((write, watch::Sender::default()));
+    }
+}
+
+impl GroupWriter {
+    pub(super) fn new(broker: Arc<Broker>, namespace: NamespaceId, group: &str, term: u64) -> Self {
+        let target = WriteTarget {
+            broker,
+            namespace,
+            reader: reader_name(group),
+            term,
+        };
+        Self {
+            target: Arc::new(target),
+            queue: Arc::default(),
+        }
+    }
+
+    pub(super) fn push(&self, write: GroupWrite) {
+        let mut queue = self.queue.lock();
+        if queue.last().is_none() {
+            tokio::spawn(run(self.target.clone(), Arc::downgrade(&self.queue)));
+        }
+        match &mut queue.next {
+            Some((next, _)) => next.merge(write),
+            None => queue.next = Some((write, watch::Sender::default())),
+        }
+    }
+
+    /// Covers all writes so far.
+    pub(super) fn durable(&self) -> Durable {
+        Durable(self.queue.lock().last().map(watch::Sender::subscribe))
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.lock().last().is_none()
+    }
+}
+
+async fn run(target: Arc<WriteTarget>, queue: Weak<Mutex<WriteQueue>>) {
+    let WriteTarget { broker, reader, .. } = &*target;
+    let begin = || queue.upgrade().and_then(|queue| queue.lock().begin());
+    let mut next = begin();
+    while let Some(write) = next {
+        let positions = &broker.positions;
+        let written = positions.change_in(target.term, target.namespace, reader, write.changes(broker));
+        next = match (written.await, queue.upgrade()) {
+            (_, None) => None,
+            (Ok(()), Some(queue)) => queue.lock().succeed(),
+            (Err(error), Some(queue)) => {
+                tracing::debug!(%reader, %error, "can't store a group, will retry");
+                queue.lock().fail(write);
+                drop(queue);
+                tokio::time::sleep(RETRY_PAUSE).await;
+                begin()
+            }
+        };
+    }
+}
+
+#[cfg(test)]
+impl GroupWrite {
+    /// The group that the next coordinator loads after this write, which must be whole.
+    pub(crate) fn restore(&self, limits: crate::group::GroupLimits, now: crate::member::Millis) -> crate::group::Group {
+        let rows = self
+            .members
+            .iter()
+            .filter_map(|(id, row)| Some((id.to_string(), row.clone()?)));
+        crate::group::Group::restore(limits, self.metadata.clone(), rows.collect(), now)
+    }
+}

@@ -1,0 +1,79 @@
+//! The settings of consumer groups (KIP-848). A group need not exist to have them.
+
+use super::{APPEND, ConfigEntry, DELETE, SET, SUBTRACT, invalid_request};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors::AdminError;
+use crate::handlers::groups::address;
+use crate::topic_configs::{ConfigKey, ConfigSource, GROUP_KEYS};
+use auth::Action;
+use cluster::catalog::{CatalogCommand, GroupSetting};
+use consumer_groups::{GroupAddress, MAX_GROUP_ID};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+
+fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> Result<GroupAddress, AdminError> {
+    let address = address(call, access, action, name, [])?;
+    if name.is_empty() || name.len() > MAX_GROUP_ID {
+        return Err(invalid_request(format!("a group id has 1 to {MAX_GROUP_ID} bytes")));
+    }
+    Ok(address)
+}
+
+pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Result<Vec<ConfigEntry>, AdminError> {
+    let address = group(call, access, Action::Read, name)?;
+    let settings = access.state().group_settings(address.scope, name);
+    let entry = |(setting, key): &'static (GroupSetting, ConfigKey)| {
+        let own = settings
+            .get(setting)
+            .map(|value| (value.to_string(), ConfigSource::Group));
+        let value = own
+            .clone()
+            .unwrap_or_else(|| (key.default.to_owned(), ConfigSource::Default));
+        ConfigEntry {
+            key,
+            value: (key.name, value),
+            read_only: false,
+            synonyms: own.into_iter().map(|own| (key.name, own)).collect(),
+        }
+    };
+    Ok(GROUP_KEYS.iter().map(entry).collect())
+}
+
+/// The command that changes a group's settings. With `replace`, the keys that are not named are removed.
+pub(super) fn alter(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    resource: &AlterConfigsResource,
+    replace: bool,
+) -> Result<CatalogCommand, AdminError> {
+    let address = group(call, access, Action::Declare, &resource.resource_name)?;
+    if !access.state().replicates_groups() {
+        let why = "groups have settings from store version 2 on: upgrade all members";
+        return Err(AdminError::new(ResponseError::UnsupportedVersion, why.to_owned()));
+    }
+    let removed = GROUP_KEYS
+        .iter()
+        .filter(|_| replace)
+        .map(|(setting, _)| Ok((*setting, None)));
+    let changes = removed.chain(resource.configs.iter().map(change));
+    Ok(CatalogCommand::AlterGroup {
+        scope: address.scope,
+        group: address.group.to_string(),
+        changes: changes.collect::<Result<_, _>>()?,
+    })
+}
+
+fn change(change: &AlterableConfig) -> Result<(GroupSetting, Option<u32>), AdminError> {
+    let name = change.name.as_str();
+    let invalid = |why: String| AdminError::new(ResponseError::InvalidConfig, why);
+    let found = GROUP_KEYS.iter().find(|(_, key)| key.name == name);
+    let (setting, key) = found.ok_or_else(|| invalid(format!("unknown group config name: {name:.200}")))?;
+    match (change.config_operation, change.value.as_deref()) {
+        (DELETE, _) => Ok((*setting, None)),
+        (SET, Some(value)) => Ok((*setting, key.check(value)?.parse().ok())),
+        (SET, None) => Err(invalid_request(format!("{name} has no value"))),
+        (APPEND | SUBTRACT, _) => Err(invalid(format!("{name} is not a list"))),
+        (other, _) => Err(invalid_request(format!("invalid operation {other} on {name}"))),
+    }
+}

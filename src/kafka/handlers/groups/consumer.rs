@@ -1,0 +1,255 @@
+//! ConsumerGroupHeartbeat (68) and ConsumerGroupDescribe (69): the group protocol of KIP-848.
+
+use super::admin::{coordinated, may_describe_all};
+use super::{address, error, instance, string, text};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors::AdminError;
+use auth::{AccessTarget, Action};
+use cluster::catalog::CatalogState;
+use cluster::ids::PartitionId;
+use consumer_groups::{
+    Assignor, ConsumerHeartbeat, DescribedConsumer, GroupError, NamedPartitions, STATIC_LEAVE_EPOCH, check_pattern,
+};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::consumer_group_describe_response::{self as described, DescribedGroup};
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
+use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use kafka_protocol::messages::*;
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Most bytes of a member id, an instance id or a rack, as in Kafka.
+const MAX_TEXT: usize = i16::MAX as usize;
+
+fn refused(refusal: GroupError) -> AdminError {
+    AdminError::new(error(refusal), refusal.to_string())
+}
+
+pub(crate) async fn consumer_group_heartbeat(
+    call: &KafkaCall,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    heartbeat(call, request).await.unwrap_or_else(|error| {
+        let (code, message) = AdminError::fields(Err(error));
+        ConsumerGroupHeartbeatResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+    })
+}
+
+async fn heartbeat(
+    call: &KafkaCall,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Result<ConsumerGroupHeartbeatResponse, AdminError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let names = request.subscribed_topic_names.iter().flatten();
+    let address = address(
+        call,
+        &access,
+        Action::Read,
+        &request.group_id,
+        names.clone().map(|name| name.as_str()),
+    )?;
+    // A name without a topic is no error: the topic may be created later.
+    let forbidden = ResponseError::TopicAuthorizationFailed;
+    if names
+        .clone()
+        .any(|name| access.topic(Action::Describe, name).err() == Some(forbidden))
+    {
+        return Err(forbidden.into());
+    }
+    if let Some(problem) = malformed(&request, call.version) {
+        return Err(AdminError::new(ResponseError::InvalidRequest, problem.to_owned()));
+    }
+    let heartbeat = ConsumerHeartbeat {
+        member_id: match request.member_id.as_str() {
+            "" => uuid::Uuid::new_v4().to_string().into(),
+            id => Arc::from(id),
+        },
+        epoch: request.member_epoch,
+        instance: instance(&request.instance_id),
+        rack: request.rack_id.as_ref().map(text),
+        client: call.client(),
+        rebalance_timeout: request.rebalance_timeout_ms.try_into().ok(),
+        topics: request
+            .subscribed_topic_names
+            .is_some()
+            .then(|| names.map(|name| name.to_string()).collect()),
+        assignor: request.server_assignor.as_deref().map(assignor).transpose()?,
+        pattern: request.subscribed_topic_regex.as_deref().map(pattern).transpose()?,
+        owned: request.topic_partitions.as_deref().map(|topics| owned(&state, topics)),
+    };
+    drop(request);
+    let answer = call.shared.groups.consumer_heartbeat(&address, &heartbeat).await;
+    let answer = answer.map_err(refused)?;
+    Ok(ConsumerGroupHeartbeatResponse::default()
+        .with_member_id(Some(string(&heartbeat.member_id)))
+        .with_member_epoch(answer.epoch)
+        .with_heartbeat_interval_ms(answer.interval as i32)
+        .with_assignment(
+            answer
+                .assignment
+                .map(|partitions| assignment(&call.view(), &partitions)),
+        ))
+}
+
+/// What is wrong with the form of a request, if anything.
+fn malformed(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
+    let is_join = request.member_epoch == 0;
+    let is_invalid = |text: &StrBytes| text.trim().is_empty() || text.len() > MAX_TEXT;
+    let gets_id = version == 0 && is_join && request.member_id.is_empty();
+    let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    let problems = [
+        (
+            is_invalid(&request.member_id) && !gets_id,
+            "the member id is empty or too long",
+        ),
+        (is_invalid(&request.group_id), "the group id is empty or too long"),
+        (
+            request.instance_id.as_ref().is_some_and(is_invalid),
+            "the instance id is empty or too long",
+        ),
+        (
+            request.rack_id.as_ref().is_some_and(is_invalid),
+            "the rack is empty or too long",
+        ),
+        (
+            is_join && request.rebalance_timeout_ms < 0,
+            "a join needs a rebalance timeout",
+        ),
+        (is_join && !owns_nothing, "a join needs an empty list of partitions"),
+        (is_join && !has_subscription, "a join needs topic names or a pattern"),
+        (
+            request.member_epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
+            "only a static member can leave with epoch -2",
+        ),
+        (
+            request.member_epoch < STATIC_LEAVE_EPOCH,
+            "the member epoch is below -2",
+        ),
+    ];
+    problems
+        .into_iter()
+        .find_map(|(applies, problem)| applies.then_some(problem))
+}
+
+fn assignor(name: &str) -> Result<Assignor, AdminError> {
+    Assignor::named(name).ok_or_else(|| {
+        let why = format!("there is no assignor {name:.200}; use uniform or range");
+        AdminError::new(ResponseError::UnsupportedAssignor, why)
+    })
+}
+
+fn pattern(pattern: &str) -> Result<String, AdminError> {
+    check_pattern(pattern).map(|()| pattern.to_owned()).map_err(|why| {
+        let why = format!("the pattern is invalid: {why:.1000}");
+        AdminError::new(ResponseError::InvalidRegularExpression, why)
+    })
+}
+
+/// The partitions that a member reports. Those of dropped topics are left out: no other member can get them.
+fn owned(state: &CatalogState, topics: &[OwnedPartitions]) -> BTreeSet<PartitionId> {
+    let known = topics
+        .iter()
+        .filter_map(|t| Some((state.topic_by_uuid(t.topic_id)?, &t.partitions)));
+    let ids =
+        known.flat_map(|(topic, indexes)| indexes.iter().map(|index| PartitionId::new(topic.id.0, *index as u32)));
+    ids.collect()
+}
+
+fn assignment(state: &CatalogState, partitions: &[PartitionId]) -> Assignment {
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|ids| {
+        let topic = TopicPartitions::default().with_topic_id(state.topic_by_id(ids[0].topic)?.uuid);
+        Some(topic.with_partitions(ids.iter().map(|id| id.index as i32).collect()))
+    });
+    Assignment::default().with_topic_partitions(topics.collect())
+}
+
+pub(crate) async fn consumer_group_describe(
+    call: &KafkaCall,
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    let mut groups = Vec::with_capacity(request.group_ids.len());
+    for id in request.group_ids {
+        let group = describe(call, &id, request.include_authorized_operations).await;
+        let group = group.unwrap_or_else(|error| {
+            let (code, message) = AdminError::fields(Err(error));
+            DescribedGroup::default()
+                .with_error_code(code)
+                .with_error_message(message)
+        });
+        groups.push(group.with_group_id(id));
+    }
+    ConsumerGroupDescribeResponse::default().with_groups(groups)
+}
+
+async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<DescribedGroup, AdminError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let address = address(call, &access, Action::Read, id, [])?;
+    if id.is_empty() {
+        return Err(refused(GroupError::InvalidGroupId));
+    }
+    // Tools send DescribeGroups after this error.
+    let not_found = || {
+        AdminError::new(
+            ResponseError::GroupIdNotFound,
+            "no group of type consumer has this id".to_owned(),
+        )
+    };
+    let group = call.shared.groups.describe_consumers(&address).await;
+    let group = group.map_err(refused)?.ok_or_else(not_found)?;
+    let assigned = group
+        .members
+        .iter()
+        .flat_map(|member| member.assigned.iter().chain(&member.target));
+    let mut assigned = assigned.filter_map(|partitions| state.topic_by_id(partitions.topic));
+    if !may_describe_all(call, &access, &group.subscribed)
+        || !assigned.all(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
+    {
+        return Err(access
+            .refused(Action::Read, id, ResponseError::TopicAuthorizationFailed)
+            .into());
+    }
+    let mut answer = DescribedGroup::default()
+        .with_group_state(StrBytes::from_static_str(group.state.name()))
+        .with_group_epoch(group.epoch)
+        .with_assignment_epoch(group.assignment_epoch)
+        .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
+        .with_members(group.members.iter().map(|one| member(&access, one)).collect());
+    if with_operations {
+        answer.authorized_operations = access.group_operations(coordinated(&state, &address));
+    }
+    Ok(answer)
+}
+
+fn member(access: &Access<'_>, member: &DescribedConsumer) -> described::Member {
+    let assignment = |topics: &[NamedPartitions]| {
+        let topics = topics.iter().filter_map(|partitions| {
+            let topic = access.state().topic_by_id(partitions.topic)?;
+            let name = partitions.name.as_deref().map(|name| TopicName(string(name)));
+            let named = described::TopicPartitions::default()
+                .with_topic_id(topic.uuid)
+                .with_topic_name(name.or_else(|| access.listed_name(topic))?);
+            Some(named.with_partitions(partitions.indexes.clone()))
+        });
+        described::Assignment::default().with_topic_partitions(topics.collect())
+    };
+    described::Member::default()
+        .with_member_id(string(&member.id))
+        .with_instance_id(member.instance.as_deref().map(string))
+        .with_rack_id(member.rack.as_deref().map(string))
+        .with_member_epoch(member.epoch)
+        .with_client_id(string(&member.client.id))
+        .with_client_host(string(&member.client.host))
+        .with_subscribed_topic_names(member.topics().iter().map(|name| TopicName(string(name))).collect())
+        .with_subscribed_topic_regex(Some(string(member.pattern())))
+        .with_assignment(assignment(&member.assigned))
+        .with_target_assignment(assignment(&member.target))
+        // 0 is classic, 1 is consumer (KIP-1099).
+        .with_member_type(i8::from(!member.is_classic))
+}

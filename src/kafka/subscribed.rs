@@ -1,0 +1,34 @@
+//! The topic names to which a connection's consumer subscribes.
+//!
+//! A topic can have a short and a full name. KIP-848 assigns topics by id, and librdkafka then asks Metadata for their
+//! names, on the connection to the coordinator. The application expects the name that it has subscribed to.
+
+use kafka_protocol::messages::TopicName;
+use parking_lot::Mutex;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// Most short names that a connection remembers.
+const MAX_NAMES: usize = 10_000;
+
+/// Sorted hashes of the short names in the connection's last subscription.
+#[derive(Debug, Default)]
+pub(crate) struct SubscribedNames(Mutex<Vec<u64>>);
+
+impl SubscribedNames {
+    pub(crate) fn set(&self, names: &[TopicName]) {
+        let short = names.iter().filter(|name| !name.contains('.'));
+        let mut hashes: Vec<u64> = short.take(MAX_NAMES).map(|name| hash(name)).collect();
+        hashes.sort_unstable();
+        *self.0.lock() = hashes;
+    }
+
+    pub(crate) fn has_short(&self, name: &str) -> bool {
+        self.0.lock().binary_search(&hash(name)).is_ok()
+    }
+}
+
+fn hash(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
+}
