@@ -64,6 +64,8 @@ pub(crate) struct ClassicGroup {
     pub(crate) subscriptions: Option<Vec<Bytes>>,
     /// Whether the group must be stored before the next answer: it has a new generation, assignment or static member.
     pub(crate) is_unsaved: bool,
+    /// The members that were removed since the last write. `None` until this coordinator has stored the whole group.
+    unsaved_removals: Option<Vec<Arc<str>>>,
     /// When the rebalance continues without members that have not rejoined.
     pub(crate) join_deadline: Millis,
     /// When members that have not sent SyncGroup are removed.
@@ -115,6 +117,7 @@ impl ClassicGroup {
             joining: 0,
             subscriptions: None,
             is_unsaved: false,
+            unsaved_removals: None,
             join_deadline: NEVER,
             sync_deadline: NEVER,
             wake: NEVER,
@@ -332,6 +335,10 @@ impl ClassicGroup {
     /// logged.
     pub(crate) fn remove(&mut self, member_id: &str, reason: &'static str) -> Option<ClassicMember> {
         let mut member = self.take(member_id)?;
+        match &mut self.unsaved_removals {
+            Some(ids) => ids.push(member.id.clone()),
+            None => self.is_unsaved = true,
+        }
         self.removed.push(RemovedMember {
             id: member.id.clone(),
             client_host: member.client.host.clone(),

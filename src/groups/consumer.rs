@@ -28,7 +28,7 @@ pub(crate) use subscriptions::ResolveJob;
 use crate::answer::{GroupEffect, GroupError, GroupState};
 use crate::group::GroupLimits;
 use crate::member::{LeavingMember, MemberClaim, Millis, NEVER, RemovedMember};
-use crate::topics::Subscription;
+use crate::topics::{Subscription, TopicView};
 use cluster::ids::PartitionId;
 use member::ConsumerMember;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -40,7 +40,7 @@ const PARTITION_BYTES: usize = 96;
 
 /// A group with the protocol of KIP-848.
 pub(crate) struct ConsumerGroup {
-    limits: GroupLimits,
+    pub(crate) limits: GroupLimits,
     /// The group epoch. At least 1, because a member joins with epoch 0.
     epoch: i32,
     /// The group epoch for which the targets were computed.
@@ -127,6 +127,7 @@ impl ConsumerGroup {
         &self,
         claim: &MemberClaim,
         mut partitions: impl Iterator<Item = PartitionId>,
+        view: &TopicView,
     ) -> Result<(), GroupError> {
         if claim.generation < 0 && self.members.is_empty() {
             return Ok(());
@@ -137,7 +138,11 @@ impl ConsumerGroup {
                 .held_since(partition)
                 .is_some_and(|since| since <= claim.generation)
         };
-        if claim.generation == member.epoch || claim.generation < member.epoch && partitions.all(was_held) {
+        // Commits name topics. The offsets of a dropped topic must not reach a new one of the same name.
+        let holds_dropped = || member.held().any(|id| view.state.topic_by_id(id.topic).is_none());
+        let is_allowed = claim.generation <= member.epoch && partitions.all(was_held)
+            || claim.generation == member.epoch && !holds_dropped();
+        if is_allowed {
             Ok(())
         } else if member.is_classic() {
             Err(GroupError::IllegalGeneration)
@@ -198,11 +203,20 @@ impl ConsumerGroup {
         member: &ConsumerMember,
         subscription: &Subscription,
     ) -> Result<(), GroupError> {
-        let grows = member.bytes().saturating_sub(replaced.map_or(0, ConsumerMember::bytes));
-        let more = grows + self.subscriptions.bytes_to_add(subscription);
+        let before = replaced.map_or(0, |old| {
+            old.bytes() + self.subscriptions.get(old.subscription).row_bytes()
+        });
+        let subscribed = self
+            .subscriptions
+            .bytes_to_add(subscription)
+            .ok_or(GroupError::GroupFull)?;
+        let more = (member.bytes() + subscribed).saturating_sub(before);
         let is_full = replaced.is_none() && self.members.len() >= self.limits.max_members;
         if is_full || more > 0 && self.bytes() + more > self.limits.max_bytes {
             return Err(GroupError::GroupFull);
+        }
+        if more > self.limits.free_bytes {
+            return Err(GroupError::CoordinatorNotAvailable);
         }
         Ok(())
     }

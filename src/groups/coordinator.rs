@@ -27,7 +27,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// How much longer an empty group stays in memory if it is not stored yet, in milliseconds.
@@ -44,6 +44,8 @@ pub struct Coordinator {
     pub(super) groups: Mutex<LiveGroups>,
     pub(super) commits: PendingCommits,
     timers: Arc<Timers<GroupKey>>,
+    /// Tells the takeover that groups must be loaded again.
+    pub(super) unloaded: Arc<Notify>,
     pub(super) me: Weak<Self>,
     /// Ends the background tasks.
     stop: CancellationToken,
@@ -146,6 +148,7 @@ impl Coordinator {
             new_member_timeout: millis(config.new_member_timeout),
             max_members: config.max_members,
             max_bytes: config.max_group_bytes,
+            free_bytes: 0,
         };
         let topics = TopicView {
             state: broker.catalog().view(),
@@ -161,6 +164,7 @@ impl Coordinator {
             groups: Mutex::default(),
             commits: PendingCommits::default(),
             timers: Arc::default(),
+            unloaded: Arc::default(),
             me: me.clone(),
             stop: CancellationToken::new(),
         });
@@ -377,6 +381,8 @@ impl Coordinator {
         let live = groups.by_key.get_mut(key)?;
         let (bytes, members) = (live.group.bytes(), live.group.size());
         let now = self.clock.now();
+        live.group
+            .set_free_bytes(self.config.max_bytes.saturating_sub(groups.bytes));
         let result = step(live, now);
         live.group.tick(|| self.topics(), now);
         if let (Some(write), Some(writer)) = (live.group.take_write(), &live.writer) {
@@ -470,16 +476,20 @@ impl Coordinator {
     fn remove_moved(&self) {
         // Many groups share few namespaces.
         let mut terms = HashMap::new();
-        let mut groups = self.groups.lock();
-        let mut has_moved = |namespace: Option<NamespaceId>, term: u64| {
+        self.remove_where(|namespace, term| {
             *terms.entry(namespace).or_insert_with(|| self.term(namespace)) != Ok(term)
-        };
+        });
+    }
+
+    /// Removes the groups from memory whose namespace and term match, with their confirmations.
+    pub(super) fn remove_where(&self, mut matches: impl FnMut(Option<NamespaceId>, u64) -> bool) {
+        let mut groups = self.groups.lock();
         groups
             .confirmed
-            .retain(|namespace, last| !has_moved(Some(*namespace), last.term));
-        let keys = groups.by_key.iter().filter(|(key, live)| has_moved(key.0, live.term));
+            .retain(|namespace, last| !matches(Some(*namespace), last.term));
+        let keys = groups.by_key.iter().filter(|(key, live)| matches(key.0, live.term));
         let keys: Vec<GroupKey> = keys.map(|(key, _)| key.clone()).collect();
-        let _moved: Vec<LiveGroup> = keys.iter().filter_map(|key| groups.remove(key)).collect();
+        let _removed: Vec<LiveGroup> = keys.iter().filter_map(|key| groups.remove(key)).collect();
         // Without the lock, the groups are dropped and their waiting requests answered.
         drop(groups);
     }

@@ -14,7 +14,7 @@ use cluster::peer::proto::MemberRow;
 use prost::Message;
 use std::sync::Arc;
 
-/// Limits that apply to every group.
+/// The limits of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupLimits {
     /// How long the first member of an empty group waits for others, in milliseconds.
@@ -25,6 +25,8 @@ pub(crate) struct GroupLimits {
     pub(crate) max_members: usize,
     /// Approximate limit on the members' metadata and assignments, in bytes.
     pub(crate) max_bytes: usize,
+    /// By how many bytes the group may grow in this step, before all groups together reach their limit.
+    pub(crate) free_bytes: usize,
 }
 
 /// The state machine of a group.
@@ -127,11 +129,12 @@ impl Group {
         &mut self,
         claim: &MemberClaim,
         partitions: impl Iterator<Item = PartitionId>,
+        view: &TopicView,
         now: Millis,
     ) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) => group.check_commit(claim, now),
-            Self::Consumer(group) => group.check_commit(claim, partitions),
+            Self::Consumer(group) => group.check_commit(claim, partitions, view),
         }
     }
 
@@ -143,6 +146,11 @@ impl Group {
         {
             *self = Self::Classic(group.to_classic(&view(), now));
         }
+    }
+
+    /// Sets [`GroupLimits::free_bytes`].
+    pub(crate) fn set_free_bytes(&mut self, bytes: usize) {
+        either!(self, group => group.limits.free_bytes = bytes);
     }
 
     /// When to call [`Self::tick`] next.

@@ -74,9 +74,9 @@ impl Coordinator {
         let namespace = self.resolve_namespace(address).await?;
         let term = self.coordinated(namespace).await?;
         let begun = namespace.map(|namespace| self.commits.begin(namespace, &address.group));
-        let partitions = commits.iter().map(|commit| commit.partition);
+        let (partitions, topics) = (commits.iter().map(|commit| commit.partition), self.topics());
         let checked = self.step(address, namespace, |live, now| {
-            live.group.check_commit(claim, partitions, now)
+            live.group.check_commit(claim, partitions, &topics, now)
         });
         match checked.await? {
             GroupLookup::Live(checked) => self.confirm_refusal(namespace, checked.err()).await.and(checked)?,

@@ -3,9 +3,7 @@
 use super::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
 use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
-use super::member::{
-    JoinRequest, LeavingMember, MAX_METADATA, MEMBER_BYTES, MemberClaim, Millis, SyncRequest, protocols_bytes,
-};
+use super::member::{JoinRequest, LeavingMember, MAX_METADATA, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
 use cluster::ids::NamespaceId;
 
@@ -28,9 +26,6 @@ impl Coordinator {
         let session = u128::from(join.session_timeout);
         if session < bounds.start().as_millis() || session > bounds.end().as_millis() {
             return Err(GroupError::InvalidSessionTimeout);
-        }
-        if !self.has_room(protocols_bytes(&join.protocols) + MEMBER_BYTES) {
-            return Err(GroupError::CoordinatorNotAvailable);
         }
         let namespace = self.resolve_namespace_for_join(address).await?;
         let topics = self.topics();
@@ -114,13 +109,9 @@ impl Coordinator {
         if request.bytes() > MAX_METADATA {
             return Err(GroupError::MemberTooLarge);
         }
-        // A member that has lost an answer sends its topics again. The group's own limit covers a change of them.
-        if request.epoch == 0 && !self.has_room(request.bytes()) {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
-        let settings = topics.state.group_settings(address.scope, &address.group);
-        let timing = Timing::new(&settings, self.groups.lock().members);
         let namespace = self.resolve_namespace_for_join(address).await?;
+        let settings = self.broker.catalog().view().group_settings(namespace, &address.group);
+        let timing = Timing::new(&settings, self.groups.lock().members);
         let answer = if request.epoch == 0 {
             let step = |live: &mut LiveGroup, now| {
                 live.group

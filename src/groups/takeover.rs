@@ -14,6 +14,9 @@ use std::time::Duration;
 
 /// How long a confirmation of the lead is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
+/// If the lead can't be confirmed for so many milliseconds, the groups leave memory. Their members must not expire
+/// while their heartbeats are refused.
+const MAX_UNCONFIRMED: Millis = 2_000;
 /// The pause before a takeover is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -29,9 +32,13 @@ pub(super) struct Confirmation {
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let watches = coordinator.upgrade().map(|groups| {
         let broker = &groups.broker;
-        (broker.routes().changed(), broker.catalog().changed())
+        (
+            broker.routes().changed(),
+            broker.catalog().changed(),
+            groups.unloaded.clone(),
+        )
     });
-    let Some((mut routes, mut catalog)) = watches else {
+    let Some((mut routes, mut catalog, unloaded)) = watches else {
         return;
     };
     let mut loaded = BTreeSet::new();
@@ -48,7 +55,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
             Ok(()) = routes.changed() => {}
             Ok(()) = catalog.changed() => {}
             () = tokio::time::sleep(RETRY_PAUSE), if loaded != coordinated => {}
-            else => return,
+            () = unloaded.notified() => loaded.clear(),
         }
     }
 }
@@ -98,7 +105,14 @@ impl Coordinator {
     pub(super) async fn confirm(&self, namespace: NamespaceId) -> Result<u64, GroupError> {
         let at = self.clock.now();
         // Boxed, because it is rare, and every request would have its size.
-        Box::pin(self.broker.positions.read_barrier(namespace)).await?;
+        if let Err(error) = Box::pin(self.broker.positions.read_barrier(namespace)).await {
+            let last = self.groups.lock().confirmed.get(&namespace).copied();
+            if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED) {
+                self.remove_where(|of, _| of == Some(namespace));
+                self.unloaded.notify_one();
+            }
+            return Err(error.into());
+        }
         let term = self.term(Some(namespace))?;
         self.groups
             .lock()

@@ -25,6 +25,11 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
+    /// Approximate bytes in the stored row of each member that has it.
+    pub(crate) fn row_bytes(&self) -> usize {
+        self.pattern.len() + self.names.iter().map(|name| name.len() + 2).sum::<usize>()
+    }
+
     /// Approximate memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.pattern.len() + self.names.iter().map(|name| name.len() + NAME_BYTES).sum::<usize>()
@@ -97,6 +102,16 @@ pub fn check_pattern(pattern: &str) -> Result<(), String> {
     if pattern.len() > MAX_PATTERN {
         return Err(format!("it is longer than {MAX_PATTERN} bytes"));
     }
+    // RE2 lacks these flags. With Unicode, a short pattern can take seconds to compile.
+    let flags = |group: &str| {
+        group
+            .chars()
+            .take_while(|c| c.is_ascii_alphabetic() || *c == '-')
+            .any(|c| "ux".contains(c))
+    };
+    if unquote(pattern).split("(?").skip(1).any(flags) {
+        return Err("the flags u and x are not supported".to_owned());
+    }
     // Alone, too: `a)(b` is valid only inside the group that anchors it.
     let compiled = build(&unquote(pattern)).and_then(|_| compile(pattern));
     compiled.map(drop).map_err(|error| error.to_string())
@@ -149,7 +164,17 @@ mod tests {
 
     #[test]
     fn invalid_and_huge_patterns_are_refused() {
-        for pattern in ["[", "a)(b", "a\\", "(?=a)", "(a{1000}){1000}", &"a".repeat(40_000)] {
+        for pattern in [
+            "[",
+            "a)(b",
+            "a\\",
+            "(?=a)",
+            r"(?iu)\p{Any}",
+            "(?x)( ?u)a",
+            r"(?\Q\Eu)a",
+            "(a{1000}){1000}",
+            &"a".repeat(40_000),
+        ] {
             assert!(check_pattern(pattern).is_err(), "{pattern}");
         }
     }

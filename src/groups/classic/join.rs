@@ -3,7 +3,7 @@
 use super::{ClassicGroup, ClassicMember};
 use crate::answer::{GroupEffect, GroupError, GroupState, JoinAnswer};
 use crate::consumer_protocol;
-use crate::member::{AssignmentProtocol, JoinRequest, Millis, Ticket, protocols_bytes};
+use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, Ticket, protocols_bytes};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -13,8 +13,11 @@ impl ClassicGroup {
         let mut seen = HashSet::new();
         join.protocols.retain(|p| seen.insert(p.name.clone()));
         let id = join.member_id.clone();
-        if !self.has_room_for(&id) || !self.has_bytes_for(&join) {
+        let more = self.bytes_to_add(&join);
+        if !self.has_room_for(&id) || more > 0 && self.bytes + more > self.limits.max_bytes {
             self.refuse_full(&id, ticket, now);
+        } else if more > self.limits.free_bytes {
+            self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, id);
         } else if !self.agrees_with(&join.protocol_type, &join.protocols) {
             self.refuse_join(ticket, GroupError::InconsistentProtocol, id);
         } else if id.is_empty() {
@@ -44,14 +47,12 @@ impl ClassicGroup {
         known && (member.is_some() || self.pending.len() < most || self.pending.contains_key(id))
     }
 
-    /// Whether the members' metadata and assignments stay within their limit. A member may always rejoin with as much
-    /// metadata as before.
-    fn has_bytes_for(&self, join: &JoinRequest) -> bool {
+    /// By how much a join makes the group grow. A member may always rejoin with as much metadata as before.
+    fn bytes_to_add(&self, join: &JoinRequest) -> usize {
         let replaced = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let replaced = self.members.get(replaced.unwrap_or(&join.member_id));
-        let before = replaced.map_or(0, |member| protocols_bytes(&member.protocols));
-        let more = protocols_bytes(&join.protocols).saturating_sub(before);
-        more == 0 || self.bytes + more <= self.limits.max_bytes
+        let before = replaced.map_or(0, |member| MEMBER_BYTES + protocols_bytes(&member.protocols));
+        (MEMBER_BYTES + protocols_bytes(&join.protocols)).saturating_sub(before)
     }
 
     fn refuse_full(&mut self, id: &str, ticket: Ticket, now: Millis) {

@@ -79,6 +79,7 @@ impl World {
             new_member_timeout: 300_000,
             max_members: CLIENTS - 1,
             max_bytes: 1 << 20,
+            free_bytes: usize::MAX,
         };
         let clients = (0..CLIENTS)
             .map(|n| Client {

@@ -2,7 +2,8 @@
 //!
 //! The whole group is stored twice in a rebalance: before members learn the new generation, and before they get their
 //! assignments. So each coordinator knows every member id and generation that a member can claim. Kafka stores only the
-//! assignment, and members lose their partitions if it fails in between.
+//! assignment, and members lose their partitions if it fails in between. A removed member is deleted at once, so that
+//! no rebalance waits for it after a failover.
 
 use super::{ClassicGroup, ClassicMember};
 use crate::answer::GroupState;
@@ -40,19 +41,29 @@ impl ClassicGroup {
         group
     }
 
-    /// The whole group, if it must be stored.
+    /// What must be stored, if anything.
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
-        std::mem::take(&mut self.is_unsaved).then(|| {
-            let text = |text: &Option<Arc<str>>| text.as_deref().unwrap_or_default().to_owned();
-            let metadata = GroupMetadata {
-                generation: self.generation,
-                protocol_type: text(&self.protocol_type),
-                protocol: text(&self.protocol),
-                leader: text(&self.leader),
-                is_rebalancing: self.state != GroupState::Stable,
-                ..GroupMetadata::default()
-            };
-            GroupWrite::whole(metadata, self.members.values().map(|m| (m.id.clone(), m.row())))
-        })
+        if std::mem::take(&mut self.is_unsaved) {
+            self.unsaved_removals = Some(Vec::new());
+            let rows = self.members.values().map(|m| (m.id.clone(), m.row()));
+            return Some(GroupWrite::whole(self.metadata(), rows));
+        }
+        let removed = std::mem::take(self.unsaved_removals.as_mut().filter(|ids| !ids.is_empty())?);
+        Some(GroupWrite::partial(
+            self.metadata(),
+            removed.into_iter().map(|id| (id, None)),
+        ))
+    }
+
+    fn metadata(&self) -> GroupMetadata {
+        let text = |text: &Option<Arc<str>>| text.as_deref().unwrap_or_default().to_owned();
+        GroupMetadata {
+            generation: self.generation,
+            protocol_type: text(&self.protocol_type),
+            protocol: text(&self.protocol),
+            leader: text(&self.leader),
+            is_rebalancing: self.state != GroupState::Stable,
+            ..GroupMetadata::default()
+        }
     }
 }

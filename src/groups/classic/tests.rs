@@ -14,6 +14,7 @@ fn limits() -> GroupLimits {
         new_member_timeout: 300_000,
         max_members: 100,
         max_bytes: 1 << 20,
+        free_bytes: usize::MAX,
     }
 }
 

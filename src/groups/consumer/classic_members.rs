@@ -13,6 +13,9 @@ use cluster::ids::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Most bytes of the subscription of a classic member. It is decoded while all groups are locked.
+const MAX_SUBSCRIPTION_BYTES: usize = 1 << 20;
+
 /// The existing ones among partitions that are named by topic name.
 pub(super) fn partition_ids(named: Vec<(String, Vec<i32>)>, view: &TopicView) -> BTreeSet<PartitionId> {
     let topics = named
@@ -51,6 +54,9 @@ impl ConsumerGroup {
         let is_consumer = &*join.protocol_type == CONSUMER && self.shares_a_protocol(&join.protocols);
         let protocol = join.protocols.first().filter(|_| is_consumer).cloned();
         let protocol = protocol.ok_or(GroupError::InconsistentProtocol)?;
+        if protocol.metadata.len() > MAX_SUBSCRIPTION_BYTES {
+            return Err(GroupError::MemberTooLarge);
+        }
         let subscription = Subscription {
             names: consumer_protocol::topics(&protocol.metadata).ok_or(GroupError::InconsistentProtocol)?,
             pattern: String::new(),

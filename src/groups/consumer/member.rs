@@ -92,7 +92,9 @@ impl ConsumerMember {
     pub(super) fn has_released(&self, owned: Option<&BTreeSet<PartitionId>>, view: &TopicView) -> bool {
         let is_acknowledged = |owned: &BTreeSet<PartitionId>| {
             let is_dropped = |id: &PartitionId| view.state.topic_by_id(id.topic).is_none();
-            let is_current = self.is_classic() || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
+            // A member in epoch 0 has inherited its partitions, and has not heard of them yet.
+            let is_joining = self.is_classic() || self.epoch == 0;
+            let is_current = is_joining || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
             is_current && !self.revoking.keys().any(|id| owned.contains(id))
         };
         self.revoking.is_empty() || owned.is_some_and(is_acknowledged)

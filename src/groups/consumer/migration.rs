@@ -17,13 +17,17 @@ use std::collections::BTreeSet;
 /// The assignors of Kafka's clients. librdkafka adds user data to their assignments, but does not need it.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
+/// Most bytes of a classic group that is converted. It is decoded while all groups are locked. By default, Kafka stores
+/// at most 1 MiB of a group.
+const MAX_CONVERTED_BYTES: usize = 4 << 20;
+
 impl ConsumerGroup {
     /// Takes over a classic group. Its generation becomes the epoch, and its waiting members must rejoin.
     ///
     /// # Errors
     /// The group is full, or not one of plain consumers (KAFKA-18134). It is left as it was.
     pub(crate) fn from_classic(classic: &mut ClassicGroup, view: &TopicView, now: Millis) -> Result<Self, GroupError> {
-        if classic.members.len() >= classic.limits.max_members {
+        if classic.members.len() >= classic.limits.max_members || classic.bytes() > MAX_CONVERTED_BYTES {
             return Err(GroupError::GroupFull);
         }
         if !classic.members.is_empty() && !classic.is_consumer() {
@@ -47,8 +51,9 @@ impl ConsumerGroup {
             group.held.extend(revoking.keys());
             group.members.get_mut(&id).expect("it was adopted").revoking = revoking;
         }
+        // All clients retry this error without telling the application.
         for id in classic.ids_of(|_| true) {
-            classic.answer_join(&id, JoinAnswer::refused(GroupError::RebalanceInProgress, id.clone()));
+            classic.answer_join(&id, JoinAnswer::refused(GroupError::CoordinatorLoading, id.clone()));
         }
         if classic.state == GroupState::CompletingRebalance {
             classic.answer_syncs(Some(GroupError::RebalanceInProgress), now);

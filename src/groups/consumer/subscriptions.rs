@@ -9,6 +9,9 @@ use std::sync::Arc;
 /// So many names are resolved within a step, while all groups are locked. More, and patterns, are resolved by a job.
 const MAX_NAMES_IN_STEP: usize = 1_000;
 
+/// Most different subscriptions with a pattern. Their topics count towards the limits only once they are resolved.
+const MAX_PATTERNS: usize = 100;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SubscriptionId(u64);
 
@@ -75,6 +78,7 @@ impl ResolveJob {
 impl Subscriptions {
     /// Adds a member's subscription.
     pub(super) fn add(&mut self, subscription: Subscription) -> SubscriptionId {
+        self.bytes += subscription.row_bytes();
         let subscription = Arc::new(subscription);
         let id = *self.ids.entry(subscription.clone()).or_insert_with(|| {
             self.last_id += 1;
@@ -95,6 +99,7 @@ impl Subscriptions {
     pub(super) fn remove(&mut self, id: SubscriptionId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.members -= 1;
+        self.bytes -= entry.subscription.row_bytes();
         if entry.members == 0 {
             self.bytes -= entry.bytes();
             self.ids.remove(&entry.subscription);
@@ -125,17 +130,19 @@ impl Subscriptions {
         })
     }
 
-    /// Approximate memory, in bytes.
+    /// Approximate memory, in bytes. The rows that all replicas store count, too.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn bytes_to_add(&self, subscription: &Subscription) -> usize {
+    /// How much [`Self::add`] would raise [`Self::bytes`]; `None` if there are too many patterns.
+    pub(super) fn bytes_to_add(&self, subscription: &Subscription) -> Option<usize> {
         if self.ids.contains_key(subscription) {
-            0
-        } else {
-            subscription.bytes()
+            return Some(subscription.row_bytes());
         }
+        let patterns = || self.ids.keys().filter(|other| !other.pattern.is_empty()).count();
+        (subscription.pattern.is_empty() || patterns() < MAX_PATTERNS)
+            .then(|| subscription.row_bytes() + subscription.bytes())
     }
 
     /// Resolves what is new or older than `view`: at once, or by a job.

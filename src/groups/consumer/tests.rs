@@ -19,6 +19,7 @@ const LIMITS: GroupLimits = GroupLimits {
     new_member_timeout: 300_000,
     max_members: 50,
     max_bytes: 1 << 20,
+    free_bytes: usize::MAX,
 };
 
 /// A group with a clock, a catalog and a copy of what is stored. The topic `t` has six partitions.
@@ -133,7 +134,8 @@ impl Rig {
     fn commit(&mut self, member: &str, epoch: i32, index: u32) -> Result<(), GroupError> {
         let topic = self.view.find("t").unwrap().id;
         let partitions = [PartitionId { topic, index }].into_iter();
-        self.group.check_commit(&claim(member, epoch), partitions, self.now)
+        self.group
+            .check_commit(&claim(member, epoch), partitions, &self.view, self.now)
     }
 }
 
@@ -305,6 +307,17 @@ fn a_static_member_inherits_its_partitions_without_a_rebalance() {
 }
 
 #[test]
+fn a_static_member_that_returns_to_a_smaller_share_gets_an_epoch() {
+    let (mut rig, mut old, mut new) = (Rig::new(), with_instance("old"), with_instance("new"));
+    rig.beat(&mut old);
+    old.epoch = STATIC_LEAVE_EPOCH;
+    rig.send(&old).unwrap();
+    let mut other = joining("other");
+    rig.beat(&mut other);
+    assert_eq!((rig.beat(&mut new).len(), new.epoch), (3, other.epoch));
+}
+
+#[test]
 fn topics_that_come_grow_and_go_change_the_assignment() {
     let (mut rig, mut a) = (Rig::new(), joining("a"));
     a.topics = Some(["t".to_owned(), "u".to_owned()].into());
@@ -333,4 +346,41 @@ fn a_full_group_refuses_members_and_bytes() {
     assert_eq!(rig.send(&joining("late")), Err(GroupError::GroupFull));
     rig.advance(SESSION);
     assert_eq!((rig.group.state(), rig.group.bytes()), (GroupState::Empty, 0));
+}
+
+#[test]
+fn a_subscription_is_charged_for_each_member_that_stores_it() {
+    let mut rig = Rig::new();
+    let names: BTreeSet<String> = (0..500).map(|n| format!("{n:0200}")).collect();
+    let mut join = |n: usize| {
+        rig.send(&ConsumerHeartbeat {
+            topics: Some(names.clone()),
+            ..joining(&n.to_string())
+        })
+    };
+    assert!((1..10).contains(&(0..20).filter(|n| join(*n).is_ok()).count()));
+}
+
+#[test]
+fn a_full_coordinator_refuses_only_what_grows() {
+    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    rig.beat(&mut a);
+    rig.group.set_free_bytes(0);
+    assert!(rig.send(&joining("a")).is_ok());
+    a.topics = Some(["t".to_owned(), "more".to_owned()].into());
+    assert_eq!(rig.send(&a), Err(GroupError::CoordinatorNotAvailable));
+}
+
+#[test]
+fn offsets_of_a_dropped_topic_do_not_reach_its_successor() {
+    let (mut rig, mut a) = (Rig::new(), joining("a"));
+    rig.beat(&mut a);
+    let topic = rig.view.find("t").unwrap().id;
+    rig.declare(CatalogCommand::DropTopic { topic });
+    rig.define("t", 6);
+    for _ in 0..2 {
+        assert_eq!(rig.commit("a", a.epoch, 0), Err(GroupError::StaleEpoch));
+        rig.beat(&mut a);
+    }
+    assert_eq!(rig.commit("a", a.epoch, 0), Ok(()));
 }

@@ -5,7 +5,7 @@ mod admin;
 mod consumer;
 mod offsets;
 
-pub(crate) use admin::{delete_groups, describe_groups, list_groups, offset_delete};
+pub(crate) use admin::{coordinated, delete_groups, describe_groups, list_groups, offset_delete};
 pub(crate) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(crate) use offsets::{offset_commit, offset_fetch};
 

@@ -4,7 +4,8 @@ use crate::support::cluster::Cluster;
 use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member, STATIC, until};
 use crate::support::process::{Process, TIMEOUT};
 use crate::support::wire::Wire;
-use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, FindCoordinatorResponse};
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -128,6 +129,45 @@ fn members_rise_and_fall_while_the_coordinator_moves() {
         until("another coordinates", || coordinator(&cluster, "billing") != before);
         roles("serving, writable, coordinating");
     });
+}
+
+/// Regression: the coordinator ended the sessions of members whose heartbeats it refused.
+#[test]
+#[ignore = "slow"]
+fn no_session_ends_while_the_coordinator_has_no_majority() {
+    let cluster = Cluster::form(3);
+    cluster.define_topic("events", 1);
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(GroupId("billing".into()))
+        .with_member_id("m".into())
+        .with_rebalance_timeout_ms(60_000)
+        .with_subscribed_topic_names(Some(vec![TopicName("shop.orders.events".into())]))
+        .with_topic_partitions(Some(Vec::new()));
+    let session = AlterableConfig::default().with_name("consumer.session.timeout.ms".into());
+    let group = AlterConfigsResource::default()
+        .with_resource_type(32)
+        .with_resource_name("billing".into());
+    let alter = vec![group.with_configs(vec![session.with_value(Some("6000".into()))])];
+    let alter = IncrementalAlterConfigsRequest::default().with_resources(alter);
+    let mut wire = Wire::connect(cluster.nodes[0].kafka);
+    until("the session is short", || {
+        let answer: IncrementalAlterConfigsResponse = wire.call(ApiKey::IncrementalAlterConfigs, 1, &alter);
+        answer.responses[0].error_code == 0
+    });
+    let send =
+        |wire: &mut Wire| -> ConsumerGroupHeartbeatResponse { wire.call(ApiKey::ConsumerGroupHeartbeat, 1, &join) };
+    until("the member has joined", || send(&mut wire).error_code == 0);
+
+    let leader = coordinator(&cluster, "billing");
+    let others = || cluster.nodes.iter().enumerate().filter(|(number, _)| *number != leader);
+    let (mut wire, start) = (Wire::connect(cluster.nodes[leader].kafka), Instant::now());
+    others().for_each(|(_, node)| node.signal(libc::SIGSTOP));
+    while start.elapsed() < Duration::from_secs(8) {
+        send(&mut wire);
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    others().for_each(|(_, node)| node.signal(libc::SIGCONT));
+    assert!(!cluster.nodes[leader].log().contains("its session ended"));
 }
 
 #[test]

@@ -36,11 +36,13 @@ impl CatalogState {
         self.groups.get(group).copied()
     }
 
-    /// The settings of a group, which need not exist. `scope`: the namespace of all groups of its users, if they have
-    /// one.
-    pub fn group_settings(&self, scope: Option<NamespaceId>, group: &str) -> GroupSettings {
-        let settings = self.group_settings.get(&(scope, group.to_owned()));
-        settings.cloned().unwrap_or_default()
+    /// The settings of a group, which need not exist. Those that were set without a namespace apply to the group
+    /// whose namespace is recorded, or not decided yet.
+    pub fn group_settings(&self, namespace: Option<NamespaceId>, group: &str) -> GroupSettings {
+        let is_shared = namespace == self.group_namespace(group);
+        let keys = is_shared.then_some(None).into_iter().chain([namespace]);
+        let found = keys.filter_map(|key| self.group_settings.get(&(key, group.to_owned())));
+        found.flatten().map(|(setting, value)| (*setting, *value)).collect()
     }
 
     pub(super) fn record_group(&mut self, group: String, namespace: NamespaceId) -> Result<CatalogReply, CatalogError> {

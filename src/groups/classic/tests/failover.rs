@@ -41,6 +41,16 @@ fn members_keep_a_generation_whose_assignment_was_not_stored() {
     assert_eq!(rig.joined(joins[0]).generation, generation + 1);
 }
 
+#[test]
+fn a_member_that_has_left_does_not_return_with_a_failover() {
+    let mut rig = Rig::two(limits());
+    rig.leave("b", None).unwrap();
+    rig.fail_over();
+    assert_eq!(rig.heartbeat("a"), Err(GroupError::RebalanceInProgress));
+    let joined = rig.join(known("a"));
+    assert_eq!(rig.joined(joined).members.len(), 1);
+}
+
 /// KAFKA-10284.
 #[test]
 fn the_new_id_of_a_static_member_survives_a_failover() {

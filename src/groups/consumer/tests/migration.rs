@@ -112,3 +112,10 @@ fn a_group_that_changes_its_type_twice_knows_what_its_members_own() {
     rig.send(&ConsumerHeartbeat { epoch: -1, ..new }).unwrap();
     assert!(rig.beat(&mut joining("newer")).is_empty());
 }
+
+#[test]
+fn a_huge_classic_group_is_not_decoded() {
+    let mut rig = Rig::classic("range", vec![0; 5 << 20].into());
+    assert_eq!(rig.send(&joining("new")), Err(GroupError::GroupFull));
+    assert_eq!(rig.classic_heartbeat(1), Ok(()));
+}

@@ -4,7 +4,7 @@ use super::{APPEND, ConfigEntry, DELETE, SET, SUBTRACT, invalid_request};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
-use crate::handlers::groups::address;
+use crate::handlers::groups::{address, coordinated};
 use crate::topic_configs::{ConfigKey, ConfigSource, GROUP_KEYS};
 use auth::Action;
 use cluster::catalog::{CatalogCommand, GroupSetting};
@@ -22,7 +22,9 @@ fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> R
 
 pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Result<Vec<ConfigEntry>, AdminError> {
     let address = group(call, access, Action::Read, name)?;
-    let settings = access.state().group_settings(address.scope, name);
+    let settings = access
+        .state()
+        .group_settings(coordinated(access.state(), &address), name);
     let entry = |(setting, key): &'static (GroupSetting, ConfigKey)| {
         let own = settings
             .get(setting)

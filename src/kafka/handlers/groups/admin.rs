@@ -99,7 +99,7 @@ pub(super) fn may_describe_all(call: &KafkaCall, access: &Access<'_>, topics: &B
 }
 
 /// The namespace of an existing group.
-pub(super) fn coordinated(state: &CatalogState, address: &GroupAddress) -> Option<NamespaceId> {
+pub(crate) fn coordinated(state: &CatalogState, address: &GroupAddress) -> Option<NamespaceId> {
     let recorded = || state.group_namespace(&address.group);
     address.scope.or_else(recorded).or(address.topic_namespace)
 }
