@@ -18,6 +18,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// How long an answer waits for its write. Without a majority, a write neither succeeds nor fails.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -91,11 +93,13 @@ pub(super) struct Durable(Option<watch::Receiver<bool>>);
 
 impl Durable {
     /// # Errors
-    /// The write has failed, or this node no longer coordinates the group.
+    /// The write has failed or takes too long, or this node no longer coordinates the group.
     pub(super) async fn wait(self) -> Result<(), GroupError> {
         let Some(mut written) = self.0 else { return Ok(()) };
-        let written = written.wait_for(|is_durable| *is_durable).await;
-        written.map(drop).map_err(|_| GroupError::CoordinatorNotAvailable)
+        match tokio::time::timeout(WRITE_TIMEOUT, written.wait_for(|is_durable| *is_durable)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(GroupError::CoordinatorNotAvailable),
+        }
     }
 }
 
