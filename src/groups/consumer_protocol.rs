@@ -60,7 +60,8 @@ pub fn assigned(assignment: &[u8]) -> Option<TopicPartitions> {
 
 /// Whether an assignment has data of its assignor.
 pub(super) fn has_user_data(assignment: &[u8]) -> bool {
-    let length = head(assignment).and_then(|(count, mut rest)| partitions(count, &mut rest).and(number(&mut rest)));
+    let length =
+        head(assignment).and_then(|(count, mut rest)| partitions(count, &mut rest).and_then(|_| number(&mut rest)));
     length.is_some_and(|length| length > 0)
 }
 

@@ -99,7 +99,7 @@ impl Group {
         match self {
             Self::Consumer(group) if group.size() > 0 => group.join(join, ticket, view, now),
             Self::Consumer(group) => {
-                *self = Self::Classic(group.to_classic(view, now));
+                *self = Self::Classic(group.downgrade(view, now));
                 self.join(join, ticket, view, now);
             }
             Self::Classic(group) => group.join(join, ticket, now),
@@ -144,7 +144,7 @@ impl Group {
         if let Self::Consumer(group) = self
             && group.has_only_classic_members()
         {
-            *self = Self::Classic(group.to_classic(&view(), now));
+            *self = Self::Classic(group.downgrade(&view(), now));
         }
     }
 

@@ -96,7 +96,7 @@ impl ConsumerGroup {
     }
 
     /// The group as a classic one. It must have no other members than classic ones. They rebalance.
-    pub(crate) fn to_classic(&mut self, view: &TopicView, now: Millis) -> ClassicGroup {
+    pub(crate) fn downgrade(&mut self, view: &TopicView, now: Millis) -> ClassicGroup {
         let stored = GroupMetadata {
             generation: self.epoch,
             protocol_type: CONSUMER.into(),
