@@ -86,11 +86,20 @@ impl Groups {
             sleep(Duration::from_secs(2)).await;
         }
         for round in 0..self.rounds {
+            // One after the other, and not measured: so many at once would overflow Kafka's listen queue.
+            let mut connections = Vec::new();
+            for _ in 0..self.consumers {
+                let mut connection = Connection::open(&address).await?;
+                while connection.coordinator(&GroupId("large".into())).await?.is_none() {
+                    sleep(10 * PAUSE).await;
+                }
+                connections.push(connection);
+            }
             let (settled, start, before) = (watch::Sender::new(0), Instant::now(), cpu()?);
             let mut members = JoinSet::new();
-            for number in 0..self.consumers {
+            for (number, connection) in connections.into_iter().enumerate() {
                 let join = joining(&format!("large{round}"), number, topics.clone());
-                members.spawn(consume(address.clone(), join, share, settled.clone()));
+                members.spawn(consume(connection, join, share, settled.clone()));
             }
             let mut count = settled.subscribe();
             tokio::select! {
@@ -182,11 +191,12 @@ fn unchanged(last: &Heartbeat, epoch: i32) -> Heartbeat {
 
 /// A member, as real clients are: it acknowledges an assignment at once, and else keeps the broker's interval.
 /// `settled` counts the members that have `share` partitions.
-async fn consume(address: String, mut request: Heartbeat, share: usize, settled: watch::Sender<usize>) -> Result<()> {
-    let mut connection = Connection::open(&address).await?;
-    while connection.coordinator(&request.group_id).await?.is_none() {
-        sleep(10 * PAUSE).await;
-    }
+async fn consume(
+    mut connection: Connection,
+    mut request: Heartbeat,
+    share: usize,
+    settled: watch::Sender<usize>,
+) -> Result<()> {
     let mut owned = 0;
     loop {
         let answer = connection.call(1, &request).await?;
@@ -221,9 +231,9 @@ async fn consume(address: String, mut request: Heartbeat, share: usize, settled:
 async fn serve_all(addresses: &[String], members: &mut [Heartbeat]) -> Result<()> {
     let parts = members.chunks_mut(members.len().div_ceil(CONNECTIONS));
     let parts = parts.map(async |mut rest| {
-        // Any member forwards a request to the coordinator.
         for address in addresses.iter().cycle() {
-            let Ok(mut connection) = Connection::open(address).await else {
+            let Ok(mut connection) = Connection::to_coordinator(address, &rest[0].group_id).await else {
+                sleep(PAUSE).await;
                 continue;
             };
             while let Some(member) = rest.first_mut() {

@@ -1,6 +1,6 @@
 //! A connection that sends one request at a time. Two cores can't run a thousand real consumers beside a broker.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{FindCoordinatorRequest, GroupId, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
@@ -14,6 +14,12 @@ impl Connection {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self(BufReader::new(stream)))
+    }
+
+    /// Connects to the coordinator that the broker at `address` names.
+    pub async fn to_coordinator(address: &str, group: &GroupId) -> Result<Self> {
+        let found = Self::open(address).await?.coordinator(group).await?;
+        Self::open(&found.context("no coordinator")?).await
     }
 
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
