@@ -73,7 +73,7 @@ impl Coordinator {
 
     /// Loads all groups of the namespace that have members and are not in memory.
     pub(super) async fn load_all(&self, namespace: NamespaceId) -> Result<(), GroupError> {
-        self.confirm(namespace).await?;
+        self.coordinated(Some(namespace)).await?;
         let positions = &self.broker.positions;
         for reader in positions.local_readers(namespace, |reader| !reader.members.is_empty()) {
             if let Some(group) = group_of_reader(&reader) {

@@ -15,7 +15,8 @@ pub(crate) struct ClassicMember {
     pub(crate) rebalance_timeout: u32,
     pub(crate) protocols: Vec<AssignmentProtocol>,
     pub(crate) assignment: Bytes,
-    /// Its member epoch, if the group has just changed from KIP-848. It counts as the current generation.
+    /// What it may still claim until the next generation: its member epoch if the group has changed from KIP-848, or
+    /// the generation before after a failover.
     pub(crate) epoch: Option<i32>,
     /// Its waiting JoinGroup request.
     pub(crate) joining: Option<Ticket>,

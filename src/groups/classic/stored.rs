@@ -24,7 +24,11 @@ impl ClassicGroup {
     ) -> Self {
         let protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
         let mut group = Self::new(limits, stored.generation, protocol_type.map(Arc::from));
-        for (id, row) in members {
+        for (id, mut row) in members {
+            // The answer with the new generation may have been lost with the last coordinator.
+            row.epoch = row
+                .epoch
+                .or_else(|| stored.is_rebalancing.then(|| stored.generation - 1));
             group.add(ClassicMember::from_row(id, row, now));
         }
         if group.members.is_empty() {

@@ -37,6 +37,8 @@ fn members_keep_a_generation_whose_assignment_was_not_stored() {
         let answer = rig.group.heartbeat(&claim(id, None, generation), rig.now);
         assert_eq!(answer, Err(GroupError::RebalanceInProgress));
     }
+    let missed_answer = claim("b", None, generation - 1);
+    assert_eq!(rig.group.check_commit(&missed_answer, rig.now), Ok(()));
     let joins = ["a", "b", "c"].map(|id| rig.join(known(id)));
     assert_eq!(rig.joined(joins[0]).generation, generation + 1);
 }
