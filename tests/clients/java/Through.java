@@ -40,6 +40,8 @@ public class Through {
         try (var consumer = consumer(bootstrap, arguments[2])) {
             consumer.subscribe(List.of(topic));
             committed = take(consumer, count);
+            // commitSync leaves out a partition while its position is validated with a new leader.
+            consumer.assignment().forEach(partition -> consumer.position(partition));
             consumer.commitSync();
         }
         System.out.println("{\"produced\":" + produced + ",\"read\":" + read + ",\"committed\":" + committed + "}");
