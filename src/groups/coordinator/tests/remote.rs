@@ -26,7 +26,7 @@ async fn every_member_describes_a_group_the_same_way() {
     let described = groups[1].describe(&address).await.unwrap().unwrap();
     assert_eq!((described.state, described.members.len()), (GroupState::Stable, 1));
     let no_member = GroupAddress {
-        group: Arc::from("nobody"),
+        group: Arc::from("missing"),
         ..address.clone()
     };
     for requested in &groups {
