@@ -18,8 +18,10 @@ pub const STATIC_LEAVE_EPOCH: i32 = -2;
 const HEARTBEAT_INTERVAL_MS: u32 = 1_000;
 /// The default session timeout of a KIP-848 member, as in Kafka.
 const SESSION_TIMEOUT_MS: u32 = 45_000;
-/// The shortest heartbeat interval while a group reconciles, and the longest default one, in milliseconds.
-const MIN_INTERVAL: u32 = 100;
+/// The shortest heartbeat interval while a group reconciles, in milliseconds. It must cover a round trip and a
+/// replicated write, because librdkafka also uses it as the heartbeat's timeout.
+const MIN_INTERVAL: u32 = 250;
+/// The longest default interval, in milliseconds.
 const MAX_INTERVAL: u32 = 5_000;
 /// The default interval grows by so many milliseconds for each member of the coordinator.
 const INTERVAL_PER_MEMBER: usize = 4;
@@ -122,11 +124,20 @@ impl ConsumerGroup {
         self.update_targets(view, timing.assignment_interval, now);
         let has_missed_answer = self.members[id].epoch != request.epoch;
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
-        let member = &self.members[id];
-        let needs_assignment = request.epoch == 0 || has_changed || has_missed_answer || request.is_full();
+        let interval = self.interval(timing, now);
+        let member = self.members.get_mut(id).expect("the member was checked or admitted");
+        // librdkafka gives up on an answer after one interval, and its next heartbeat does not show that.
+        let is_assigned = |owned: &BTreeSet<PartitionId>| member.assigned.keys().eq(owned);
+        if request.owned.as_ref().is_some_and(is_assigned) {
+            member.repeat_assignment_until = 0;
+        } else if has_changed {
+            member.repeat_assignment_until = NEVER;
+        }
+        let may_not_know = has_changed || has_missed_answer || now < member.repeat_assignment_until;
+        let needs_assignment = request.epoch == 0 || request.is_full() || may_not_know;
         Ok(HeartbeatAnswer {
             epoch: member.epoch,
-            interval: self.interval(timing, now),
+            interval,
             assignment: needs_assignment.then(|| member.assigned.keys().copied().collect()),
         })
     }

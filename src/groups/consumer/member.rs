@@ -35,6 +35,8 @@ pub(super) struct ConsumerMember {
     pub(super) assigned: HeldPartitions,
     /// The partitions that it must give up, until it reports that it has.
     pub(super) revoking: HeldPartitions,
+    /// Until then, each answer tells it its partitions. 0 once it has reported them.
+    pub(super) repeat_assignment_until: Millis,
     pub(super) session_deadline: Millis,
     /// It is removed unless it has given up `revoking` by then. A classic member must also have rejoined.
     pub(super) rebalance_deadline: Millis,
@@ -58,6 +60,7 @@ impl ConsumerMember {
             target: BTreeSet::new(),
             assigned: HeldPartitions::new(),
             revoking: HeldPartitions::new(),
+            repeat_assignment_until: 0,
             session_deadline: NEVER,
             rebalance_deadline: NEVER,
         }
@@ -67,6 +70,7 @@ impl ConsumerMember {
     pub(super) fn inherit(&mut self, old: Self) {
         (self.epoch, self.previous_epoch) = (old.epoch.max(0), old.previous_epoch);
         (self.target, self.assigned, self.revoking) = (old.target, old.assigned, old.revoking);
+        self.repeat_assignment_until = old.repeat_assignment_until;
         self.rebalance_deadline = old.rebalance_deadline;
     }
 

@@ -41,6 +41,8 @@ impl ConsumerGroup {
                 target: decode(&row.target).into_keys().collect(),
                 assigned: decode(&row.assigned),
                 revoking: decode(&row.revoking),
+                // Its report is not stored, and it may have no reason to send another.
+                repeat_assignment_until: now + Millis::from(row.session_timeout_ms),
                 session_deadline: now + Millis::from(row.session_timeout_ms),
                 ..ConsumerMember::new(id, row.instance.as_deref().map(Arc::from), client)
             };

@@ -180,7 +180,7 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
     assert!(rig.beat(&mut b).is_empty());
     let epoch = a.epoch;
     assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch));
-    assert_eq!(rig.send(&plain(&a)).unwrap().assignment, None);
+    rig.send(&plain(&a)).unwrap();
     rig.fail_over();
     assert_eq!((rig.beat(&mut b), rig.group.state()), (vec![], GroupState::Reconciling));
     assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch + 1));
@@ -211,7 +211,35 @@ fn the_interval_is_short_after_a_change_and_then_grows() {
         rig.advance(pause);
         rig.send(&plain(&a)).unwrap().interval
     });
-    assert_eq!(intervals, [100, 500, 1_000]);
+    assert_eq!(intervals, [250, 500, 1_000]);
+}
+
+/// Regression: librdkafka never gave up its partitions if that answer came too late.
+#[test]
+fn an_assignment_is_repeated_until_the_member_reports_it() {
+    let (mut rig, mut a, mut b) = (Rig::new(), joining("a"), joining("b"));
+    let told =
+        |rig: &mut Rig, member: &ConsumerHeartbeat| rig.send(&plain(member)).unwrap().assignment.map(|all| all.len());
+    rig.settle(&mut [&mut a]);
+    rig.beat(&mut b);
+    assert_eq!([told(&mut rig, &a), told(&mut rig, &a)], [Some(3); 2], "a revocation");
+    rig.settle(&mut [&mut a, &mut b]);
+    assert_eq!(told(&mut rig, &a), None);
+
+    let mut c = joining("c");
+    rig.beat(&mut c);
+    for _ in 0..2 {
+        rig.beat(&mut a);
+        rig.beat(&mut b);
+    }
+    assert_eq!([told(&mut rig, &c), told(&mut rig, &c)], [Some(2); 2], "new partitions");
+    rig.fail_over();
+    rig.advance(SESSION - 1);
+    assert_eq!(told(&mut rig, &c), Some(2), "from the next coordinator");
+    told(&mut rig, &a);
+    told(&mut rig, &b);
+    rig.advance(1);
+    assert_eq!(told(&mut rig, &c), None, "but not for ever");
 }
 
 #[test]

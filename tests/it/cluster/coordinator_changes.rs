@@ -15,7 +15,7 @@ use std::time::Duration;
 const STREAM: Stream = Stream {
     topic: TOPIC,
     partitions: 6,
-    pace: Duration::from_millis(100),
+    pace: Duration::from_millis(400),
 };
 
 #[test]
@@ -58,7 +58,7 @@ fn disturb(nodes: &mut [Process], bootstrap: &str) {
         until("all vote", || all_vote(nodes));
         watchers
             .iter()
-            .for_each(|watcher| watcher.reads_on(what, STREAM.partitions, 3));
+            .for_each(|watcher| watcher.reads_on(what, STREAM.partitions, 2));
     };
     goes_on("the start", nodes);
     let before = callbacks_and_members(&watchers, &nodes[0]);
@@ -77,7 +77,7 @@ fn disturb(nodes: &mut [Process], bootstrap: &str) {
         goes_on(&format!("round {round}, kill of member {killed}"), nodes);
     }
     // Each consumer has sent a heartbeat to the last coordinator after this.
-    watchers[0].reads_on("the end", STREAM.partitions, 40);
+    watchers[0].reads_on("the end", STREAM.partitions, 10);
     goes_on("the end", nodes);
     assert_eq!(callbacks_and_members(&watchers, &nodes[0]), before);
     println!("{rounds} rounds, {} records", load.finish());
