@@ -66,8 +66,7 @@ impl Coordinator {
     /// # Errors
     /// See [`Coordinator::other_coordinators`].
     pub fn pages(&self, group: Option<&str>) -> Result<GroupPages<'_>, GroupError> {
-        let must_be_complete = true;
-        let others = self.other_coordinators(None, must_be_complete)?;
+        let others = self.other_coordinators(None)?;
         Ok(GroupPages {
             groups: self,
             coordinators: [None].into_iter().chain(others.into_iter().map(Some)).collect(),

@@ -173,13 +173,12 @@ impl Coordinator {
         Ok((node != self.broker.routes().table().node()).then_some(node))
     }
 
-    /// The other nodes that coordinate groups, of one namespace or of all. Namespaces without a coordinator are left
-    /// out.
+    /// The other nodes that coordinate groups, of one namespace or of all. Namespaces that lack the majority for a
+    /// coordinator are left out.
     ///
     /// # Errors
-    /// This node is cut off from the majority; or, with `all`, a coordinator is being elected, so that the list would
-    /// be incomplete.
-    pub fn other_coordinators(&self, scope: Option<NamespaceId>, all: bool) -> Result<BTreeSet<NodeId>, GroupError> {
+    /// This node is cut off from the majority, or a coordinator is being elected. A list of groups would be incomplete.
+    pub fn other_coordinators(&self, scope: Option<NamespaceId>) -> Result<BTreeSet<NodeId>, GroupError> {
         let table = self.broker.routes().table();
         if table.members().no_majority.is_some() {
             return Err(GroupError::CoordinatorNotAvailable);
@@ -196,7 +195,7 @@ impl Coordinator {
             let leader = table.range(range_id).map(|leader| leader.node);
             match leader.filter(|node| !table.members().unreachable.contains(node)) {
                 Some(node) => drop(nodes.insert(node)),
-                None if all && self.has_majority(range_id) => return Err(GroupError::CoordinatorNotAvailable),
+                None if self.has_majority(range_id) => return Err(GroupError::CoordinatorNotAvailable),
                 None => {}
             }
         }

@@ -161,8 +161,7 @@ pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, Requ
         let brokers = call.brokers(&state);
         let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
         let here = broker_of(call.shared.node);
-        let alone = brokers.listed().len() == 1;
-        let others = call.shared.groups.other_coordinators(scope, alone);
+        let others = call.shared.groups.other_coordinators(scope);
         others.map(|nodes| {
             nodes
                 .into_iter()

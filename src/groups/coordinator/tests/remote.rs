@@ -2,22 +2,28 @@
 
 use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_member_describes_a_group_the_same_way() {
-    let many = ReplicatedCluster::new().await;
-    let topic = many.topic(1, "orders", partitions(1)).await;
+/// The coordinators of the three members, once all know that the second one coordinates the namespace.
+async fn coordinated_by_second(many: &ReplicatedCluster, namespace: NamespaceId) -> [Arc<Coordinator>; 3] {
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(topic.namespace).unwrap().coordinator
+        view.namespace_by_id(namespace).unwrap().coordinator
     };
     many.give(coordinator_range, 2).await;
     let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
     until("everybody knows the coordinator", || {
         let knows =
-            |groups: &Arc<Coordinator>| groups.coordinator(Some(topic.namespace)) == Ok((coordinator_range, NodeId(2)));
-        groups.iter().all(knows) && groups[1].term(Some(topic.namespace)).is_ok()
+            |groups: &Arc<Coordinator>| groups.coordinator(Some(namespace)) == Ok((coordinator_range, NodeId(2)));
+        groups.iter().all(knows) && groups[1].term(Some(namespace)).is_ok()
     })
     .await;
+    groups
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_describes_a_group_the_same_way() {
+    let many = ReplicatedCluster::new().await;
+    let topic = many.topic(1, "orders", partitions(1)).await;
+    let groups = coordinated_by_second(&many, topic.namespace).await;
     let address = GroupAddress {
         scope: Some(topic.namespace),
         ..at("billing", None)
@@ -40,18 +46,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
     const GROUPS: usize = 1005;
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "orders", partitions(2)).await;
-    let coordinator_range = {
-        let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(topic.namespace).unwrap().coordinator
-    };
-    many.give(coordinator_range, 2).await;
-    let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
-    until("everybody knows the coordinator", || {
-        let knows =
-            |groups: &Arc<Coordinator>| groups.coordinator(Some(topic.namespace)) == Ok((coordinator_range, NodeId(2)));
-        groups.iter().all(knows) && groups[1].term(Some(topic.namespace)).is_ok()
-    })
-    .await;
+    let groups = coordinated_by_second(&many, topic.namespace).await;
     // More than a page.
     let (broker, topic) = (&many.member(2).broker, &topic);
     let commits = (0..GROUPS).map(|n| async move {
