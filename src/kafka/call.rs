@@ -2,6 +2,7 @@
 
 #[cfg(doc)]
 use super::access::Access;
+use super::client_library::ClientLibrary;
 use super::config::KafkaConfig;
 use super::endpoints::{self, Brokers};
 use super::fetch_sessions::FetchSessions;
@@ -24,8 +25,7 @@ use consumer_groups::{Client, Coordinator};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use metrics::KafkaMetrics;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -72,7 +72,7 @@ impl KafkaPeer {
             refusals: DenialLog::default(),
             refused_batches: RefusedBatches::default(),
             subscribed: SubscribedNames::default(),
-            is_java: AtomicBool::default(),
+            library: OnceLock::new(),
         }
     }
 
@@ -118,8 +118,8 @@ pub(crate) struct KafkaPeer {
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
     pub subscribed: SubscribedNames,
-    /// Whether ApiVersions has named the Java client of Apache Kafka.
-    pub is_java: AtomicBool,
+    /// The library that its first ApiVersions has named.
+    pub library: OnceLock<ClientLibrary>,
 }
 
 #[derive(Clone)]

@@ -103,11 +103,8 @@ impl Brokers {
         &self.listed
     }
 
-    /// The other members behind the address of a single broker, for Java's consumers. They lead nothing.
-    ///
-    /// When Java's client loses the connection to its only broker, it forgets all metadata and starts again (KIP-899).
-    /// The leader of a classic group takes that for a change of its topics, and starts a rebalance. A client that knows
-    /// more brokers just connects to the next one.
+    /// The other members behind the address of a single broker, for [some clients](crate::client_library). They lead
+    /// nothing.
     pub fn aliases(&self) -> &[Endpoint] {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }

@@ -12,6 +12,7 @@
 
 mod access;
 mod call;
+mod client_library;
 mod config;
 mod connection;
 mod dispatch;

@@ -1,12 +1,12 @@
 //! ApiVersions (18): reports the API table.
 
 use crate::call::KafkaCall;
+use crate::client_library::ClientLibrary;
 use crate::table::{Api, TABLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// The feature by which tools recognise a broker's release. Clients ignore it.
 const METADATA_VERSION: &str = "metadata.version";
@@ -23,9 +23,8 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
     if !is_name(&request.client_software_name) || !is_name(&request.client_software_version) {
         return response.with_error_code(ResponseError::InvalidRequest.code());
     }
-    call.peer
-        .is_java
-        .store(&*request.client_software_name == "apache-kafka-java", Relaxed);
+    let library = || ClientLibrary::named(&request.client_software_name, &request.client_software_version);
+    call.peer.library.get_or_init(library);
     let name = StrBytes::from_static_str(METADATA_VERSION);
     let (oldest, current) = LEVELS;
     let supported = SupportedFeatureKey::default()

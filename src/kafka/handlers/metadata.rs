@@ -14,7 +14,6 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashSet;
-use std::sync::atomic::Ordering::Relaxed;
 
 pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> MetadataResponse {
     if let Some(refused) = refused_whole(call, &request) {
@@ -29,9 +28,11 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
     let state = call.view();
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
-    // Tools name no topic when they look for brokers. They would ask each alias for the same groups.
-    let has_topics = request.topics.as_ref().is_none_or(|topics| !topics.is_empty());
-    let needs_aliases = has_topics && call.peer.is_java.load(Relaxed);
+    let needs_aliases = call
+        .peer
+        .library
+        .get()
+        .is_some_and(|library| library.needs_aliases(&request));
     let aliases = leaders.brokers().aliases().iter().filter(|_| needs_aliases);
     let brokers = leaders
         .brokers()

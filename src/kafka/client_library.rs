@@ -1,0 +1,89 @@
+//! The client libraries that need more than one broker in Metadata.
+//!
+//! A client that loses the connection to its only broker forgets all metadata and starts again (KIP-899). Behind one
+//! address, that happens at every restart of a member, and two libraries do not get through it unharmed. They are
+//! shown each member as a broker at that address, so that they just connect again.
+
+use kafka_protocol::messages::MetadataRequest;
+
+/// The first librdkafka that removes its brokers when it starts again: major and minor version.
+const FIRST_LIBRDKAFKA: (u32, u32) = (2, 16);
+
+/// A client library, as ApiVersions names it (KIP-511).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientLibrary {
+    /// The leader of a classic group takes the new start for a change of its topics, and starts a rebalance.
+    Java,
+    /// From [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during the new start.
+    Librdkafka,
+    /// Any other. Old versions of librdkafka would confuse brokers that have the same address.
+    Other,
+}
+
+impl ClientLibrary {
+    pub fn named(name: &str, version: &str) -> Self {
+        // Wrappers append the version of librdkafka to their own: "2.16.1-rdkafka-2.16.0".
+        let librdkafka = match version.rsplit_once("rdkafka-") {
+            Some((_, version)) => Some(version),
+            None => (name == "librdkafka" || name.starts_with("confluent-kafka-")).then_some(version),
+        };
+        let release = |version: &str| {
+            let mut numbers = version.trim_start_matches('v').split('.').map(str::parse);
+            Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        };
+        if name == "apache-kafka-java" {
+            Self::Java
+        } else if librdkafka.and_then(release) >= Some(FIRST_LIBRDKAFKA) {
+            Self::Librdkafka
+        } else {
+            Self::Other
+        }
+    }
+
+    /// Whether the response lists [the aliases](crate::endpoints::Brokers::aliases). Only requests that look like a
+    /// consumer's get them: a tool would ask each alias for the same groups.
+    pub fn needs_aliases(self, request: &MetadataRequest) -> bool {
+        let named = request.topics.as_ref().map(Vec::len);
+        match self {
+            Self::Java => named != Some(0),
+            Self::Librdkafka => named > Some(0) && !request.allow_auto_topic_creation,
+            Self::Other => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientLibrary::{self, Java, Librdkafka, Other};
+    use kafka_protocol::messages::MetadataRequest;
+
+    #[test]
+    fn librdkafka_is_recognised_inside_its_wrappers() {
+        for (name, version, library) in [
+            ("apache-kafka-java", "4.3.0", Java),
+            ("librdkafka", "2.16.0", Librdkafka),
+            ("librdkafka", "v3.0.0-RC1", Librdkafka),
+            ("confluent-kafka-go", "2.16.0", Librdkafka),
+            ("confluent-kafka-python", "2.16.1-rdkafka-2.16.0", Librdkafka),
+            ("confluent-kafka-javascript", "1.9.0-librdkafka-2.17.0", Librdkafka),
+            ("confluent-kafka-python", "2.16.1-rdkafka-2.9.0", Other),
+            ("librdkafka", "unknown", Other),
+            ("sarama", "3.0.0", Other),
+        ] {
+            assert_eq!(ClientLibrary::named(name, version), library, "{name} {version}");
+        }
+    }
+
+    #[test]
+    fn consumers_get_aliases_and_searches_for_brokers_do_not() {
+        let needs = |topics: Option<usize>| {
+            let request = MetadataRequest::default()
+                .with_allow_auto_topic_creation(false)
+                .with_topics(topics.map(|count| vec![Default::default(); count]));
+            [Java, Librdkafka, Other].map(|library| library.needs_aliases(&request))
+        };
+        assert_eq!(needs(Some(1)), [true, true, false]);
+        assert_eq!(needs(None), [true, false, false]);
+        assert_eq!(needs(Some(0)), [false; 3]);
+    }
+}
