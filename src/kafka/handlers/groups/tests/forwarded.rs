@@ -267,6 +267,18 @@ async fn a_new_coordinator_keeps_offsets_and_members() {
     cluster.stop().await;
 }
 
+/// Regression: after NOT_COORDINATOR, librdkafka never asked for its offsets again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_are_asked_for_at_the_same_member_until_there_is_a_coordinator() {
+    let mut cluster = KafkaCluster::new().await;
+    let mut client = cluster.client(1).await;
+    client.call(9, &commit("g", "", -1, &[(TOPIC, 0, 100)])).await;
+    cluster.many.stop(2).await;
+    let answer = client.call(9, &fetch(9, "g", Some(&[(TOPIC, 0)]))).await;
+    assert_eq!(answer.groups[0].error_code, 14);
+    cluster.stop().await;
+}
+
 /// Regression: after a move, the new coordinator reported epochs of its own, and clients that check them started over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_epoch_of_a_committed_offset_is_the_same_at_every_coordinator() {
