@@ -287,7 +287,13 @@ fn has_record(
     salt: Option<Salt>,
     condition: impl Fn(&RecordHeader) -> bool,
 ) -> bool {
-    (range.start..range.end.min(bytes.len())).step_by(8).any(|at| {
+    // Most of the range was never written. A comparison skips it much faster than a search.
+    const EMPTY: [u8; PAGE as usize] = [0; _];
+    let end = range.end.min(bytes.len());
+    let pages = (range.start..end).step_by(EMPTY.len());
+    let written = pages.filter(|at| !bytes[*at..].starts_with(&EMPTY));
+    let mut places = written.flat_map(|at| (at..end.min(at + EMPTY.len())).step_by(8));
+    places.any(|at| {
         let head = match salt {
             Some(salt) => RecordHeader::decode(&bytes[at..], salt),
             None => RecordHeader::read(&bytes[at..]),
