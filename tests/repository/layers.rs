@@ -88,7 +88,7 @@ fn word(text: &str) -> String {
 }
 
 fn is_test(name: &str) -> bool {
-    ["examples", "test", "testing", "tests"].contains(&name) || name.ends_with("_test") || name.ends_with("_tests")
+    ["benches", "test", "testing", "tests"].contains(&name) || name.ends_with("_test") || name.ends_with("_tests")
 }
 
 /// All source files below `root`, without `lib.rs`, `main.rs` and tests.

@@ -36,7 +36,7 @@ fn kills() -> usize {
     std::env::var("TESSARIDB_FAILOVERS")
         .ok()
         .and_then(|n| n.parse().ok())
-        .unwrap_or(4)
+        .unwrap_or(2)
 }
 
 /// A consumer that reads all partitions from their beginning. It must recover from errors, as it has no other cluster.

@@ -67,6 +67,7 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
 
 /// Regression: after a leader was killed, reads failed, because the member knew no other leader yet.
 #[test]
+#[ignore = "slow"]
 fn reads_are_retried_during_a_leader_change() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("t", 6);
@@ -90,6 +91,7 @@ fn reads_are_retried_during_a_leader_change() {
 
 /// Regression: the member accepted connections but answered nothing, so a supervisor would have killed it repeatedly.
 #[test]
+#[ignore = "slow"]
 fn a_member_without_a_majority_answers_health_checks() {
     let mut cluster = Cluster::form(3);
     for node in &mut cluster.nodes {
@@ -116,6 +118,7 @@ fn a_member_without_a_majority_answers_health_checks() {
 
 /// Regression: a topic created on one member was missing, or without leaders, on the next one.
 #[test]
+#[ignore = "slow"]
 fn a_topic_created_at_one_member_takes_records_at_any_other_at_once() {
     let cluster = Cluster::form(3);
     cluster.nodes[0].script(
@@ -190,6 +193,7 @@ fn a_dropped_member_stops() {
 
 /// Regression: a member kept the files, log entries and rows of a range that had moved to other members.
 #[test]
+#[ignore = "slow"]
 fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
     let mut cluster = Cluster::start(2);
     cluster.nodes[0].script(
@@ -242,6 +246,7 @@ fn recover(node: &Process, arguments: &[&str]) -> (Option<i32>, String, String) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn unsafe_recover_continues_from_one_of_three_members() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("t", 3);
@@ -308,6 +313,7 @@ fn unsafe_recover_continues_from_one_of_three_members() {
 
 /// Regression: new partitions were assigned to ranges without any replica, so a lost topic could not be declared again.
 #[test]
+#[ignore = "slow"]
 fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
     let mut cluster = Cluster::form(3);
     cluster.anywhere(

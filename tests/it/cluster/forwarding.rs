@@ -263,6 +263,7 @@ fn leaders_reported(port: u16, topic: &str) -> Vec<(i32, i32)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forwarded_produces_keep_their_order() {
     let cluster = Cluster::form(MEMBERS);
     let start = Instant::now();

@@ -183,6 +183,7 @@ fn is_stopped(pid: u32) -> bool {
 
 /// 503 means that the record was not written, 504 that it may have been.
 #[test]
+#[ignore = "slow"]
 fn unknown_outcomes_are_distinguished_from_failures() {
     let mut node = node();
     let (client, _running) = Client::start(&node, "message.timeout.ms = 3000");

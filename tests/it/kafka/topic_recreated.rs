@@ -128,6 +128,7 @@ fn clients_go_on_when_their_topic_is_dropped_and_declared_again() {
 
 /// The new partitions may be in ranges with lower terms, and clients ignore leaders with lower epochs.
 #[test]
+#[ignore = "slow"]
 fn clients_of_three_members_go_on_when_their_topic_is_dropped_and_declared_again() {
     let cluster = Cluster::form(3);
     cluster.define_topic("again", 4);

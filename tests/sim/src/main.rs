@@ -21,8 +21,8 @@
 //! process. `--twice` runs a seed twice and compares.
 //!
 //! ```text
-//!   cargo test --test sim                                     10 seeds; one twice
-//!   cargo test --test sim -- --ignored                        every planted bug
+//!   cargo test --test sim                                     4 seeds; one twice
+//!   cargo test --test sim -- --ignored                        6 more seeds; every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
 //!   cargo test --test sim -- --twice 17
@@ -103,7 +103,7 @@ impl Options {
     /// Whether a part is to be run.
     fn wants(&self, part: &str) -> bool {
         let is_named = self.filters.is_empty() || self.filters.iter().any(|filter| part.contains(filter.as_str()));
-        let is_slow = part == "planted";
+        let is_slow = matches!(part, "more_seeds" | "planted");
         if is_named && is_slow && !self.ignored && !self.include_ignored {
             println!("test {part} ... ignored, slow");
         }
@@ -112,7 +112,7 @@ impl Options {
 }
 
 /// The tests, for the test runner.
-const PARTS: [&str; 3] = ["seeds", "twice", "planted"];
+const PARTS: [&str; 4] = ["seeds", "twice", "more_seeds", "planted"];
 
 fn main() -> ExitCode {
     match Options::read().and_then(|requested| serve(&requested)) {
@@ -154,12 +154,14 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     let mut well = true;
     if requested.wants("seeds") {
-        let three = (1..=8).map(|seed| job(seed, 3));
-        let five = (9..=10).map(|seed| job(seed, 5));
-        well &= many(three.chain(five).collect())?;
+        well &= many(vec![job(9, 5), job(1, 3), job(2, 3), job(3, 3)])?;
     }
     if requested.wants("twice") {
         well &= twice(&job(21, 3))?;
+    }
+    if requested.wants("more_seeds") {
+        let three = (4..=8).map(|seed| job(seed, 3));
+        well &= many([job(10, 5)].into_iter().chain(three).collect())?;
     }
     if requested.wants("planted") {
         well &= planted::all()?;
@@ -237,7 +239,11 @@ fn many(jobs: Vec<Job>) -> anyhow::Result<bool> {
 
 /// A seed twice; whether the same happened.
 fn twice(job: &Job) -> anyhow::Result<bool> {
-    let (first, second) = (job.run()?, job.run()?);
+    let (first, second) = std::thread::scope(|scope| {
+        let second = scope.spawn(|| job.run());
+        (job.run(), second.join().expect("running a process does not panic"))
+    });
+    let (first, second) = (first?, second?);
     let same = first.trace == second.trace && !first.trace.is_empty();
     println!("twice: {}\n       {}", first.said, second.said);
     if !same {

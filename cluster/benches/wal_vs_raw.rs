@@ -1,7 +1,7 @@
 //! The write-ahead log against a bare pwritev + fdatasync on the same disk, side by side in one run.
 //!
 //! ```text
-//! cargo run --release -p cluster --example wal_vs_raw -- [dir] [MiB per figure]
+//! cargo bench -p cluster --bench wal_vs_raw -- [dir] [MiB per figure]
 //! ```
 //!
 //! Each figure alternates short turns of both and takes medians, so that what else the machine does meets both alike.
@@ -140,7 +140,7 @@ fn percentile(times: &mut [Duration], p: usize) -> Duration {
 }
 
 fn main() {
-    let mut args = std::env::args().skip(1);
+    let mut args = std::env::args().skip(1).filter(|argument| argument != "--bench");
     let base = args.next().unwrap_or_else(|| ".".into());
     let mib: usize = args.next().and_then(|n| n.parse().ok()).unwrap_or(256);
     let dir = Path::new(&base).join(format!("wal-bench-{}", std::process::id()));

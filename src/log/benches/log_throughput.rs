@@ -1,7 +1,7 @@
 //! What partition logs reach: appends, reads, checkpoints and opening, beside plain writes and reads of the same bytes.
 //!
 //! ```text
-//! cargo run --release -p partition-log --example log_throughput -- [folder] [MiB] [bytes per batch] [partitions]
+//! cargo bench -p partition-log --bench log_throughput -- [folder] [MiB] [bytes per batch] [partitions]
 //! ```
 //!
 //! CPU is the whole process's, in seconds per GB.
@@ -20,8 +20,11 @@ const MIB: usize = 1 << 20;
 const CHECKPOINT: usize = 64 * MIB;
 
 fn main() {
-    let mut args = std::env::args().skip(1);
-    let dir = PathBuf::from(args.next().unwrap_or_else(|| "target/log_throughput".to_owned()));
+    let mut args = std::env::args().skip(1).filter(|argument| argument != "--bench");
+    let dir = PathBuf::from(
+        args.next()
+            .unwrap_or_else(|| format!("{}/log_throughput", env!("CARGO_TARGET_TMPDIR"))),
+    );
     let total = args.next().map_or(2048, |n| n.parse().expect("MiB")) * MIB;
     let mut only = args.map(|n| n.parse().expect("a number"));
     let sizes = only
