@@ -21,7 +21,7 @@ const PER_REQUEST: usize = 100;
 /// How long a Metadata request waits for the catalog.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kafka keeps its own state in these topics. A tool that reads one must not find an empty topic instead.
-const INTERNAL: [&str; 4] = [
+pub(crate) const INTERNAL: [&str; 4] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",

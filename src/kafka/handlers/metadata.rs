@@ -2,7 +2,7 @@
 
 use crate::access::Access;
 use crate::call::KafkaCall;
-use crate::new_topics::{NotCreated, create_missing};
+use crate::new_topics::{INTERNAL, NotCreated, create_missing};
 use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
 use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
@@ -144,6 +144,7 @@ impl Topics<'_> {
             }
         });
         let response = MetadataResponseTopic::default()
+            .with_is_internal(name.as_ref().is_some_and(|name| INTERNAL.contains(&name.as_str())))
             .with_name(name)
             .with_topic_id(topic.uuid)
             .with_partitions(partitions.collect());

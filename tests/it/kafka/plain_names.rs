@@ -210,6 +210,18 @@ fn first_uses_create_topics_up_to_the_limit() {
     assert!(node.log().contains("--kafka-auto-create-limit"), "{}", node.log());
 }
 
+/// Tools that copy or list topics leave internal ones out.
+#[test]
+fn a_topic_with_one_of_kafkas_internal_names_is_marked_as_internal() {
+    let node = Process::start(&[PLAIN]);
+    let mut wire = Wire::connect(node.kafka);
+    for (name, is_internal) in [("__consumer_offsets", true), ("__mine", false)] {
+        assert_eq!(create(&mut wire, name, 1).0, 0);
+        let topic = crate::support::cluster::metadata(&mut wire, name);
+        assert_eq!(topic.is_internal, is_internal, "{name}");
+    }
+}
+
 /// Regression: the name was that of the members' subscription, and the full one without members. Kafka's tool then found
 /// no offset for the short name, and `--to-current` skipped unread records.
 #[test]
