@@ -15,8 +15,8 @@ pub(crate) struct ClassicMember {
     pub(crate) rebalance_timeout: u32,
     pub(crate) protocols: Vec<AssignmentProtocol>,
     pub(crate) assignment: Bytes,
-    /// What it may still claim until the next generation: its member epoch if the group has changed from KIP-848, or
-    /// the generation before after a failover.
+    /// Another generation that it may claim until the next rebalance ends. After a change from KIP-848, that is its
+    /// member epoch. After a failover, it is the previous generation.
     pub(crate) epoch: Option<i32>,
     /// Its waiting JoinGroup request.
     pub(crate) joining: Option<Ticket>,

@@ -35,7 +35,7 @@ pub(super) struct ConsumerMember {
     pub(super) assigned: HeldPartitions,
     /// The partitions that it must give up, until it reports that it has.
     pub(super) revoking: HeldPartitions,
-    /// Until then, each answer tells it its partitions. 0 once it has reported them.
+    /// Until this time, each answer repeats its assignment. 0 once it has reported the assignment.
     pub(super) repeat_assignment_until: Millis,
     pub(super) session_deadline: Millis,
     /// It is removed unless it has given up `revoking` by then. A classic member must also have rejoined.
