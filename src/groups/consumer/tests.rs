@@ -180,7 +180,7 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
     assert!(rig.beat(&mut b).is_empty());
     let epoch = a.epoch;
     assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch));
-    rig.send(&plain(&a)).unwrap();
+    assert_eq!(rig.send(&plain(&a)).unwrap().assignment.unwrap().len(), 3);
     rig.fail_over();
     assert_eq!((rig.beat(&mut b), rig.group.state()), (vec![], GroupState::Reconciling));
     assert_eq!((rig.beat(&mut a), a.epoch), (vec![0, 1, 2], epoch + 1));
