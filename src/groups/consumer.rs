@@ -21,8 +21,8 @@ mod subscriptions;
 
 pub use assignor::Assignor;
 pub use describe::{ConsumerDescription, DescribedConsumer, NamedPartitions};
-pub(crate) use heartbeat::Timing;
 pub use heartbeat::{ConsumerHeartbeat, HeartbeatAnswer, STATIC_LEAVE_EPOCH};
+pub(crate) use heartbeat::{SlowAnswers, Timing};
 pub(crate) use subscriptions::ResolveJob;
 
 use crate::answer::{GroupEffect, GroupError, GroupState};

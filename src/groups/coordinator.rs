@@ -23,6 +23,7 @@ use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
 use super::writer::{Durable, GroupWriter};
+use crate::consumer::SlowAnswers;
 use broker::{Broker, GroupMetadata};
 use cluster::ids::NamespaceId;
 use parking_lot::{Mutex, MutexGuard};
@@ -45,6 +46,7 @@ pub struct Coordinator {
     topics: Mutex<TopicView>,
     pub(super) groups: Mutex<LiveGroups>,
     pub(super) commits: PendingCommits,
+    pub(super) slow_answers: Mutex<SlowAnswers>,
     timers: Arc<Timers<GroupKey>>,
     /// Tells the takeover that groups must be loaded again.
     pub(super) unloaded: Arc<Notify>,
@@ -165,6 +167,7 @@ impl Coordinator {
             clock: MonotonicClock::start(),
             groups: Mutex::default(),
             commits: PendingCommits::default(),
+            slow_answers: Mutex::default(),
             timers: Arc::default(),
             unloaded: Arc::default(),
             me: me.clone(),

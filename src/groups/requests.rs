@@ -99,7 +99,7 @@ impl Coordinator {
         address: &GroupAddress,
         request: &ConsumerHeartbeat,
     ) -> Result<HeartbeatAnswer, GroupError> {
-        let topics = self.topics();
+        let (topics, arrived) = (self.topics(), self.clock.now());
         if !topics.state.replicates_groups() {
             return Err(GroupError::StoreTooOld);
         }
@@ -112,7 +112,7 @@ impl Coordinator {
         let namespace = self.resolve_namespace_for_join(address).await?;
         let settings = self.broker.catalog().view().group_settings(namespace, &address.group);
         let timing = Timing::new(&settings, self.groups.lock().members);
-        let answer = if request.epoch == 0 {
+        let mut answer = if request.epoch == 0 {
             let step = |live: &mut LiveGroup, now| {
                 live.group
                     .upgrade(&topics, now)?
@@ -126,6 +126,10 @@ impl Coordinator {
             };
             self.on_member(address, namespace, step).await?
         };
+        answer.interval = self
+            .slow_answers
+            .lock()
+            .interval(answer.interval, timing, arrived, self.clock.now());
         // A group without a namespace is not stored, so its members must not get partitions. Its first topic, which a
         // pattern has matched or which was created later, now decides the namespace. The member asks again there.
         let first = answer

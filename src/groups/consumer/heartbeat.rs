@@ -84,6 +84,31 @@ pub(crate) struct Timing {
     assignment_interval: Option<u32>,
 }
 
+/// Notices that the coordinator answers slowly. librdkafka waits for an answer only for one heartbeat interval, and
+/// then connects again after longer and longer pauses. With short intervals, an overload would end its sessions.
+#[derive(Debug, Default)]
+pub(crate) struct SlowAnswers {
+    last: Option<Millis>,
+}
+
+impl SlowAnswers {
+    /// An answer that takes this long is slow.
+    const SLOW: Millis = HEARTBEAT_INTERVAL_MS as Millis / 2;
+    /// How long intervals stay long after it.
+    const LASTS: Millis = 30_000;
+
+    /// The interval for an answer that is ready `now`, to a heartbeat that has arrived at `arrived`.
+    pub(crate) fn interval(&mut self, usual: u32, timing: Timing, arrived: Millis, now: Millis) -> u32 {
+        if now - arrived >= Self::SLOW {
+            self.last = Some(now);
+        }
+        match self.last {
+            Some(last) if now - last < Self::LASTS => usual.max(MAX_INTERVAL.min(timing.session_timeout / 3)),
+            _ => usual,
+        }
+    }
+}
+
 impl Timing {
     /// `members`: the number of members in all groups of the coordinator.
     pub(crate) fn new(settings: &GroupSettings, members: usize) -> Self {

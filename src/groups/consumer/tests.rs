@@ -412,3 +412,12 @@ fn offsets_of_a_dropped_topic_do_not_reach_its_successor() {
     }
     assert_eq!(rig.commit("a", a.epoch, 0), Ok(()));
 }
+
+#[test]
+fn intervals_are_long_for_a_while_after_a_slow_answer() {
+    let (mut answers, timing) = (SlowAnswers::default(), Timing::new(&GroupSettings::default(), 1));
+    assert_eq!(answers.interval(250, timing, 0, 499), 250);
+    assert_eq!(answers.interval(250, timing, 1_000, 1_500), 5_000);
+    assert_eq!(answers.interval(1_000, timing, 31_499, 31_499), 5_000);
+    assert_eq!(answers.interval(1_000, timing, 31_500, 31_500), 1_000);
+}

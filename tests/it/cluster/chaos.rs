@@ -1,5 +1,6 @@
 //! A short run of tests/chaos with the faults that need no root: kill -9 and SIGSTOP. Longer runs are started by hand.
 
+use crate::support::cluster::alone;
 use crate::support::paths;
 use chaos::{Plan, Tools};
 use std::time::Duration;
@@ -11,6 +12,7 @@ fn members_that_are_killed_and_stopped_lose_nothing() {
 }
 
 fn run(length: Duration, tools: Tools) {
+    let _alone = alone();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let outcome = chaos::run(&Plan {
         program: paths::broker().to_owned(),

@@ -5,7 +5,7 @@
 use super::balancer::haproxy::{self, Balancer};
 use super::balancer::{Members, TOPIC, all_vote, declare};
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, alone};
 use crate::support::group_member::until;
 use crate::support::load::{Load, Stream};
 use crate::support::process::{Process, free_port};
@@ -21,6 +21,7 @@ const STREAM: Stream = Stream {
 #[test]
 #[ignore = "needs Python, Java"]
 fn consumers_keep_their_partitions_when_the_coordinator_changes() {
+    let _alone = alone();
     let mut cluster = Cluster::form(3);
     declare(cluster.nodes[0].http);
     let addresses: Vec<String> = cluster.nodes.iter().map(Process::bootstrap).collect();
@@ -30,6 +31,7 @@ fn consumers_keep_their_partitions_when_the_coordinator_changes() {
 #[test]
 #[ignore = "needs Python, Java, apt"]
 fn consumers_behind_one_address_keep_their_partitions_when_the_coordinator_changes() {
+    let _alone = alone();
     let (command, address) = (haproxy::command(), free_port());
     let mut members = Members::form(address);
     let balancer = Balancer::start(command, members.behind(), address);

@@ -8,10 +8,18 @@ use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicN
 use kafka_protocol::protocol::StrBytes;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
 pub const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// Keeps the tests that need most of two cores from running at the same time. Together they would starve their members
+/// until clients give up.
+pub fn alone() -> MutexGuard<'static, ()> {
+    static HEAVY_TEST: Mutex<()> = Mutex::new(());
+    HEAVY_TEST.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Certificates for processes on this machine.
 pub struct Authority {
