@@ -18,6 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".tessaridb.peer.v1.LogRow")
         .btree_map(".tessaridb.peer.v1.ProducerRow")
         .btree_map(".tessaridb.peer.v1.ReaderRow")
+        .btree_map(".tessaridb.peer.v1.StatusReport.copied")
         .compile_fds(files)?;
     Ok(())
 }

@@ -19,7 +19,7 @@ use anyhow::{anyhow, bail, ensure};
 use auth::MAX_PASSWORD;
 use clap::{Args, Parser, ValueEnum};
 use std::path::PathBuf;
-use values::{address, advertised, bare_address, database, parameter, user};
+use values::{address, advertised, bare_address, database, parameter, rack, user};
 use zeroize::Zeroizing;
 
 /// A durable, clustered message store that unchanged Kafka clients use as their broker.
@@ -245,6 +245,10 @@ pub struct Cluster {
     #[arg(long, value_name = "HOST:PORT,..", env = "TESSARIDB_CLUSTER_MEMBERS", value_parser = address,
           value_delimiter = ',')]
     pub cluster_members: Vec<String>,
+
+    /// The rack or zone of this member, unless RACK in its row names another. Copies go to different racks.
+    #[arg(long, value_name = "NAME", env = "TESSARIDB_RACK", value_parser = rack)]
+    pub rack: Option<String>,
 }
 
 /// Storage settings.

@@ -15,6 +15,7 @@ pub mod identifier;
 mod lag;
 mod machine;
 mod model;
+mod moves;
 mod names;
 mod replica;
 mod sign_ins;
@@ -29,12 +30,15 @@ pub use handle::{Catalog, CatalogSource, CatalogStopped};
 pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
 pub use model::{
-    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Topic, User,
-    WrongPasswords,
+    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Split, Topic,
+    User, WrongPasswords,
 };
+pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use replica::{
-    KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles,
+    KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles, check_rack,
 };
 pub use sign_ins::{KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES};
 pub use state::{CatalogState, GroupSetting, GroupSettings, MAX_PARTITIONS, MAX_REPLICAS};
+
+pub(crate) use state::Candidate;

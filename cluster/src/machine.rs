@@ -9,6 +9,7 @@
 //!
 //! After a crash the machine has the state of its last checkpoint, and the log is replayed from there.
 
+use crate::peer::proto::RangeUsage;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -105,6 +106,19 @@ pub trait Machine: Send + 'static {
     /// readers.
     fn applied(&mut self) {}
 
+    /// The index of the last entry that gave a part of the state to another range; 0 if there is none.
+    ///
+    /// The range purges its log up to there. A new copy refuses entries and snapshots from before it, so its machine
+    /// must know the index from elsewhere.
+    fn split_index(&self) -> u64 {
+        0
+    }
+
+    /// Whether the next checkpoint should be taken at once.
+    fn needs_checkpoint(&self) -> bool {
+        false
+    }
+
     /// A hash of the state, which members compare. It must leave out whatever may differ between copies.
     fn digest(&self) -> Option<u64> {
         None
@@ -139,6 +153,11 @@ pub trait BulkSource: Send + Sync + 'static {
     /// Reads the chunk that `chunk` names (the machine's encoding). May block. After an error the caller asks another
     /// member.
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes>;
+
+    /// How much this copy stores and serves. Must be quick.
+    fn usage(&self) -> RangeUsage {
+        RangeUsage::default()
+    }
 }
 
 /// Fetches chunks from other members. Blocks.

@@ -47,11 +47,15 @@ pub enum Bug {
     UnsavedGroup,
     /// A member of a KIP-848 group gets partitions that their last owner has not released.
     EarlyAssignment,
+    /// The child of a split does not know the producers of its partitions.
+    SplitForgetsProducers,
+    /// The parent of a split still stores records in the partitions that it has given away.
+    SplitKeepsAppending,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::AckBeforeSync,
         Self::ForgottenVote,
         Self::LeadsUnelected,
@@ -72,6 +76,8 @@ impl Bug {
         Self::IdleScrubber,
         Self::UnsavedGroup,
         Self::EarlyAssignment,
+        Self::SplitForgetsProducers,
+        Self::SplitKeepsAppending,
     ];
 }
 

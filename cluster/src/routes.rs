@@ -14,7 +14,7 @@
 
 mod members;
 
-pub use members::{MemberStatus, NoMajority};
+pub use members::{MemberStatus, Move, NoMajority};
 
 use crate::ids::{NodeId, RangeId};
 use crate::raft::{Leadership, Range};

@@ -33,6 +33,15 @@ spec:
                 matchLabels:
                   app.kubernetes.io/name: tessaridb
                   app.kubernetes.io/component: member
+      # The store survives the loss of a zone only if its members are in three. A cluster with fewer still runs them.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: tessaridb
+              app.kubernetes.io/component: member
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -65,6 +74,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # Kubernetes 1.35 copies this label from the node. Where it is empty, use ALTER REPLICA .. RACK.
+            - name: TESSARIDB_RACK
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
           ports:
             - name: http
               containerPort: 9080

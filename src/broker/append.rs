@@ -1,7 +1,7 @@
 //! Append: groups the batches of a call by range and submits one command per range, in call order.
 
 use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
-use super::ranges::Ranges;
+use super::ranges::{Ranges, not_leader};
 use super::{AppendBatch, AppendError, Appended};
 use bytes::Bytes;
 use cluster::clock::Clock;
@@ -114,14 +114,14 @@ impl Appender {
         for group in self.group(batches) {
             let command = Payload::new(RangeCommand::Append(group.append).encode(), group.parts);
             match self.ranges.submit(group.range, command).await {
-                Ok(answer) => pending.push((group.slots, answer)),
+                Ok(answer) => pending.push((group.range, group.slots, answer)),
                 Err(error) => refuse(&mut answers, &group.slots, &error),
             }
         }
         async move {
-            for (slots, answer) in pending {
+            for (range, slots, answer) in pending {
                 match answer.await {
-                    Ok(answer) => read_answers(&answer, &slots, &mut answers),
+                    Ok(answer) => read_answers(range, &answer, &slots, &mut answers),
                     Err(error) => refuse(&mut answers, &slots, &error),
                 }
             }
@@ -144,11 +144,12 @@ impl Appender {
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();
         for (index, batch) in batches.into_iter().enumerate() {
-            let at = match groups.iter().position(|g| g.range == batch.range) {
+            let range = self.ranges.current(batch.partition).unwrap_or(batch.range);
+            let at = match groups.iter().position(|g| g.range == range) {
                 Some(at) => at,
                 None => {
                     groups.push(RangeAppend {
-                        range: batch.range,
+                        range,
                         append: Append {
                             append_ms,
                             producer_expiry_ms: PRODUCER_EXPIRY_MS.saturating_add(ahead_ms),
@@ -174,7 +175,7 @@ fn refuse(answers: &mut [Option<Answer>], slots: &[AnswerSlot], error: &ProposeE
 }
 
 /// Leaves answers that can't be read empty.
-fn read_answers(answer: &[u8], slots: &[AnswerSlot], answers: &mut [Option<Answer>]) {
+fn read_answers(range: RangeId, answer: &[u8], slots: &[AnswerSlot], answers: &mut [Option<Answer>]) {
     for (slot, verdict) in slots.iter().zip(RangeAnswer::decode(answer).verdicts) {
         answers[slot.index as usize] = Some(match verdict {
             BatchVerdict::Stored {
@@ -192,6 +193,7 @@ fn read_answers(answer: &[u8], slots: &[AnswerSlot], answers: &mut [Option<Answe
             BatchVerdict::Fenced { current, got } => Err(AppendError::InvalidProducerEpoch { current, got }),
             BatchVerdict::TooOld => Err(AppendError::DuplicateSequence),
             BatchVerdict::Gone => Err(AppendError::Gone),
+            BatchVerdict::Moved => Err(not_leader(range, None).into()),
             BatchVerdict::Unreadable => continue,
         });
     }

@@ -8,6 +8,7 @@
 //!   positions        range u32 | namespace u32 | reader       ReaderRow
 //!   dropped_topics   range u32 | topic u64                    nothing
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
+//!   splits           range u32                                SplitRow
 //!   given_up         range u32                                u8: 0 removal in progress, 1 removed once
 //! ```
 //!
@@ -20,7 +21,7 @@ use super::producers::ProducerTable;
 use bytes::{Buf, Bytes};
 use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::meta::{Change, MetaError, MetaStore};
-use cluster::peer::proto::{LogRow, RangeSnapshot, range_snapshot};
+use cluster::peer::proto::{LogRow, RangeSnapshot, SplitRow, range_snapshot};
 use cluster::raft::RangeHost;
 use partition_log::{LogCheckpoint, Logs, Offset};
 use prost::Message;
@@ -34,11 +35,12 @@ const PRODUCERS: &str = "producers";
 const POSITIONS: &str = "positions";
 const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
+const SPLITS: &str = "splits";
 const GIVEN_UP: &str = "given_up";
 const SNAPSHOT_VERSION: u32 = 1;
 
 /// The tables with a range's state, without its marker.
-const STATE: [&str; 5] = [LOGS, PRODUCERS, POSITIONS, DROPPED, APPLIED_ENDS];
+const STATE: [&str; 6] = [LOGS, PRODUCERS, POSITIONS, DROPPED, APPLIED_ENDS, SPLITS];
 
 /// A range's state, from the rows of a checkpoint.
 #[derive(Default)]
@@ -49,6 +51,7 @@ pub(super) struct RangeState {
     pub(super) dropped: BTreeSet<TopicId>,
     /// The offset of the next append, for the partitions whose logs were fetched beyond it.
     pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
+    pub(super) splits: SplitRow,
 }
 
 impl RangeState {
@@ -77,6 +80,7 @@ impl RangeState {
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
                 self.positions.restore(namespace, name, Reader::decode(value)?);
             }
+            SPLITS => self.splits = SplitRow::decode(value)?,
             _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
         }
         Ok(())
@@ -86,6 +90,15 @@ impl RangeState {
 /// The marker of a data range's last checkpoint, as in [`Machine::recovered`](cluster::machine::Machine::recovered).
 pub fn range_marker(meta: &MetaStore, range: RangeId) -> Result<Option<Vec<u8>>, MetaError> {
     meta.get(MARKERS, &range.0.to_be_bytes())
+}
+
+/// The data ranges that have a checkpoint.
+pub(super) fn checkpointed_ranges(meta: &MetaStore) -> Result<BTreeSet<RangeId>, MetaError> {
+    meta.scan(MARKERS, &[])?.iter().map(|(key, _)| range_of(key)).collect()
+}
+
+fn range_of(mut key: &[u8]) -> Result<RangeId, MetaError> {
+    key.try_get_u32().map(RangeId).map_err(MetaError::corrupt)
 }
 
 /// Values of [`GIVEN_UP`].
@@ -101,7 +114,7 @@ pub(super) fn give_up(meta: &MetaStore, range: RangeId) -> Result<(), MetaError>
 pub fn given_up(meta: &MetaStore) -> Result<Vec<RangeId>, MetaError> {
     let rows = meta.scan(GIVEN_UP, &[])?.into_iter();
     rows.filter(|(_, value)| *value == REMOVING)
-        .map(|(key, _)| (&key[..]).try_get_u32().map(RangeId).map_err(MetaError::corrupt))
+        .map(|(key, _)| range_of(&key))
         .collect()
 }
 
@@ -241,6 +254,16 @@ impl CheckpointRows {
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
         self.changes
             .push(Change::put(DROPPED, self.key(&[&topic.0.to_be_bytes()]), []));
+    }
+
+    pub(super) fn splits(&mut self, splits: &SplitRow) {
+        self.changes
+            .push(Change::put(SPLITS, self.key(&[]), splits.encode_to_vec()));
+    }
+
+    /// Adds the rows of another range, so that both are written together.
+    pub(super) fn append(&mut self, other: Self) {
+        self.changes.extend(other.changes);
     }
 
     /// `reader`: `None` to delete it.

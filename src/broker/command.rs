@@ -2,18 +2,19 @@
 
 use super::PositionChange;
 use bytes::Bytes;
-use cluster::ids::{NamespaceId, PartitionId, TopicId};
+use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
 use cluster::peer::proto::batch_verdict::Outcome;
 use cluster::peer::proto::position_change::Kind as ChangeKind;
 use cluster::peer::proto::range_command::Kind;
-use cluster::peer::proto::{self, PartitionOffset, PositionChanges, RangeCommandHead, Trims};
+use cluster::peer::proto::{self, PartitionOffset, PositionChanges, RangeCommandHead, Trims, node_bytes, node_id};
 use partition_log::Offset;
 use prost::Message;
+use std::collections::BTreeSet;
 
 pub(super) use proto::{Append, AppendItem, PositionVerdict};
 
 /// The newest version of commands. A command has the oldest version that can express it.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +34,26 @@ pub(super) enum RangeCommand {
     },
     /// Removes the topic's partitions and positions from the range, for good.
     DropTopic(TopicId),
+    /// Gives partitions to a new range with these voters. Needs store version 3, like the next one.
+    SplitOff {
+        child: RangeId,
+        voters: BTreeSet<NodeId>,
+        partitions: Vec<PartitionId>,
+    },
+    /// Forgets the first state of a child, which a majority of its voters has.
+    ReleaseChild(RangeId),
+}
+
+/// Partitions as messages list them: the topics, and the indexes.
+pub(super) fn to_columns<'p>(partitions: impl IntoIterator<Item = &'p PartitionId>) -> (Vec<u64>, Vec<u32>) {
+    partitions.into_iter().map(|id| (id.topic.0, id.index)).unzip()
+}
+
+pub(super) fn from_columns(topics: Vec<u64>, indexes: Vec<u32>) -> impl Iterator<Item = PartitionId> {
+    topics
+        .into_iter()
+        .zip(indexes)
+        .map(|(topic, index)| PartitionId::new(topic, index))
 }
 
 impl RangeCommand {
@@ -44,6 +65,7 @@ impl RangeCommand {
         };
         let version = match self {
             Self::ChangePositions { term: Some(_), .. } => 2,
+            Self::SplitOff { .. } | Self::ReleaseChild(_) => 3,
             _ => 1,
         };
         let kind = Some(match self {
@@ -65,6 +87,21 @@ impl RangeCommand {
                 term,
             }),
             Self::DropTopic(topic) => Kind::DropTopic(topic.0),
+            Self::SplitOff {
+                child,
+                voters,
+                partitions,
+            } => {
+                let ((topics, indexes), voters) =
+                    (to_columns(&partitions), voters.into_iter().map(node_bytes).collect());
+                Kind::SplitOff(proto::SplitOff {
+                    child: child.0,
+                    voters,
+                    topics,
+                    indexes,
+                })
+            }
+            Self::ReleaseChild(child) => Kind::ReleaseChild(child.0),
         });
         proto::RangeCommand { version, kind }.encode_to_vec()
     }
@@ -88,6 +125,16 @@ impl RangeCommand {
                     term: change.term,
                 },
                 Kind::DropTopic(topic) => Self::DropTopic(TopicId(topic)),
+                Kind::SplitOff(split) => Self::SplitOff {
+                    child: RangeId(split.child),
+                    voters: split
+                        .voters
+                        .iter()
+                        .map(|voter| node_id(voter).ok())
+                        .collect::<Option<_>>()?,
+                    partitions: from_columns(split.topics, split.indexes).collect(),
+                },
+                Kind::ReleaseChild(child) => Self::ReleaseChild(RangeId(child)),
             },
         )
     }
@@ -171,6 +218,8 @@ pub(super) enum BatchVerdict {
     TooOld,
     /// The topic was dropped.
     Gone,
+    /// The partition belongs to another range.
+    Moved,
     /// The part is not a record batch: a bug in the proposer.
     Unreadable,
 }
@@ -192,6 +241,7 @@ impl From<BatchVerdict> for proto::BatchVerdict {
             BatchVerdict::Fenced { current, got } => (Outcome::Fenced, current.into(), got.into()),
             BatchVerdict::TooOld => (Outcome::TooOld, 0, 0),
             BatchVerdict::Gone => (Outcome::Gone, 0, 0),
+            BatchVerdict::Moved => (Outcome::Moved, 0, 0),
             BatchVerdict::Unreadable => (Outcome::Unreadable, 0, 0),
         };
         (message.outcome, message.expected, message.got) = (outcome.into(), expected, got);
@@ -216,6 +266,7 @@ impl From<proto::BatchVerdict> for BatchVerdict {
             },
             Outcome::TooOld => Self::TooOld,
             Outcome::Gone => Self::Gone,
+            Outcome::Moved => Self::Moved,
             Outcome::Unreadable => Self::Unreadable,
         }
     }
@@ -226,7 +277,7 @@ impl From<proto::BatchVerdict> for BatchVerdict {
 pub(super) struct RangeAnswer {
     /// The outcome for each batch.
     pub verdicts: Vec<BatchVerdict>,
-    /// The log start of each trimmed partition, `None` for a dropped one.
+    /// The log start of each trimmed partition, `None` for one that was dropped or has moved.
     pub log_starts: Vec<Option<Offset>>,
     pub positions: Option<PositionVerdict>,
 }

@@ -69,7 +69,7 @@ impl Compactor {
 
     async fn compact_range(&self, range: RangeId, held: &Arc<LocalRange>, failed: &mut HashMap<PartitionId, Instant>) {
         let catalog = self.catalog.view();
-        let compacted = partitions_of(&catalog, range).filter(|(topic, _)| topic.cleanup.policy.compacts());
+        let compacted = partitions_of(&catalog, range, |topic| topic.cleanup.policy.compacts());
         let logs: Vec<_> = compacted.filter_map(|(_, id)| Some((id, self.logs.get(id)?))).collect();
         let expired = logs
             .iter()

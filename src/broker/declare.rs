@@ -25,8 +25,7 @@ use tokio::time::timeout;
 /// Lists the members heard of recently, maybe with this node: they should know a declaration before it is answered.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// How long to wait for the other members and for elections. An election takes a second. A working member learns of a
-/// declaration with the next heartbeat (150 ms).
+/// How long to wait for the other members and for elections. An election takes a second.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What all members should know.
@@ -104,14 +103,17 @@ impl Declarations {
         Ok((reply, DeclarationTarget { index, topics }))
     }
 
-    /// New partitions should have leaders at once, so they avoid the members that are down.
+    /// New partitions should have leaders at once, so they avoid the members that are down or full.
     fn avoiding_down_members(&self, command: CatalogCommand) -> CatalogCommand {
         let (live, view) = ((self.live)(), self.catalog.view());
         let holders = view
             .members()
             .filter(|member| member.holds_data())
             .filter_map(|member| member.node);
-        let members: Vec<NodeId> = holders.filter(|node| !live.contains(node)).collect();
+        let status = self.routes.members();
+        let members: Vec<NodeId> = holders
+            .filter(|node| !live.contains(node) || status.full.contains(node))
+            .collect();
         // A node without peers knows of no live member.
         if members.is_empty() || live.is_empty() {
             return command;

@@ -32,9 +32,9 @@ impl Deleter {
         if to < Offset(0) || to > marks.high_watermark {
             return Err(marks.out_of_range(to).into());
         }
-        let range = topic.partitions.get(index as usize).ok_or(AccessError::NotLeader)?;
         let partition = PartitionId { topic: topic.id, index };
-        let log_starts = self.ranges.trim(*range, vec![(partition, to)]).await?;
+        let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;
+        let log_starts = self.ranges.trim(range, vec![(partition, to)]).await?;
         match log_starts.first() {
             Some(Some(log_start)) => Ok(*log_start),
             _ => Err(DeleteError::Access(AccessError::NotLeader)),

@@ -10,6 +10,7 @@
 //!
 //! Consumers near the end of the log read from memory and stay on their worker.
 
+use super::read::ServedPartition;
 use super::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
@@ -78,19 +79,25 @@ impl LocalReader {
         topic: &Topic,
         index: u32,
         from: &FetchFrom,
+        limit: ReadLimit,
+        disk: DiskAccess,
+    ) -> Result<Option<Fetched>, AccessError> {
+        let led = self.led_partition(topic, index)?;
+        match check_epochs(&led, from)? {
+            Some(diverging) => Ok(Some(diverging)),
+            None => self.fetch_records(&led, from, limit, disk),
+        }
+    }
+
+    pub(super) fn fetch_records(
+        &self,
+        partition: &ServedPartition,
+        from: &FetchFrom,
         mut limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<Fetched>, AccessError> {
-        if from.leader_epoch >= 0 {
-            self.marks(topic, index)?.check_epoch(from.leader_epoch)?;
-        }
-        if from.last_fetched_epoch >= 0
-            && let Some(diverging) = self.diverging(topic, index, from)?
-        {
-            return Ok(Some(diverging));
-        }
         limit.max_bytes = limit.max_bytes.min(from.max_bytes);
-        let read = self.read_within(topic, index, from.offset, limit, disk)?;
+        let read = self.read_within(partition, from.offset, limit, disk)?;
         Ok(read.map(|(marks, slice)| Fetched {
             marks,
             diverging: None,
@@ -115,22 +122,24 @@ impl LocalReader {
         // The panic hook has logged a panic; the next read runs into the same fault.
         let _ = cluster::threads::blocking(read).await;
     }
+}
 
-    /// KIP-595: returns the end of the client's last epoch if it ended before the client's offset.
-    fn diverging(&self, topic: &Topic, index: u32, from: &FetchFrom) -> Result<Option<Fetched>, AccessError> {
-        let marks = self.marks(topic, index)?;
-        let end = match from.last_fetched_epoch {
-            epoch if epoch == marks.leader_epoch => Some((epoch, marks.log_end)),
-            epoch => self.epoch_end(topic, index, epoch)?,
-        };
-        let (epoch, end) = end.ok_or_else(|| marks.out_of_range(from.offset))?;
-        if epoch >= from.last_fetched_epoch && end >= from.offset {
-            return Ok(None);
-        }
-        Ok(Some(Fetched {
-            marks,
-            diverging: Some((epoch, end)),
-            slice: Slice::default(),
-        }))
+/// Checks the client's leader epoch (KIP-320). Returns the end of its last epoch if that ended before its offset
+/// (KIP-595).
+pub(super) fn check_epochs(partition: &ServedPartition, from: &FetchFrom) -> Result<Option<Fetched>, AccessError> {
+    if from.leader_epoch < 0 && from.last_fetched_epoch < 0 {
+        return Ok(None);
     }
+    let marks = partition.marks();
+    marks.check_epoch(from.leader_epoch)?;
+    if from.last_fetched_epoch < 0 {
+        return Ok(None);
+    }
+    let end = partition.epoch_end(from.last_fetched_epoch);
+    let (epoch, end) = end.ok_or_else(|| marks.out_of_range(from.offset))?;
+    Ok((epoch < from.last_fetched_epoch || end < from.offset).then(|| Fetched {
+        marks,
+        diverging: Some((epoch, end)),
+        slice: Slice::default(),
+    }))
 }

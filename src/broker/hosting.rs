@@ -1,15 +1,18 @@
-//! Takes ranges into service on this node, and removes those that have moved away.
+//! Takes ranges into service on this node, splits them, and removes those that have moved away.
 
 use super::checkpoint;
+use super::command::RangeCommand;
 use super::machine::{MachineParts, PartitionMachine, RangeView};
-use super::ranges::{Ranges, partitions_of};
-use cluster::catalog::Catalog;
-use cluster::ids::RangeId;
+use super::ranges::Ranges;
+use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand, RangeRow, Split};
+use cluster::ids::{PartitionId, RangeId};
 use cluster::meta::MetaError;
-use cluster::raft::Range;
+use cluster::raft::{ProposeError, Range};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+use tokio::sync::watch;
 
 /// Starts and ends the service of ranges. Only the composition root uses it.
 pub struct Hosting {
@@ -18,22 +21,25 @@ pub struct Hosting {
     machines: MachineParts,
     /// State views of machines whose range is not yet added.
     starting: Mutex<HashMap<RangeId, Arc<RangeView>>>,
+    /// The partitions of ranges that were given up, until they are removed. Some may be in no checkpoint.
+    leaving: Mutex<HashMap<RangeId, Vec<PartitionId>>>,
 }
 
 impl Hosting {
     pub(super) fn new(ranges: Arc<Ranges>, catalog: Catalog, machines: MachineParts) -> Self {
-        let starting = Mutex::default();
         Self {
             ranges,
             catalog,
             machines,
-            starting,
+            starting: Mutex::default(),
+            leaving: Mutex::default(),
         }
     }
 
     /// Creates the state machine of a range from its last checkpoint. Call it once per range.
     pub fn machine(&self, range: RangeId) -> Result<PartitionMachine, MetaError> {
-        let machine = PartitionMachine::open(range, self.machines.clone())?;
+        let mut machine = PartitionMachine::open(range, self.machines.clone())?;
+        machine.expect_split(self.catalog.view().range(range).map_or(0, |row| row.split_index));
         self.starting.lock().insert(range, machine.view());
         Ok(machine)
     }
@@ -55,12 +61,22 @@ impl Hosting {
         self.ranges.insert(range, view);
     }
 
+    /// Resolves once this node serves the range.
+    pub async fn started(&self, id: RangeId) {
+        self.ranges.until_held(id).await;
+    }
+
     /// Stops serving a range that has moved to other members, and marks it for removal. The range must be stopped.
     ///
     /// # Errors
     /// The metadata store can't be written; nothing has changed.
     pub fn give_up(&self, id: RangeId) -> Result<(), MetaError> {
         checkpoint::give_up(&self.machines.meta, id)?;
+        if let Some(held) = self.ranges.get(id) {
+            self.leaving
+                .lock()
+                .insert(id, held.view.logs.lock().keys().copied().collect());
+        }
         self.ranges.remove(id);
         self.machines.wakeups.wake_all();
         Ok(())
@@ -81,11 +97,61 @@ impl Hosting {
     pub fn forget_range(&self, id: RangeId) -> Result<(), MetaError> {
         let mut partitions = checkpoint::forget_range(&self.machines.meta, id)?;
         let catalog = self.catalog.view();
-        // Include partitions that are in no checkpoint yet.
-        partitions.extend(partitions_of(&catalog, id).map(|(_, id)| id));
+        partitions.extend(self.leaving.lock().remove(&id).unwrap_or_default());
         self.machines
             .logs
             .drop_moved(partitions, |topic| catalog.topic_by_id(topic).is_some());
+        self.machines.stored_ranges.remove(id);
         Ok(())
+    }
+
+    /// The ranges that have a checkpoint on this node, but may have no log yet.
+    ///
+    /// # Errors
+    /// The metadata store can't be read.
+    pub fn stored_ranges(&self) -> Result<BTreeSet<RangeId>, MetaError> {
+        self.machines.stored_ranges.get(&self.machines.meta)
+    }
+
+    /// Signals that a copy on this node has passed a split.
+    pub fn splits_passed(&self) -> watch::Receiver<()> {
+        self.machines.stored_ranges.changed()
+    }
+
+    /// Whether this node's copy of `parent` runs, and has given up the partitions of `child` for good.
+    pub fn has_passed(&self, parent: RangeId, child: RangeId) -> bool {
+        self.ranges
+            .get(parent)
+            .is_some_and(|held| held.view.saved_child.load(Acquire) >= child.0)
+    }
+
+    /// Lets a range give partitions to its child. It refuses them from then on. May be repeated.
+    ///
+    /// # Errors
+    /// The range has no leader, or the outcome is unknown.
+    pub async fn split_off(&self, parent: &RangeRow, split: &Split) -> Result<(), ProposeError> {
+        let command = RangeCommand::SplitOff {
+            child: split.child,
+            voters: parent.voters.iter().copied().collect(),
+            partitions: split.partitions.clone(),
+        };
+        self.ranges.propose(parent.id, command).await.map(drop)
+    }
+
+    /// Completes a split once the child works: clients are sent to the child from then on. May be repeated.
+    ///
+    /// # Errors
+    /// One of the two ranges or the catalog has no leader, or an outcome is unknown.
+    pub async fn finish_split(&self, range: RangeId, child: RangeId) -> Result<(), CatalogFailure> {
+        // A command that changes nothing. Once it is applied, a majority has the child's first state.
+        self.ranges.trim(child, Vec::new()).await?;
+        let index = self
+            .ranges
+            .propose_at(range, RangeCommand::ReleaseChild(child))
+            .await?
+            .index
+            .0;
+        let finish = MemberCommand::FinishSplit { range, child, index };
+        self.catalog.propose(CatalogCommand::Member(finish)).await.map(drop)
     }
 }

@@ -28,6 +28,7 @@ mod compaction;
 mod declare;
 mod deleter;
 mod fetch;
+mod follower;
 mod hosting;
 mod machine;
 mod offset_query;
@@ -46,6 +47,8 @@ mod retention;
 mod scrub;
 mod snapshot;
 mod space;
+mod stored_ranges;
+mod usage;
 mod wakeups;
 
 #[cfg(any(test, feature = "testing"))]
@@ -104,7 +107,7 @@ pub use wakeups::Subscription;
 pub struct AppendBatch {
     /// The target partition.
     pub partition: PartitionId,
-    /// The range that holds the partition (from the catalog row).
+    /// The range that holds the partition, from the topic's row. A later row takes precedence.
     pub range: RangeId,
     /// The batch's parsed header.
     pub header: BatchHeader,
@@ -351,6 +354,7 @@ impl Broker {
             logs: parts.logs.clone(),
             meta: parts.meta.clone(),
             wakeups: Arc::default(),
+            stored_ranges: Arc::default(),
             metrics: metrics.clone(),
             stop: stop.clone(),
             transfer_step_bytes: parts.config.transfer_step_bytes,

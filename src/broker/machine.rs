@@ -4,6 +4,7 @@
 //! ```text
 //!   apply(Append) --> check the producer --> stamp base offset and leader epoch --> PartitionLog::append
 //!   applied()     --> wake subscribers of the partitions
+//!   apply(SplitOff) --> partitions leave the state, and the next checkpoint gives them to the child
 //!   checkpoint()  --> job: sync the logs, then write one set of rows, then delete the files of dropped partitions
 //! ```
 //!
@@ -12,13 +13,18 @@
 //! fetched from another member may be ahead of that index. Appends that it has already are not repeated.
 
 mod append;
+mod install;
+mod split;
 
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::Positions;
 use super::producers::ProducerTable;
-use super::snapshot::{BatchSource, CHUNK_BYTES, Transfer};
+use super::snapshot::{BatchSource, CHUNK_BYTES};
+use super::stored_ranges::StoredRanges;
+use super::usage::UsageMeter;
 use super::wakeups::Wakeups;
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
 use cluster::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
@@ -26,9 +32,11 @@ use cluster::meta::{MetaError, MetaStore};
 use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
-use partition_log::{LogCheckpoint, Logs, Offset, PartitionLog};
+use partition_log::{Logs, Offset, PartitionLog};
+use split::Splits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Release};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -39,7 +47,16 @@ pub(super) struct RangeView {
     /// This node, and the range's leadership. Set when the range is served.
     pub(super) leadership: OnceLock<(NodeId, watch::Receiver<Leadership>)>,
     pub(super) positions: Mutex<Positions>,
-    /// Topics with a partition in the range.
+    /// The logs of the partitions that have stored a record.
+    pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
+    /// The partitions that splits have given to other ranges.
+    pub(super) moved: ArcSwap<BTreeSet<PartitionId>>,
+    /// The last child whose partitions are no longer in this copy's checkpoint; 0 if there is none.
+    pub(super) saved_child: AtomicU32,
+    /// Set while records are fetched for a snapshot.
+    pub(super) is_installing: AtomicBool,
+    pub(super) usage: UsageMeter,
+    /// Topics with a partition in the range, or in `moved`.
     pub(super) topics: Mutex<BTreeSet<TopicId>>,
     /// Tombstones of dropped topics. Their ids are never reused, so appends to them are always refused.
     pub(super) dropped: Mutex<BTreeSet<TopicId>>,
@@ -62,6 +79,7 @@ pub(super) struct MachineParts {
     pub(super) logs: Arc<Logs>,
     pub(super) meta: Arc<MetaStore>,
     pub(super) wakeups: Arc<Wakeups>,
+    pub(super) stored_ranges: Arc<StoredRanges>,
     pub(super) metrics: Arc<BrokerMetrics>,
     /// Cancelled when the node stops. Ends waits for a full disk.
     pub(super) stop: CancellationToken,
@@ -83,6 +101,7 @@ pub struct PartitionMachine {
     to_wake: Vec<PartitionId>,
     /// Changes since the last checkpoint.
     unsaved: UnsavedChanges,
+    splits: Splits,
 }
 
 struct Partition {
@@ -104,7 +123,22 @@ impl Partition {
             was_ahead,
         }
     }
+
+    /// Adds the partition's rows to a snapshot.
+    fn add_to_snapshot(&self, rows: &mut CheckpointRows) {
+        let mut checkpoint = self.log.checkpoint();
+        // Other members have their own segments.
+        checkpoint.extent_bytes.clear();
+        checkpoint.log_end = self.end;
+        checkpoint.log_start = checkpoint.log_start.min(self.end);
+        checkpoint.epochs.retain(|(_, start)| *start < self.end);
+        rows.log(self.log.id(), &checkpoint);
+        rows.producers(self.log.id(), &self.producers);
+    }
 }
+
+/// Logs, and the ends that a checkpoint has of them.
+type LogEnds = Vec<(Arc<PartitionLog>, Offset)>;
 
 #[derive(Default)]
 struct UnsavedChanges {
@@ -126,15 +160,17 @@ impl PartitionMachine {
             producers: 0,
             to_wake: Vec::new(),
             unsaved: UnsavedChanges::default(),
+            splits: Splits::default(),
             parts,
             range,
         };
         machine.restore(state);
+        machine.view.saved_child.store(machine.splits.last_child().0, Release);
         Ok(machine)
     }
 
     /// Replaces the state. Returns the logs of its partitions, and how far they should reach.
-    fn restore(&mut self, state: RangeState) -> Vec<(PartitionId, Arc<PartitionLog>, LogCheckpoint)> {
+    fn restore(&mut self, state: RangeState) -> install::WantedLogs {
         self.partitions.clear();
         let mut logs = Vec::with_capacity(state.partitions.len());
         for (id, (checkpoint, producers)) in state.partitions {
@@ -148,7 +184,10 @@ impl PartitionMachine {
             .values()
             .map(|partition| partition.producers.len())
             .sum();
-        *self.view.topics.lock() = self.partitions.keys().map(|id| id.topic).collect();
+        self.restore_splits(state.splits);
+        let moved = self.view.moved.load();
+        *self.view.topics.lock() = self.partitions.keys().chain(moved.iter()).map(|id| id.topic).collect();
+        *self.view.logs.lock() = logs.iter().map(|(id, log, _)| (*id, log.clone())).collect();
         *self.view.positions.lock() = state.positions;
         *self.view.dropped.lock() = state.dropped;
         logs
@@ -166,6 +205,7 @@ impl PartitionMachine {
                 self.unsaved.partitions.entry(*id).or_default();
                 Some(partition.log.log_start())
             }
+            None if self.view.moved.load().contains(id) => None,
             None => (!self.view.dropped.lock().contains(&id.topic)).then_some(Offset(0)),
         };
         trims.iter().map(trim).collect()
@@ -184,6 +224,8 @@ impl PartitionMachine {
         }
         self.to_wake.extend(&self.unsaved.dropped_partitions[before..]);
         self.view.topics.lock().remove(&topic);
+        self.view.logs.lock().retain(|id, _| id.topic != topic);
+        self.forget_moved(topic);
         self.view.positions.lock().drop_topic(topic);
     }
 }
@@ -209,6 +251,12 @@ impl Machine for PartitionMachine {
                 answer.positions = Some(positions.change(namespace, &reader, changes, max_bytes, is_dropped));
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
+            Some(RangeCommand::SplitOff {
+                child,
+                voters,
+                partitions,
+            }) => self.split_off(at, child, voters, partitions),
+            Some(RangeCommand::ReleaseChild(child)) => self.release_child(at, child),
             None if RangeCommand::is_newer(&command.head) => return Err(NewerVersion("a range's command".into())),
             None => tracing::error!(range = %self.range, index = at.index.0, "malformed command in the log, skipped"),
         }
@@ -219,7 +267,16 @@ impl Machine for PartitionMachine {
         RangeCommand::is_trim(&command.head)
     }
 
+    fn split_index(&self) -> u64 {
+        self.splits.index()
+    }
+
+    fn needs_checkpoint(&self) -> bool {
+        self.splits.is_changed
+    }
+
     fn applied(&mut self) {
+        self.view.usage.set_changed();
         if !self.to_wake.is_empty() {
             self.parts.wakeups.wake(&self.to_wake);
             self.to_wake.clear();
@@ -251,16 +308,10 @@ impl Machine for PartitionMachine {
 
     fn snapshot(&mut self) -> io::Result<Bytes> {
         let mut rows = CheckpointRows::new(self.range, Vec::new());
-        for (id, partition) in &self.partitions {
-            let mut checkpoint = partition.log.checkpoint();
-            // Other members have their own segments.
-            checkpoint.extent_bytes.clear();
-            checkpoint.log_end = partition.end;
-            checkpoint.log_start = checkpoint.log_start.min(partition.end);
-            checkpoint.epochs.retain(|(_, start)| *start < partition.end);
-            rows.log(*id, &checkpoint);
-            rows.producers(*id, &partition.producers);
-        }
+        self.partitions
+            .values()
+            .for_each(|partition| partition.add_to_snapshot(&mut rows));
+        self.add_splits(&mut rows);
         self.view
             .dropped
             .lock()
@@ -274,34 +325,7 @@ impl Machine for PartitionMachine {
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
-        let mut rows = CheckpointRows::new(self.range, marker);
-        let state = rows.add_snapshot(&snapshot)?;
-        // Partitions that were dropped since the last checkpoint still have files to delete.
-        let mut gone: BTreeSet<PartitionId> = std::mem::take(&mut self.unsaved)
-            .dropped_partitions
-            .into_iter()
-            .collect();
-        gone.extend(self.partitions.keys());
-        let wanted = self.restore(state);
-        self.to_wake = self.partitions.keys().copied().collect();
-        let mut transfer = Transfer::new(self.range, self.parts.clone(), fetch);
-        let MachineParts { logs, meta, stop, .. } = self.parts.clone();
-        Ok(Box::new(move || {
-            for (id, log, wanted) in &wanted {
-                transfer.fetch_missing(log, wanted)?;
-                rows.log(*id, &log.checkpoint());
-                rows.applied_end(*id, wanted.log_end, log.log_end());
-            }
-            logs.sync_job(wanted.iter().map(|(id, ..)| *id).collect())()?;
-            gone.extend(rows.replace_all(&meta, &stop)?);
-            for (id, ..) in &wanted {
-                gone.remove(id);
-            }
-            rows.write(&meta, &stop)?;
-            wanted.iter().for_each(|(_, log, _)| log.checkpointed(log.log_end()));
-            gone.iter().for_each(|id| logs.drop_partition(*id));
-            Ok(())
-        }))
+        self.install_snapshot(&snapshot, marker, fetch)
     }
 
     fn bulk(&self) -> Option<Arc<dyn BulkSource>> {
@@ -315,8 +339,7 @@ impl Machine for PartitionMachine {
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
         let taken = std::mem::take(&mut self.unsaved);
         let mut rows = CheckpointRows::new(self.range, marker);
-        let mut sync = Vec::with_capacity(taken.partitions.len());
-        let mut ends = Vec::with_capacity(taken.partitions.len());
+        let mut ends = LogEnds::with_capacity(taken.partitions.len());
         for (id, producers_changed) in &taken.partitions {
             // A partition that was dropped since it changed is in `dropped_partitions`.
             if let Some(partition) = self.partitions.get_mut(id) {
@@ -329,7 +352,6 @@ impl Machine for PartitionMachine {
                 if *producers_changed {
                     rows.producers(*id, &partition.producers);
                 }
-                sync.push(*id);
                 ends.push((partition.log.clone(), log_end));
             }
         }
@@ -341,13 +363,18 @@ impl Machine for PartitionMachine {
                 rows.reader(namespace, &reader, positions.reader(namespace, &reader));
             }
         }
+        if std::mem::take(&mut self.splits.is_changed) {
+            self.add_splits(&mut rows);
+        }
+        let children = self.save_children(&mut rows, &mut ends);
         let MachineParts { logs, meta, stop, .. } = self.parts.clone();
-        let sync = logs.sync_job(sync);
+        let sync = logs.sync_job(ends.iter().map(|(log, _)| log.id()).collect());
         Box::new(move || {
             sync()?;
             rows.write(&meta, &stop)?;
             ends.iter().for_each(|(log, end)| log.checkpointed(*end));
             taken.dropped_partitions.iter().for_each(|id| logs.drop_partition(*id));
+            children.announce();
             Ok(())
         })
     }

@@ -10,12 +10,13 @@ use cluster::forward::{Admit, Forward};
 use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::machine::Payload;
 use cluster::planted::{self, Bug};
-use cluster::raft::{Leadership, ProposeError, Range};
+use cluster::raft::{Applied, Leadership, ProposeError, Range};
 use cluster::routes::Routes;
 use futures::TryFutureExt;
 use partition_log::{LogHealth, Logs, Offset};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -72,6 +73,11 @@ impl Ranges {
         self.added.send_replace(());
     }
 
+    pub(super) async fn until_held(&self, id: RangeId) {
+        // The sender lives as long as `self`.
+        let _ = self.added.subscribe().wait_for(|()| self.get(id).is_some()).await;
+    }
+
     pub(super) fn remove(&self, id: RangeId) {
         self.change(|ranges| drop(ranges.remove(&id)));
     }
@@ -88,10 +94,36 @@ impl Ranges {
         self.held.load().get(&id).cloned()
     }
 
-    /// The term in which this node leads the range; `None` if it does not.
-    pub(super) fn led_term(&self, id: RangeId) -> Option<u64> {
-        let now = self.held.load().get(&id)?.leadership();
-        (now.here || planted::has(Bug::ReadWithoutLead)).then_some(now.term)
+    /// The range of a partition, which a split may have changed since the caller looked up its topic.
+    pub(super) fn current(&self, id: PartitionId) -> Option<RangeId> {
+        let catalog = self.catalog.view();
+        catalog
+            .topic_by_id(id.topic)?
+            .partitions
+            .get(id.index as usize)
+            .copied()
+    }
+
+    /// The term in which this node leads a partition; `None` if it does not.
+    pub(super) fn led_term(&self, topic: &Topic, index: u32) -> Option<u64> {
+        let (id, held) = (PartitionId { topic: topic.id, index }, self.held.load());
+        let term_in = |range: RangeId| {
+            let held = held.get(&range)?;
+            let now = held.leadership();
+            let leads = now.here || planted::has(Bug::ReadWithoutLead);
+            (leads && !held.view.moved.load().contains(&id)).then_some(now.term)
+        };
+        term_in(*topic.partitions.get(index as usize)?).or_else(|| term_in(self.current(id)?))
+    }
+
+    /// This node's copy of a partition's range, if that follows a leader and is in sync with it.
+    pub(super) fn followed(&self, id: PartitionId) -> Option<Arc<LocalRange>> {
+        let range = self.current(id)?;
+        let (held, table) = (self.get(range)?, self.routes.table());
+        let leader = table.range(range).filter(|leader| leader.node != self.node)?;
+        let is_current = held.leadership().term == leader.epoch && table.members().is_in_sync(range, self.node);
+        let has_partition = !held.view.is_installing.load(Acquire) && !held.view.moved.load().contains(&id);
+        (is_current && has_partition).then_some(held)
     }
 
     pub(super) fn all(&self) -> Arc<HashMap<RangeId, Arc<LocalRange>>> {
@@ -146,10 +178,11 @@ impl Ranges {
 
     /// The other member that leads a partition, if it is known.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
-        let range = *topic.partitions.get(index as usize)?;
-        self.led_term(range)
-            .is_none()
-            .then(|| self.remote_range_leader(range))?
+        let known = *topic
+            .partitions
+            .get(index as usize)
+            .filter(|_| self.led_term(topic, index).is_none())?;
+        self.remote_range_leader(self.current(PartitionId { topic: topic.id, index }).unwrap_or(known))
     }
 
     fn remote_range_leader(&self, range: RangeId) -> Option<NodeId> {
@@ -196,13 +229,18 @@ impl Ranges {
 
     /// Submits a command and waits for the answer. Retries if leadership has moved to another member.
     pub(super) async fn propose(&self, id: RangeId, command: RangeCommand) -> Result<Bytes, ProposeError> {
-        let command = Payload::head(command.encode());
-        let deadline = Instant::now() + self.wait;
-        let applied = self.forward.propose(id, command, deadline).await?;
-        Ok(applied.answer)
+        Ok(self.propose_at(id, command).await?.answer)
     }
 
-    /// Raises log starts in a range. Returns each partition's log start, `None` for a dropped one.
+    /// The same, with the command's index.
+    pub(super) async fn propose_at(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
+        let deadline = Instant::now() + self.wait;
+        self.forward
+            .propose(id, Payload::head(command.encode()), deadline)
+            .await
+    }
+
+    /// Raises log starts in a range. Returns each partition's log start, `None` for one that the range no longer has.
     pub(super) async fn trim(
         &self,
         range: RangeId,
@@ -225,15 +263,19 @@ impl Ranges {
     }
 }
 
-/// The partitions of a range, with their topics.
+/// The partitions that a range has of some topics.
 pub(super) fn partitions_of(
     catalog: &CatalogState,
     range: RangeId,
+    is_wanted: impl Fn(&Topic) -> bool,
 ) -> impl Iterator<Item = (&Arc<Topic>, PartitionId)> {
-    catalog.topics().flat_map(move |topic| {
-        let held = topic.partitions.iter().zip(0..).filter(move |(of, _)| **of == range);
-        held.map(move |(_, index)| (topic, PartitionId { topic: topic.id, index }))
-    })
+    catalog
+        .topics()
+        .filter(move |topic| is_wanted(topic))
+        .flat_map(move |topic| {
+            let held = topic.partitions.iter().zip(0..).filter(move |(of, _)| **of == range);
+            held.map(move |(_, index)| (topic, PartitionId { topic: topic.id, index }))
+        })
 }
 
 /// The check before this node, as a range's leader, accepts a command. It must understand the command and, for records,
@@ -259,6 +301,6 @@ pub fn command_check(logs: &Logs) -> Admit {
     })
 }
 
-fn not_leader(range: RangeId, leader: Option<NodeId>) -> ProposeError {
+pub(super) fn not_leader(range: RangeId, leader: Option<NodeId>) -> ProposeError {
     ProposeError::NotLeader { range, leader }
 }

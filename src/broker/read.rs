@@ -13,14 +13,33 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Semaphore;
 
-/// A partition that this node leads.
-pub(super) struct LedPartition {
+/// A partition that this node may serve.
+pub(super) struct ServedPartition {
     /// `None`: the partition never stored a record.
     pub log: Option<Arc<PartitionLog>>,
     leader_epoch: i32,
 }
 
-impl LedPartition {
+impl ServedPartition {
+    pub fn new(log: Option<Arc<PartitionLog>>, term: u64) -> Self {
+        let leader_epoch = i32::try_from(term).unwrap_or(i32::MAX);
+        Self { log, leader_epoch }
+    }
+
+    /// See [`LocalReader::epoch_end`].
+    pub fn epoch_end(&self, epoch: i32) -> Option<(i32, Offset)> {
+        let log_end = self.marks().log_end;
+        if epoch >= self.leader_epoch {
+            // The current epoch may have no record yet. Later epochs are unknown.
+            return (epoch == self.leader_epoch).then_some((epoch, log_end));
+        }
+        let log = self.log.as_ref()?;
+        match log.latest_epoch() {
+            Some(latest) if latest <= epoch => Some((latest, log_end)),
+            _ => log.epoch_end(epoch),
+        }
+    }
+
     pub fn marks(&self) -> PartitionOffsets {
         // Only committed entries are appended, so the high watermark is the log end.
         let (log_start, log_end) = self.log.as_ref().map(|log| log.bounds()).unwrap_or_default();
@@ -36,7 +55,7 @@ impl LedPartition {
 
 /// Reads the partitions that this node leads. An unknown partition number counts as one that it does not lead.
 pub struct LocalReader {
-    ranges: Arc<Ranges>,
+    pub(super) ranges: Arc<Ranges>,
     pub(super) logs: Arc<Logs>,
     metrics: Arc<BrokerMetrics>,
     wakeups: Arc<Wakeups>,
@@ -69,13 +88,12 @@ impl LocalReader {
         self.led_partition(topic, index).is_ok()
     }
 
-    pub(super) fn led_partition(&self, topic: &Topic, index: u32) -> Result<LedPartition, AccessError> {
-        let range = topic.partitions.get(index as usize).ok_or(AccessError::NotLeader)?;
-        let term = self.ranges.led_term(*range).ok_or(AccessError::NotLeader)?;
-        Ok(LedPartition {
-            leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
-            log: self.logs.get(PartitionId { topic: topic.id, index }),
-        })
+    pub(super) fn led_partition(&self, topic: &Topic, index: u32) -> Result<ServedPartition, AccessError> {
+        let term = self.ranges.led_term(topic, index).ok_or(AccessError::NotLeader)?;
+        Ok(ServedPartition::new(
+            self.logs.get(PartitionId { topic: topic.id, index }),
+            term,
+        ))
     }
 
     /// Stored bytes from `from` up to the high watermark: whole batches, beginning with the one that contains `from`,
@@ -87,7 +105,8 @@ impl LocalReader {
         from: Offset,
         max_bytes: usize,
     ) -> Result<(PartitionOffsets, Slice), AccessError> {
-        let read = self.read_within(topic, index, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
+        let led = self.led_partition(topic, index)?;
+        let read = self.read_within(&led, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         // `DiskAccess::Wait` always gives a result.
         read.ok_or(AccessError::NotLeader)
     }
@@ -95,13 +114,11 @@ impl LocalReader {
     /// Like [`Self::read`]. `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
     pub(super) fn read_within(
         &self,
-        topic: &Topic,
-        index: u32,
+        led: &ServedPartition,
         from: Offset,
         limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<(PartitionOffsets, Slice)>, AccessError> {
-        let led = self.led_partition(topic, index)?;
         // Take the marks first. A read that ends below their high watermark was then ended by its size limit.
         let mut marks = led.marks();
         let slice = match &led.log {
@@ -144,19 +161,7 @@ impl LocalReader {
 
     /// KIP-320: (largest epoch not above `epoch`, its end offset); `None` for an unknown epoch.
     pub fn epoch_end(&self, topic: &Topic, index: u32, epoch: i32) -> Result<Option<(i32, Offset)>, AccessError> {
-        let led = self.led_partition(topic, index)?;
-        let log_end = led.marks().log_end;
-        if epoch >= led.leader_epoch {
-            // The current epoch may have no record yet. Later epochs are unknown.
-            return Ok((epoch == led.leader_epoch).then_some((epoch, log_end)));
-        }
-        let Some(log) = led.log else {
-            return Ok(None);
-        };
-        Ok(match log.latest_epoch() {
-            Some(latest) if latest <= epoch => Some((latest, log_end)),
-            _ => log.epoch_end(epoch),
-        })
+        Ok(self.led_partition(topic, index)?.epoch_end(epoch))
     }
 }
 

@@ -16,6 +16,7 @@ mod wait;
 pub(super) use serve::MemberServer;
 
 use super::batch_run::{BatchQuery, BatchRun};
+use super::command::to_columns;
 use super::fetch::{FetchFrom, Fetched};
 use super::offset_query::{OffsetQueryResult, PartitionQuery};
 use super::ranges::Ranges;
@@ -210,7 +211,7 @@ impl RemoteReader {
 
     /// The offsets up to which `node` has compacted its copies of these partitions. `None` if it does not answer.
     pub(super) async fn compacted_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
-        let (topics, indexes) = partitions.iter().map(|id| (id.topic.0, id.index)).unzip();
+        let (topics, indexes) = to_columns(partitions);
         let request = Request::Compaction(CompactionQuery { topics, indexes });
         match self.forward.request(node, request, ANSWER_TIMEOUT).await {
             Ok(Part::Compacted(ends)) if ends.offsets.len() == partitions.len() => {

@@ -2,7 +2,7 @@
 //! dropped topics that a crash or an unreachable range interrupted.
 
 use super::ranges::{Ranges, partitions_of};
-use cluster::catalog::{Catalog, CatalogState};
+use cluster::catalog::{Catalog, CatalogState, Topic};
 use cluster::clock::Clock;
 use cluster::ids::{PartitionId, RangeId};
 use partition_log::{Logs, Offset, PartitionLog};
@@ -83,8 +83,8 @@ fn with_retention(
     logs: &Logs,
     range: RangeId,
 ) -> impl Iterator<Item = (PartitionId, Arc<PartitionLog>, Option<u64>, Option<u64>)> {
-    partitions_of(catalog, range)
-        .filter(|(topic, _)| topic.cleanup.policy.deletes() && topic.retain_ms.or(topic.retain_bytes).is_some())
+    let has_limit = |topic: &Topic| topic.cleanup.policy.deletes() && topic.retain_ms.or(topic.retain_bytes).is_some();
+    partitions_of(catalog, range, has_limit)
         .filter_map(|(topic, id)| Some((id, logs.get(id)?, topic.retain_ms, topic.retain_bytes)))
 }
 

@@ -4,7 +4,8 @@
 use cluster::planted::{self, Bug};
 use cluster::threads;
 use metrics::BrokerMetrics;
-use partition_log::{Logs, PartitionLog};
+use partition_log::{Logs, Offset, PartitionLog};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,6 +13,9 @@ use tokio::time::{Instant, sleep};
 
 /// A step counts as at least this many bytes, because it opens files.
 const MIN_STEP_BYTES: usize = 64 << 10;
+
+/// Steps are taken together until they count as this many bytes. A pause after each small one would cost more than it.
+const BYTES_BETWEEN_PAUSES: usize = 2 << 20;
 
 /// The pause after a round is this many times its duration, up to [`MAX_PAUSE_FACTOR`] times the least pause.
 const PAUSE_FACTOR: u32 = 10;
@@ -87,8 +91,8 @@ impl Scrubber {
             self.progress
                 .total
                 .store(all.iter().map(|log| log.size()).sum(), Relaxed);
-            for log in all.into_iter().filter(|_| !planted::has(Bug::IdleScrubber)) {
-                self.scrub(log).await;
+            if !planted::has(Bug::IdleScrubber) {
+                self.scrub(all).await;
             }
             self.progress.done.store(self.progress.total.load(Relaxed), Relaxed);
             self.metrics.scrub_rounds.inc();
@@ -96,19 +100,52 @@ impl Scrubber {
         }
     }
 
-    async fn scrub(&self, log: Arc<PartitionLog>) {
-        let (mut from, end) = log.bounds();
-        while from < end {
-            let scrubbing = log.clone();
+    async fn scrub(&self, logs: Vec<Arc<PartitionLog>>) {
+        let mut round = Round {
+            logs,
+            offsets: Offset(0)..Offset(0),
+            current: None,
+        };
+        while round.current.is_some() || !round.logs.is_empty() {
             // The panic hook has logged a panic.
-            let Ok(step) = threads::blocking(move || scrubbing.scrub(from)).await else {
+            let Ok(((bytes, cost), rest)) = threads::blocking(move || (round.next_steps(), round)).await else {
                 return;
             };
-            self.metrics.scrubbed_bytes.inc_by(step.bytes as u64);
-            self.progress.done.fetch_add(step.bytes as u64, Relaxed);
-            self.config.pace(step.bytes).await;
-            from = step.next;
+            round = rest;
+            self.metrics.scrubbed_bytes.inc_by(bytes as u64);
+            self.progress.done.fetch_add(bytes as u64, Relaxed);
+            self.config.pace(cost).await;
         }
+    }
+}
+
+/// What is left of a round.
+struct Round {
+    logs: Vec<Arc<PartitionLog>>,
+    current: Option<Arc<PartitionLog>>,
+    /// Those of `current`.
+    offsets: Range<Offset>,
+}
+
+impl Round {
+    /// Returns the bytes that the steps have verified, and those that they count as. Blocks.
+    fn next_steps(&mut self) -> (usize, usize) {
+        let (mut bytes, mut cost) = (0, 0);
+        while cost < BYTES_BETWEEN_PAUSES {
+            if let Some(log) = self.current.as_ref().filter(|_| !self.offsets.is_empty()) {
+                let step = log.scrub(self.offsets.start);
+                self.offsets.start = step.next;
+                bytes += step.bytes;
+                cost += step.bytes.max(MIN_STEP_BYTES);
+                continue;
+            }
+            self.current = self.logs.pop();
+            let Some((start, end)) = self.current.as_ref().map(|log| log.bounds()) else {
+                break;
+            };
+            self.offsets = start..end;
+        }
+        (bytes, cost)
     }
 }
 

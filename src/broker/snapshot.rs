@@ -10,7 +10,7 @@ use super::repair::chunk_query;
 use bytes::Bytes;
 use cluster::ids::{PartitionId, RangeId};
 use cluster::machine::{BulkFetcher, BulkSource};
-use cluster::peer::proto::ChunkQuery;
+use cluster::peer::proto::{ChunkQuery, RangeUsage};
 use partition_log::Offset;
 use partition_log::{LogCheckpoint, Logs, PartitionLog};
 use prost::Message;
@@ -40,6 +40,10 @@ impl BulkSource for BatchSource {
             .get(id)
             .ok_or_else(none)?
             .read_chunk(Offset(from), Offset(to), self.chunk_bytes)
+    }
+
+    fn usage(&self) -> RangeUsage {
+        self.view.usage.measure(&self.view)
     }
 }
 

@@ -64,3 +64,11 @@ pub(super) fn parameter(text: &str) -> Result<(String, String), String> {
     }
     Ok((name.to_owned(), value.to_owned()))
 }
+
+/// The name of a rack. An empty one means none.
+pub(super) fn rack(text: &str) -> Result<String, String> {
+    if !text.is_empty() {
+        cluster::catalog::check_rack(text).map_err(|error| error.to_string())?;
+    }
+    Ok(text.to_owned())
+}

@@ -22,6 +22,8 @@ pub struct Endpoint {
     pub host: String,
     /// Port.
     pub port: u16,
+    /// Its rack. A broker that stands for members of several racks has none.
+    pub rack: Option<String>,
 }
 
 /// The brokers reported to one client.
@@ -79,10 +81,11 @@ impl Brokers {
             let Some((host, port)) = member.kafka_address() else {
                 continue;
             };
-            let listed = self.listed.iter().find(|e| e.host == *host && e.port == *port);
+            let listed = self.listed.iter_mut().find(|e| e.host == *host && e.port == *port);
             let broker = match listed {
                 Some(first) => {
                     self.aliases.push(endpoint(member, (host.clone(), *port)));
+                    first.rack.take_if(|rack| Some(&**rack) != member.rack());
                     first.broker
                 }
                 None => {
@@ -140,6 +143,7 @@ fn endpoint(member: &Member, (host, port): (String, u16)) -> Endpoint {
         broker: member.broker.0,
         host,
         port,
+        rack: member.rack().map(str::to_owned),
     }
 }
 
@@ -192,12 +196,9 @@ mod tests {
             let spec = ReplicaSpec {
                 name: name.into(),
                 at: format!("{name}:1"),
-                clients_at: None,
-                http_at: None,
                 kafka_at: kafka_at(name),
-                hidden: false,
                 node: Some(NodeId(node)),
-                roles: None,
+                ..ReplicaSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,
@@ -267,6 +268,7 @@ mod tests {
             }
             // If one member announces an address, clients are sent there.
             let addresses = ReportedAddresses {
+                rack: None,
                 kafka: Some(("a.example".into(), 9092)),
                 serve: None,
             };

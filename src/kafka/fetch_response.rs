@@ -14,6 +14,8 @@ pub(crate) struct PartitionAnswer {
     /// Index of the topic in the response.
     pub topic: usize,
     pub partition: i32,
+    /// KIP-392: the broker that the client should fetch from instead.
+    pub preferred_replica: Option<i32>,
     pub error: Option<ResponseError>,
     /// -1 with an error.
     pub high_watermark: i64,
@@ -25,6 +27,13 @@ pub(crate) struct PartitionAnswer {
     pub pieces: Vec<Piece>,
     /// Total size of the pieces.
     pub bytes: usize,
+}
+
+impl PartitionAnswer {
+    /// Whether the client must change its request. It then gets the answer at once.
+    pub fn needs_reaction(&self) -> bool {
+        self.error.is_some() || self.diverging.is_some() || self.preferred_replica.is_some()
+    }
 }
 
 /// The response fields that don't belong to a partition.
@@ -116,7 +125,7 @@ impl Out {
             (false, false) => out.put_i32(-1),
         }
         if self.version >= 11 {
-            self.buffer.put_i32(-1); // preferred_read_replica
+            self.buffer.put_i32(p.preferred_replica.unwrap_or(-1));
         }
         self.array(p.bytes);
         if !p.pieces.is_empty() {
@@ -152,7 +161,10 @@ impl Out {
             self.buffer.put_i32(endpoint.broker);
             self.text(&endpoint.host);
             self.buffer.put_i32(i32::from(endpoint.port));
-            self.buffer.put_u8(0); // rack
+            match &endpoint.rack {
+                Some(rack) => self.text(rack),
+                None => self.buffer.put_u8(0),
+            }
             self.no_tags();
         }
         let content = std::mem::replace(&mut self.buffer, outer);

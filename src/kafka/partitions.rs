@@ -1,7 +1,7 @@
 //! Partition lookups for the handlers: existence, leader, replicas and epoch.
 
 use super::call::KafkaCall;
-use super::endpoints::Brokers;
+use super::endpoints::{Brokers, Endpoint};
 use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::routes::Table;
@@ -74,7 +74,11 @@ impl<'a> LeaderLookup<'a> {
     pub(crate) fn replicas(&mut self, range: RangeId) -> ReplicaIds {
         let shown = self.of(range).map(|(broker, _)| broker);
         let leader = self.table.range(range).map(|leader| leader.node);
-        let voters = self.state.range(range).map_or(&[][..], |row| &row.voters);
+        let voters = self
+            .state
+            .range(range)
+            .map(|row| self.table.members().replicas(row.id, &row.voters))
+            .unwrap_or_default();
         let voters = voters
             .iter()
             .filter_map(|node| Some((*node, self.state.member(*node)?.broker.0)));
@@ -82,6 +86,32 @@ impl<'a> LeaderLookup<'a> {
             let members = self.table.members();
             (members.is_in_sync(range, node), members.unreachable.contains(&node))
         })
+    }
+
+    /// KIP-392: the broker with a copy of the range that is in sync and in this rack, unless that is the leader's rack.
+    pub(crate) fn replica_in(&self, rack: &str, range: RangeId) -> Option<i32> {
+        let leader = self.brokers.shown(self.table.range(range)?.node, range)?;
+        let in_sync = self
+            .state
+            .range(range)?
+            .voters
+            .iter()
+            .filter(|node| self.table.members().is_in_sync(range, **node));
+        // A stand-in would only forward the requests.
+        let with_address = in_sync.filter(|node| {
+            self.state
+                .member(**node)
+                .is_some_and(|member| member.kafka_address().is_some())
+        });
+        let is_near = |broker: &&Endpoint| broker.rack.as_deref() == Some(rack);
+        let near: Vec<&Endpoint> = with_address
+            .filter_map(|node| self.brokers.shown(*node, range))
+            .filter(is_near)
+            .collect();
+        let chosen = near
+            .get(range.0 as usize % near.len().max(1))
+            .filter(|_| !is_near(&leader))?;
+        Some(chosen.broker)
     }
 
     /// The broker reported as controller; this node if the leader is unknown, as any member forwards declarations.

@@ -13,7 +13,7 @@ pub(crate) use keys::{BROKER_KEYS, ConfigKey, GROUP_KEYS, TOPIC_KEYS};
 
 use super::config::KafkaConfig;
 use super::errors::AdminError;
-use cluster::catalog::{CatalogState, MAX_REPLICAS, Topic, TopicChange, TopicSpec};
+use cluster::catalog::{CatalogState, Topic, TopicChange, TopicSpec};
 use consumer_groups::GroupConfig;
 use kafka_protocol::ResponseError;
 use keys::{MAX_BYTES, MIN_IN_SYNC, REMOTE_STORAGE, SEGMENT_BYTES};
@@ -52,7 +52,7 @@ pub(crate) fn settings(topic: &Topic) -> TopicSpec {
 pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSpec {
     let mut settings = settings(topic);
     let namespace = state.namespace_by_id(topic.namespace);
-    let replicas = replicas(state, namespace.and_then(|namespace| namespace.replication));
+    let replicas = state.replicas(namespace.and_then(|namespace| namespace.replication));
     if !waits_for_enough(&settings, replicas) {
         settings.min_in_sync = u8::try_from(majority(replicas)).ok();
     }
@@ -101,7 +101,7 @@ fn majority(replicas: usize) -> usize {
 
 /// Checks the settings against the namespace's REPLICATION clause.
 pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Option<u8>) -> Result<(), AdminError> {
-    let replicas = replicas(state, replication);
+    let replicas = state.replicas(replication);
     if waits_for_enough(settings, replicas) {
         return Ok(());
     }
@@ -192,13 +192,6 @@ pub(crate) fn find(name: &str) -> Result<&'static ConfigKey, AdminError> {
         let name: String = name.chars().take(200).collect();
         invalid(format!("unknown topic config name: {name}"))
     })
-}
-
-/// The effective replication factor of a namespace. `declared` is its REPLICATION clause.
-pub(crate) fn replicas(state: &CatalogState, declared: Option<u8>) -> usize {
-    let members = state.members().filter(|member| member.holds_data()).count();
-    let most = members.clamp(1, usize::from(MAX_REPLICAS));
-    declared.map_or(most, |n| usize::from(n).clamp(1, most))
 }
 
 /// The value of a broker key. `replicas` is the number for namespaces without a REPLICATION clause.

@@ -139,6 +139,11 @@ impl Logs {
         known.into_iter().filter_map(still_stored).collect()
     }
 
+    /// Whether a segment of the partition is known to be damaged.
+    pub fn is_damaged(&self, id: PartitionId) -> bool {
+        self.shared.damaged.lock().keys().any(|(damaged, _)| *damaged == id)
+    }
+
     /// How many damaged segments were found since the start.
     pub fn damage_found(&self) -> u64 {
         self.shared.damage_found.load(Ordering::Relaxed)

@@ -52,6 +52,7 @@ mod tests {
             lacks_kafka_address(&state, node)
         };
         let addresses = ReportedAddresses {
+            rack: None,
             kafka: Some(("a.example".to_owned(), 9092)),
             serve: None,
         };
@@ -60,12 +61,10 @@ mod tests {
             spec: ReplicaSpec {
                 name: "a".to_owned(),
                 at: "a:1".to_owned(),
-                clients_at: None,
-                http_at: None,
                 kafka_at: kafka_at.map(str::to_owned),
                 hidden,
                 node: Some(node),
-                roles: None,
+                ..ReplicaSpec::default()
             },
             if_not_exists: false,
         };

@@ -2,7 +2,7 @@
 
 use broker::Broker;
 use cluster::catalog::CatalogState;
-use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use cluster::ids::{RangeId, SYSTEM_RANGE};
 use cluster::raft::RangeHost;
 use cluster::routes::Table;
 use metrics::ClusterMetrics;
@@ -32,14 +32,13 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
     let (mut leaderless, mut partitions_led, mut under_replicated) = (0, 0, 0);
     for row in catalog.ranges() {
         let partitions = i64::from(row.partitions);
-        let in_sync = |node: &NodeId| members.is_in_sync(row.id, *node);
         // Clients are not shown a leader that is unreachable.
         let leader = routes.range(row.id).map(|leader| leader.node);
         if leader.is_none_or(|node| members.unreachable.contains(&node)) {
             leaderless += partitions;
         } else if is_led(row.id) {
             partitions_led += partitions;
-            if !row.voters.iter().all(in_sync) {
+            if members.is_under_replicated(row.id, &row.voters) {
                 under_replicated += partitions;
             }
         }
@@ -59,6 +58,7 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
 mod tests {
     use super::*;
     use cluster::catalog::{Acknowledge, CatalogCommand, TopicSpec};
+    use cluster::ids::NodeId;
     use cluster::routes::{MemberStatus, Routes};
     use std::collections::{BTreeMap, BTreeSet};
     use uuid::Uuid;

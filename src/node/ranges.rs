@@ -1,6 +1,8 @@
 //! The data ranges of this node: starts those that the catalog assigns to it, and removes those that were moved to
 //! other members.
 
+mod splits;
+
 use anyhow::Context;
 use broker::{Broker, forget_range, given_up};
 use cluster::catalog::RangeRow;
@@ -12,7 +14,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 /// Starts the data ranges that this node has or should have, except running ones and those in `leaving`.
 pub async fn start_all(
@@ -22,16 +24,18 @@ pub async fn start_all(
     leaving: &BTreeSet<RangeId>,
 ) -> anyhow::Result<()> {
     let view = broker.catalog().view();
-    let known: BTreeSet<_> = host.ranges_in_log().into_iter().collect();
+    let mut known: BTreeSet<_> = host.ranges_in_log().into_iter().collect();
+    known.extend(broker.hosting.stored_ranges()?);
     let stopped = |row: &RangeRow| host.range(row.id).is_none() && !leaving.contains(&row.id);
     for row in view.ranges().filter(|row| stopped(row)) {
-        let how = if known.contains(&row.id) {
-            // The range may have moved away. Its leader will say so.
-            Start::Restart
-        } else if row.voters.contains(&node) {
-            start_mode(row, node, broker.hosting.was_given_up(row.id)?)
-        } else {
+        if !known.contains(&row.id) && !row.voters.contains(&node) || !splits::may_start(host, broker, &view, row)? {
             continue;
+        }
+        let how = if known.contains(&row.id) {
+            // It continues from its state. The range may have moved away: its leader will say so.
+            Start::Join
+        } else {
+            start_mode(row, node, broker.hosting.was_given_up(row.id)?)
         };
         start(host, broker, row, how)
             .await
@@ -63,27 +67,35 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A moved range must have been stable without this node for this long before its local state is removed.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// Starts the ranges that the catalog assigns to this node, and removes those that it moved to other members.
+/// Starts the ranges that the catalog assigns to this node, splits those that it leads, and removes those that were moved
+/// to other members.
 pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, membership: Option<Membership>) {
-    let mut changed = broker.catalog().changed();
+    tokio::select! {
+        () = splits::run(&host, &broker) => {}
+        () = start_and_remove(&host, &broker, node, membership) => {}
+    }
+}
+
+async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, membership: Option<Membership>) {
+    let (mut changed, mut passed) = (broker.catalog().changed(), broker.hosting.splits_passed());
     let mut leaving = MovedRanges::default();
+    // Both may have changed since the node's first start of its ranges.
+    changed.mark_changed();
     loop {
-        match &membership {
-            None if changed.changed().await.is_err() => return,
-            None => {}
-            Some(membership) => {
-                if let Ok(Err(_)) = timeout(REMOVAL_INTERVAL, changed.changed()).await {
-                    return;
-                }
-                if let Err(e) = leaving.look(&host, &broker, membership).await {
-                    tracing::error!(
-                        error = format!("{e:#}"),
-                        "can't remove a range that was moved to other members"
-                    );
-                }
-            }
+        tokio::select! {
+            changed = changed.changed() => if changed.is_err() { return },
+            Ok(()) = passed.changed() => {}
+            () = sleep(REMOVAL_INTERVAL), if membership.is_some() => {}
         }
-        match start_all(&host, &broker, node, &leaving.stopped()).await {
+        if let Some(membership) = &membership
+            && let Err(e) = leaving.look(host, broker, membership).await
+        {
+            tracing::error!(
+                error = format!("{e:#}"),
+                "can't remove a range that was moved to other members"
+            );
+        }
+        match start_all(host, broker, node, &leaving.stopped()).await {
             Err(e) if matches!(e.downcast_ref(), Some(HostError::Stopping(_))) => return,
             Err(e) => tracing::error!(error = format!("{e:#}"), "can't start a range"),
             Ok(()) => {}
@@ -118,7 +130,8 @@ impl MovedRanges {
             let term = host.range(*id).map(|range| range.leadership().borrow().term);
             state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
-        let given_up: BTreeSet<RangeId> = host.ranges_in_log().into_iter().filter(given_up).collect();
+        let local = host.ranges_in_log().into_iter().chain(broker.hosting.stored_ranges()?);
+        let given_up: BTreeSet<RangeId> = local.filter(given_up).collect();
         // If the node becomes a replica again, it first receives an entry.
         self.settled
             .retain(|id, (_, last)| given_up.contains(id) && host.last(*id) == *last);
@@ -255,11 +268,7 @@ mod tests {
             founders: vec![NodeId(1), NodeId(2)],
             moved: false,
             voters: vec![NodeId(1), NodeId(2)],
-            leader: None,
-            replication: None,
-            lost: false,
-            partitions: 0,
-            coordinated_namespaces: 0,
+            ..RangeRow::default()
         };
         let found = Start::CreateWith([NodeId(1), NodeId(2)].into());
         assert_eq!(start_mode(&row, NodeId(1), false), found);

@@ -325,6 +325,7 @@ fn announced_addresses(config: &Config, http: Option<SocketAddr>, kafka: Option<
     };
     let kafka = kafka.and_then(reachable);
     ReportedAddresses {
+        rack: config.cluster.rack.clone().filter(|rack| !rack.is_empty()),
         kafka: config
             .kafka
             .kafka_advertise

@@ -4,7 +4,7 @@ use super::error::Span;
 use super::value::{Object, Value};
 use crate::MessagePosition;
 use cluster::catalog::{
-    Acknowledge, Privileges, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
+    Acknowledge, MoveChange, Privileges, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
 use jiff::Timestamp;
 use std::time::Duration;
@@ -242,6 +242,8 @@ pub enum Administration {
     DropReplica(String),
     /// `DEFINE NODE ROLES`: the roles of this node.
     NodeRoles(Roles),
+    /// `ALTER STORE`.
+    AlterMoves(MoveChange),
     DefineUser {
         if_not_exists: bool,
         name: String,

@@ -244,10 +244,11 @@ impl<'s> Parser<'s> {
     }
 
     fn alter(&mut self) -> Result<Statement, Error> {
-        match self.one_of(&["NAMESPACE", "TOPIC", "REPLICA", "USER"])? {
+        match self.one_of(&["NAMESPACE", "TOPIC", "REPLICA", "STORE", "USER"])? {
             "NAMESPACE" => self.alter_namespace().map(Statement::Declare),
             "TOPIC" => self.alter_topic().map(Statement::Declare),
             "REPLICA" => self.alter_replica().map(Statement::Administer),
+            "STORE" => self.alter_store().map(Statement::Administer),
             _ => self.alter_user().map(Statement::Administer),
         }
     }

@@ -4,7 +4,9 @@ use super::ast::*;
 use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
-use cluster::catalog::{Acknowledge, Cleanup, CleanupChange, Privileges, ReplicaChange, Roles, ScopeName, TopicChange};
+use cluster::catalog::{
+    Acknowledge, Cleanup, CleanupChange, MoveChange, Privileges, ReplicaChange, Roles, ScopeName, TopicChange,
+};
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
@@ -206,6 +208,7 @@ impl Display for Administration {
                 clause(f, "HTTP AT", spec.http_at.as_deref().map(Quoted))?;
                 clause(f, "KAFKA AT", spec.kafka_at.as_deref().map(Quoted))?;
                 clause(f, "KAFKA", spec.hidden.then_some("NONE"))?;
+                clause(f, "RACK", spec.rack.as_deref().map(Quoted))?;
                 clause(f, "NODE", spec.node.map(|node| format!("'{node}'")))?;
                 clause(f, "ROLES", spec.roles.map(role_names))
             }
@@ -217,7 +220,17 @@ impl Display for Administration {
                     ReplicaChange::HttpAt(at) => address(f, "HTTP", at.as_deref()),
                     ReplicaChange::KafkaAt(at) => address(f, "KAFKA", at.as_deref()),
                     ReplicaChange::Roles(roles) => write!(f, " ROLES {}", role_names(*roles)),
+                    ReplicaChange::Rack(rack) => clause_or_none(f, "RACK", rack.as_deref().map(Quoted)),
                     ReplicaChange::Leads(count) => clause_or_none(f, "LEADS", *count),
+                }
+            }
+            Self::AlterMoves(change) => {
+                f.write_str("ALTER STORE")?;
+                match change {
+                    MoveChange::IsPaused(true) => f.write_str(" PAUSE MOVES"),
+                    MoveChange::IsPaused(false) => f.write_str(" RESUME MOVES"),
+                    MoveChange::BytesPerSecond(rate) => clause_or_none(f, "MOVE RATE", *rate),
+                    MoveChange::ReplaceAfterMs(ms) => clause_or_none(f, "REPLACE AFTER", ms.map(time)),
                 }
             }
             Self::DropReplica(name) => write!(f, "DROP REPLICA {}", Identifier(name)),

@@ -60,6 +60,7 @@ impl Shell {
         let mut out = format!("{}: {state}\n\n", harmless(&self.store.name()));
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
+            out += &moves(node.field("moves"));
             out += &format!("\nstore version {}\n", harmless(&text(node, "store_version")));
         }
         for problem in problems {
@@ -88,11 +89,7 @@ fn member(member: &Value) -> Row {
         (Some(free), Some(size)) => Value::from(format!("{free} of {size}")),
         _ => Value::None,
     };
-    let uptime = match load.field("uptime") {
-        Value::Duration(uptime) => Value::from(age(uptime.as_secs())),
-        Value::Int(seconds) => Value::from(age(seconds.unsigned_abs())),
-        _ => Value::None,
-    };
+    let uptime = time(load.field("uptime")).map_or(Value::None, Value::from);
     let scrub = match ["scrub_percent", "repaired_segments"].map(|name| load.field(name)) {
         [Value::Int(percent), Value::Int(0)] => Value::from(format!("{percent} %")),
         [Value::Int(percent), Value::Int(repaired)] => Value::from(format!("{percent} %, {repaired} repaired")),
@@ -103,14 +100,44 @@ fn member(member: &Value) -> Row {
         ("state", member.field("state").clone()),
         ("leads", member.field("leading").clone()),
         ("lag", member.field("lag").clone()),
+        ("stores", bytes(member, "bytes").map_or(Value::None, Value::from)),
         ("free disk", disk),
         ("scrub", scrub),
         ("memory", bytes(load, "memory").map_or(Value::None, Value::from)),
         ("up", uptime),
         ("version", load.field("version").clone()),
     ]
+    .into_iter()
+    .chain(Some(("rack", member.field("rack").clone())).filter(|(_, rack)| *rack != Value::None))
     .map(|(name, value)| (name.to_owned(), value))
-    .into()
+    .collect()
+}
+
+/// A line about the moves under way; nothing if there are none.
+fn moves(moves: &Value) -> String {
+    let (&Value::Int(count @ 1..), Some(left), Some(all)) =
+        (moves.field("ranges"), bytes(moves, "bytes_left"), bytes(moves, "bytes"))
+    else {
+        return String::new();
+    };
+    let time = match time(moves.field("time_left")) {
+        Some(time) => format!(", about {time}"),
+        None if *moves.field("paused") == Value::Bool(true) => ", paused".to_owned(),
+        None => String::new(),
+    };
+    format!(
+        "\nmoving {count} range{}: {left} of {all} left{time}\n",
+        if count == 1 { "" } else { "s" }
+    )
+}
+
+/// A duration, which JSON has as seconds.
+fn time(value: &Value) -> Option<String> {
+    match value {
+        Value::Duration(time) => Some(age(time.as_secs())),
+        Value::Int(seconds) => Some(age(seconds.unsigned_abs())),
+        _ => None,
+    }
 }
 
 /// A number of bytes, such as `52.1 GiB`.
@@ -153,8 +180,16 @@ mod tests {
     }
 
     #[test]
+    fn moves_show_their_progress() {
+        let line = |source| moves(&parse_literal(source).unwrap());
+        assert_eq!(line("{ ranges: 0, bytes: 0, bytes_left: 0 }"), "");
+        let moving = line("{ ranges: 2, bytes: 2048, bytes_left: 1024, time_left: 61s }");
+        assert_eq!(moving, "\nmoving 2 ranges: 1.0 KiB of 2.0 KiB left, about 1m 1s\n");
+    }
+
+    #[test]
     fn a_member_shows_what_it_reports() {
-        let source = "{ lag: 0, leading: 4, name: 'one', node: 'a7', state: 'voting',
+        let source = "{ bytes: 5, lag: 0, leading: 4, name: 'one', node: 'a7', state: 'voting',
             load: { disk_free: 1024, disk_size: 2048, memory: 1, repaired_segments: 2, scrub_percent: 40, uptime: 1m, version: '1' } }";
         let row: Vec<String> = member(&parse_literal(source).unwrap())
             .iter()
@@ -167,6 +202,7 @@ mod tests {
                 "voting",
                 "4",
                 "0",
+                "5 B",
                 "1.0 KiB of 2.0 KiB",
                 "40 %, 2 repaired",
                 "1 B",
@@ -176,6 +212,6 @@ mod tests {
         );
         let silent = member(&parse_literal("{ node: 'a7b8c9d0e1', state: 'unreachable' }").unwrap());
         assert_eq!(silent[0].1, Value::from("a7b8c9d0"));
-        assert_eq!(silent[4].1, Value::None);
+        assert_eq!(silent[5].1, Value::None);
     }
 }

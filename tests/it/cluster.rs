@@ -9,4 +9,5 @@ mod forwarding;
 mod growth;
 mod lost_disk;
 mod opening;
+mod racks;
 mod upkeep;

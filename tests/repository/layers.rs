@@ -18,10 +18,11 @@ const CLUSTER: Table = &[
     ("forward", "ids machine peer raft routes threads"),
     ("routes", "ids raft"),
     ("raft", "fs ids machine peer planted threads wal"),
-    ("peer", "ids"),
     ("wal", "anchor fs histogram ids machine planted threads"),
     ("planted", "ids machine"),
-    ("machine", ""),
+    // A machine reports its usage in the form in which members exchange it.
+    ("machine", "peer"),
+    ("peer", "ids"),
     ("meta", "anchor fs threads"),
     ("anchor", "fs"),
     ("fs", "threads"),

@@ -208,7 +208,7 @@ pub enum CatalogCommand {
         by: Requester,
         command: Box<CatalogCommand>,
     },
-    /// A command whose new partitions and ranges avoid these members where they can, because they are down.
+    /// A command whose new partitions and ranges avoid these members where they can, because they are down or full.
     Avoiding {
         members: Vec<NodeId>,
         command: Box<CatalogCommand>,

@@ -1,7 +1,7 @@
 //! The rows of the catalog.
 
 use super::cleanup::Cleanup;
-use crate::ids::{DatabaseId, NamespaceId, NodeId, RangeId, TopicId, UserId};
+use crate::ids::{DatabaseId, NamespaceId, NodeId, PartitionId, RangeId, TopicId, UserId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct Namespace {
     pub id: NamespaceId,
     /// Name.
     pub name: String,
-    /// Replication factor. `None`: as many replicas as there are members.
+    /// Replication factor. `None`: the default.
     pub replication: Option<u8>,
     /// When its writes are acknowledged.
     pub acknowledge: Acknowledge,
@@ -108,7 +108,7 @@ impl Topic {
 }
 
 /// A data range: one Raft group of the pool.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeRow {
     /// Identity.
     pub id: RangeId,
@@ -122,7 +122,7 @@ pub struct RangeRow {
     pub voters: Vec<NodeId>,
     /// The member that should lead it, once chosen.
     pub leader: Option<NodeId>,
-    /// The replication factor it was created for; `None`: as many replicas as members.
+    /// The replication factor it was created for; `None`: the default.
     pub replication: Option<u8>,
     /// Whether all its voters were dropped: it gets no new partitions. Unset when a voter returns and hands the data
     /// over.
@@ -131,6 +131,32 @@ pub struct RangeRow {
     pub partitions: u32,
     /// Number of namespaces whose coordinator range it is.
     pub coordinated_namespaces: u32,
+    /// The ranges that its first partitions came through by splits, the oldest first.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ancestors: Vec<RangeId>,
+    /// Its split, while that is in progress.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub split: Option<Split>,
+    /// The index in its log at which its last split was complete; 0 if it never split.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub split_index: u64,
+    /// Its term must be above this one, because clients have seen such a leader epoch for one of its partitions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub min_term: u64,
+}
+
+/// A split in progress. The partitions belong to the parent until it is complete.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Split {
+    /// The new range.
+    pub child: RangeId,
+    /// The partitions that it gets.
+    pub partitions: Vec<PartitionId>,
+}
+
+/// Fields of later store versions are left out of the encoding while they have their defaults.
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl RangeRow {

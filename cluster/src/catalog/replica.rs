@@ -1,5 +1,7 @@
 //! Members of the store: the rows that `DEFINE REPLICA` writes, and the commands that change them.
 
+use super::error::CatalogError;
+use super::moves::MoveChange;
 use crate::ids::{BrokerId, NodeId, RangeId};
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +75,7 @@ pub enum MemberPhase {
     Leaving,
 }
 
-/// Addresses that a running node reports about itself.
+/// Where a running node is, as it reports itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReportedAddresses {
@@ -81,6 +83,9 @@ pub struct ReportedAddresses {
     pub kafka: Option<(String, u16)>,
     /// The address where it serves TessariQL.
     pub serve: Option<String>,
+    /// `--rack`. Needs store version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
 }
 
 /// A node that belongs to the store, or is about to.
@@ -102,6 +107,9 @@ pub struct Member {
     pub http_at: Option<String>,
     /// Its address for Kafka clients.
     pub kafka: KafkaAddress,
+    /// `RACK`. See [`Member::rack`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared_rack: Option<String>,
     /// Its roles.
     pub roles: Roles,
     /// Number of ranges it should lead; `None`: an equal share.
@@ -122,6 +130,11 @@ impl Member {
         }
     }
 
+    /// Its rack or zone: the declared one, else the one that the node reports. Members of a rack may fail together.
+    pub fn rack(&self) -> Option<&str> {
+        self.declared_rack.as_deref().or(self.reported.rack.as_deref())
+    }
+
     /// Whether it may hold data ranges: it has joined, serves, and is not leaving.
     pub fn holds_data(&self) -> bool {
         self.phase == MemberPhase::Joined && self.roles.serving && self.node.is_some()
@@ -133,8 +146,20 @@ impl Member {
     }
 }
 
+/// Checks the name of a rack.
+///
+/// # Errors
+/// It is empty, longer than 255 bytes, or has a control character.
+pub fn check_rack(rack: &str) -> Result<(), CatalogError> {
+    if !(1..=255).contains(&rack.len()) || rack.contains(char::is_control) {
+        let why = "the name of a rack has 1 to 255 bytes, and no control characters";
+        return Err(CatalogError::InvalidValue(why.into()));
+    }
+    Ok(())
+}
+
 /// The contents of `DEFINE REPLICA`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicaSpec {
     /// The row's name.
@@ -153,6 +178,9 @@ pub struct ReplicaSpec {
     pub node: Option<NodeId>,
     /// Its roles. Without them, all.
     pub roles: Option<Roles>,
+    /// Its rack. Without it, the rack that the node reports. Needs store version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
 }
 
 /// One change of a replica row. `None` removes an address.
@@ -166,6 +194,8 @@ pub enum ReplicaChange {
     KafkaAt(Option<String>),
     Roles(Roles),
     Leads(Option<u32>),
+    /// Needs store version 3.
+    Rack(Option<String>),
 }
 
 /// A change of members, of the placement of ranges, or of the store version.
@@ -210,10 +240,35 @@ pub enum MemberCommand {
     MarkLost { range: RangeId },
     /// Removes a range that holds nothing, and that has lost its majority for good.
     RemoveRange { range: RangeId },
+    /// Removes a range that holds nothing, and that the pool does not need. `term`: its last one. Needs store version
+    /// 3, like the next three.
+    RetireRange { range: RangeId, term: u64 },
+    /// Creates a child of a range, and chooses so many partitions for it. Until the split is complete, both keep these
+    /// voters, which must be those of the range.
+    BeginSplit {
+        range: RangeId,
+        voters: Vec<NodeId>,
+        partitions: u32,
+    },
+    /// Gives the partitions to the child. `index`: see [`RangeRow::split_index`](super::RangeRow::split_index).
+    FinishSplit { range: RangeId, child: RangeId, index: u64 },
+    /// Changes a setting of moves.
+    AlterMoves(MoveChange),
     /// Raises the store version, unless it is higher already.
     RaiseVersion {
         to: u32,
         /// The nodes that support it. The command is refused if the store has another member that is not leaving.
         members: Vec<NodeId>,
     },
+}
+
+impl MemberCommand {
+    /// Whether an operator's command must wait until the store [spreads ranges](super::CatalogState::spreads_ranges).
+    pub fn needs_spreading(&self) -> bool {
+        match self {
+            Self::Define { spec, .. } => spec.rack.is_some(),
+            Self::Alter { change, .. } => matches!(change, ReplicaChange::Rack(_)),
+            other => matches!(other, Self::AlterMoves(_)),
+        }
+    }
 }

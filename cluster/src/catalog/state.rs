@@ -2,7 +2,8 @@
 
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
-use super::model::{Database, Namespace, RangeRow, Scope, Topic, User};
+use super::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
+use super::moves::MoveSettings;
 use super::names::check_name;
 use super::replica::Member;
 use super::sign_ins::SignIns;
@@ -16,11 +17,14 @@ use uuid::Uuid;
 mod dropped;
 mod groups;
 mod pool;
+mod racks;
 mod replicas;
+mod splits;
 mod topics;
 
 pub use groups::{GroupSetting, GroupSettings};
 pub use pool::MAX_REPLICAS;
+pub(crate) use racks::Candidate;
 
 /// Most partitions one topic may have.
 pub const MAX_PARTITIONS: u32 = 100_000;
@@ -38,6 +42,9 @@ pub struct CatalogState {
     topics_by_id: OrdMap<TopicId, Arc<Topic>>,
     topics_by_uuid: OrdMap<Uuid, Arc<Topic>>,
     ranges: OrdMap<RangeId, Arc<RangeRow>>,
+    /// The highest term of a range that was retired.
+    retired_term: u64,
+    moves: MoveSettings,
     groups: OrdMap<String, NamespaceId>,
     group_settings: OrdMap<(Option<NamespaceId>, String), GroupSettings>,
     dropped: Dropped,
@@ -88,6 +95,10 @@ pub(super) struct Rows {
     databases: Vec<Arc<Database>>,
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    retired_term: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    moves: MoveSettings,
     groups: Vec<(String, NamespaceId)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     group_settings: Vec<((Option<NamespaceId>, String), GroupSettings)>,
@@ -111,6 +122,8 @@ impl From<&CatalogState> for Rows {
             databases: s.databases.values().cloned().collect(),
             topics: s.topics.values().cloned().collect(),
             ranges: s.ranges.values().cloned().collect(),
+            retired_term: s.retired_term,
+            moves: s.moves,
             groups: s.groups.iter().map(|(k, v)| (k.clone(), *v)).collect(),
             group_settings: s.group_settings.clone().into_iter().collect(),
             dropped: s.dropped.clone(),
@@ -145,6 +158,8 @@ impl From<Rows> for CatalogState {
                 .map(|t| ((t.database, t.name.clone()), t))
                 .collect(),
             ranges: r.ranges.into_iter().map(|g| (g.id, g)).collect(),
+            retired_term: r.retired_term,
+            moves: r.moves,
             groups: r.groups.into_iter().collect(),
             group_settings: r.group_settings.into_iter().collect(),
             dropped: r.dropped,
@@ -263,6 +278,11 @@ impl CatalogState {
     /// The data ranges.
     pub fn ranges(&self) -> impl Iterator<Item = &Arc<RangeRow>> {
         self.ranges.values()
+    }
+
+    /// The settings of moves.
+    pub fn moves(&self) -> MoveSettings {
+        self.moves
     }
 
     /// Whether both views have the same topics. The check is cheap: it compares pointers. It never misses a change

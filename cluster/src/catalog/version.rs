@@ -34,6 +34,12 @@ impl CatalogState {
         self.store_version >= 2
     }
 
+    /// Whether all members know splits, racks, the settings of moves, and the default of three copies: since store
+    /// version 3.
+    pub fn spreads_ranges(&self) -> bool {
+        self.store_version >= 3
+    }
+
     /// The store version. It is 0 until the first member of a new store has raised it.
     pub fn store_version(&self) -> u32 {
         self.store_version
@@ -84,12 +90,8 @@ mod tests {
         let spec = ReplicaSpec {
             name: name.into(),
             at: format!("{name}:1"),
-            clients_at: None,
-            http_at: None,
-            kafka_at: None,
-            hidden: false,
             node,
-            roles: None,
+            ..ReplicaSpec::default()
         };
         let if_not_exists = false;
         apply(state, MemberCommand::Define { spec, if_not_exists }).unwrap();

@@ -219,12 +219,8 @@ mod tests {
         let spec = ReplicaSpec {
             name: "two".into(),
             at: "two:1".into(),
-            clients_at: None,
-            http_at: None,
-            kafka_at: None,
-            hidden: false,
             node: node.map(NodeId),
-            roles: None,
+            ..ReplicaSpec::default()
         };
         let define = MemberCommand::Define {
             spec,
@@ -331,13 +327,13 @@ mod tests {
         state.apply(define).unwrap();
         let mut status_report = StatusReport::default();
         let mut seen = ClusterView::default();
-        seen.live.insert(NodeId(1));
         let votes = ReplicaReport {
             voter: true,
             heard: true,
             ..ReplicaReport::default()
         };
         let report = RangeReport {
+            usage: Default::default(),
             term: 1,
             members: [(NodeId(1), votes)].into(),
         };
@@ -347,7 +343,10 @@ mod tests {
                 "range {range} has no leader"
             );
             status_report.led.insert(range, report.clone());
-            seen.reports.insert(NodeId(1), Arc::new(status_report.clone()));
+            seen = ClusterView::new(
+                [(NodeId(1), Arc::new(status_report.clone()))].into(),
+                [NodeId(1)].into(),
+            );
         }
         assert_eq!(is_replaceable(&state, &seen, NodeId(2)), Ok(()));
     }

@@ -1,17 +1,80 @@
 //! The controller on the catalog's leader: derives catalog commands from the members' status reports.
 
-use super::gossip::ClusterView;
+use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, ReplicaReport};
 use super::placement::placement;
 use super::steps::Goal;
-use crate::catalog::{CatalogState, MemberCommand, MemberPhase, RangeRow};
+use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase, RangeRow};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// The desired members of the system range. Every node that may have the catalog holds a copy, and coordinating members
-/// vote. `known`: nodes that were contacted and belong to this store.
+/// Most voters of the catalog. The other members are learners, so a declaration does not wait for more of them.
+const MAX_CATALOG_VOTERS: usize = 5;
+/// Interval of the placement while nothing changes but the sizes of the ranges.
+const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The state of the controller, for as long as this node leads the catalog.
+pub struct Controller {
+    since: Instant,
+    /// When the placement had nothing to do.
+    idle: Option<(Instant, PlacementInputs)>,
+}
+
+/// The catalog's version, the live members, and the number of ranges with a leader.
+type PlacementInputs = (u64, BTreeSet<NodeId>, usize);
+
+impl Controller {
+    pub fn new() -> Self {
+        Self {
+            since: Instant::now(),
+            idle: None,
+        }
+    }
+
+    /// The members that were away for longer than the store allows. `started`: when this node began to listen.
+    pub fn absent(
+        &self,
+        state: &CatalogState,
+        gossip: &Gossip,
+        seen: &ClusterView,
+        started: Instant,
+    ) -> BTreeSet<NodeId> {
+        let limit = state.moves().replace_after_ms.map(Duration::from_millis);
+        // This node may have been the one that was cut off.
+        let Some(limit) = limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= HIDDEN_AFTER)
+        else {
+            return BTreeSet::new();
+        };
+        let present = &gossip.reporting_within(limit) | &seen.heard();
+        state
+            .members()
+            .filter_map(|member| member.node)
+            .filter(|node| !present.contains(node))
+            .collect()
+    }
+
+    /// The next commands. Empty once everything is up to date.
+    pub fn commands(&mut self, state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
+        let mut commands = commands(state, seen);
+        let led = state.ranges().filter(|row| seen.range(row.id).is_some()).count();
+        let inputs = (state.version(), seen.live.clone(), led);
+        let is_idle = |(at, known): &(Instant, _)| at.elapsed() < PLACEMENT_INTERVAL && *known == inputs;
+        if !self.idle.as_ref().is_some_and(is_idle) {
+            let placement = placement(state, seen);
+            self.idle = placement.is_empty().then(|| (Instant::now(), inputs));
+            // Before a range is removed.
+            commands.splice(0..0, placement);
+        }
+        commands
+    }
+}
+
+/// The desired members of the system range. Every node that may have the catalog holds a copy, and some of the
+/// coordinating members vote. `known`: nodes that were contacted and belong to this store.
 pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &ClusterView) -> Goal {
-    let mut goal = Goal::default();
+    let (mut goal, mut candidates) = (Goal::default(), Vec::new());
     for member in state.members() {
         let Some(node) = member.node else { continue };
         // A leaving member keeps its copy until it holds no other range: it may lead one, and learns from the catalog
@@ -21,13 +84,37 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
             MemberPhase::Joined => true,
             MemberPhase::Leaving => !holds_no_range(state, seen, node),
         };
-        match (has, member.coordinates()) {
-            (false, _) => {}
-            (true, true) => drop(goal.voters.insert(node)),
-            (true, false) => drop(goal.learners.insert(node)),
+        if has {
+            goal.learners.insert(node);
+        }
+        if has && member.coordinates() {
+            let is_new = seen.replica(SYSTEM_RANGE, node).is_none_or(|replica| !replica.voter);
+            let is_silent = !seen.live.contains(&node);
+            candidates.push(Candidate {
+                node,
+                is_last_resort: seen.absent.contains(&node) || is_new && is_silent,
+                rank: (is_new, is_silent),
+            });
         }
     }
+    let chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
+    // Fewer voters, if only they survive the loss of any rack.
+    let mut counts = (3..=chosen.len()).rev();
+    let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
+    goal.voters = chosen[..count.unwrap_or(chosen.len())].iter().copied().collect();
+    goal.learners = &goal.learners - &goal.voters;
     goal
+}
+
+/// Whether a member that has a copy of the catalog should vote on it.
+pub fn is_due_to_vote(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
+    let known = seen
+        .range(SYSTEM_RANGE)
+        .into_iter()
+        .flat_map(|report| report.members.keys());
+    system_goal(state, &known.copied().collect(), seen)
+        .voters
+        .contains(&node)
 }
 
 /// The desired members of a range; `None` if the catalog does not have it.
@@ -40,23 +127,23 @@ pub fn range_goal(state: &CatalogState, range: RangeId) -> Option<Goal> {
     })
 }
 
-/// Commands that update the rows of members and ranges, and the store version. Empty once everything is up to date.
-pub fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
+/// Commands that update the rows of members, remove ranges, and raise the store version.
+fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut commands = Vec::new();
     for member in state.members() {
         let Some(node) = member.node else { continue };
         if let Some(report) = seen.recent(node) {
-            let addresses = report.client_addresses.clone();
+            let mut addresses = report.client_addresses.clone();
+            addresses.rack.take_if(|_| !state.spreads_ranges());
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
-            // A coordinating member votes on the catalog before it gets data. Complete ranges then imply a complete
-            // catalog.
-            let replica = seen
-                .replica(SYSTEM_RANGE, node)
-                .filter(|replica| replica.is_caught_up());
-            let holds_catalog = replica.is_some_and(|replica| replica.voter || !member.coordinates());
-            if member.phase == MemberPhase::Declared && holds_catalog {
+            // A member that should vote on the catalog does so before it gets data. Complete ranges then imply a
+            // complete catalog.
+            let holds_catalog = |replica: &ReplicaReport| {
+                replica.is_caught_up() && (replica.voter || !is_due_to_vote(state, seen, node))
+            };
+            if member.phase == MemberPhase::Declared && seen.replica(SYSTEM_RANGE, node).is_some_and(holds_catalog) {
                 commands.push(MemberCommand::Joined { node });
             }
         }
@@ -67,12 +154,16 @@ pub fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> 
             commands.push(MemberCommand::Left { node });
         }
     }
-    // Ranges without a leader can't move; they wait until they have one.
-    let has_leader =
-        |to: &MemberCommand| matches!(to, MemberCommand::Place { range, .. } if seen.range(*range).is_some());
-    commands.extend(placement(state, &seen.live).into_iter().filter(has_leader));
     commands.extend(lost(state, seen).map(|range| MemberCommand::MarkLost { range }));
     commands.extend(useless(state, seen).map(|range| MemberCommand::RemoveRange { range }));
+    let spare = state.spare_ranges().into_iter().filter(|_| state.spreads_ranges());
+    let retire = |range| {
+        Some(MemberCommand::RetireRange {
+            range,
+            term: seen.range(range)?.term,
+        })
+    };
+    commands.extend(spare.filter_map(retire));
     // Only recent reports count: a silent member may return with another build.
     commands.extend(state.version_to_raise(|node| Some(seen.recent(node)?.supported_store_version)));
     commands
@@ -112,7 +203,7 @@ fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = Ran
             !row.has_majority(may_return) || row.moved && may_be_gone
         }
     };
-    let is_useless = move |row: &&Arc<RangeRow>| row.is_empty() && is_stranded(row);
+    let is_useless = move |row: &&Arc<RangeRow>| row.is_empty() && !state.awaits_split(row) && is_stranded(row);
     state.ranges().filter(is_useless).map(|row| row.id)
 }
 

@@ -84,7 +84,14 @@ mod tests {
             ..ReplicaReport::default()
         };
         let members = (1..=3).map(|node| (NodeId(node), voter)).collect();
-        reports[0].led.insert(RANGE, RangeReport { term: 1, members });
+        reports[0].led.insert(
+            RANGE,
+            RangeReport {
+                term: 1,
+                members,
+                ..RangeReport::default()
+            },
+        );
         let gossip = Gossip::default();
         (1..)
             .zip(reports)

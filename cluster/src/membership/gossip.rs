@@ -2,7 +2,7 @@
 
 use crate::catalog::{CatalogProgress, ReportedAddresses};
 use crate::ids::{BrokerId, NodeId, RangeId, SYSTEM_RANGE};
-use crate::peer::proto::MemberLoad;
+use crate::peer::proto::{MemberLoad, RangeUsage};
 use crate::raft::{DiskState, MemberProgress, RangeProgress, StateDigest};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,10 +47,12 @@ pub struct RangeReport {
     pub term: u64,
     /// All members, including the leader.
     pub members: BTreeMap<NodeId, ReplicaReport>,
+    /// What the leader's copy stores and serves.
+    pub usage: RangeUsage,
 }
 
 impl RangeReport {
-    /// The report of the range's leader.
+    /// The report of the range's leader, without the usage.
     pub fn of(progress: &RangeProgress) -> Self {
         let last = progress.last.map_or(0, |last| last + 1);
         let member = |member: &MemberProgress| ReplicaReport {
@@ -63,6 +65,7 @@ impl RangeReport {
         Self {
             term: progress.term,
             members: progress.members.iter().map(|(node, m)| (*node, member(m))).collect(),
+            usage: RangeUsage::default(),
         }
     }
 
@@ -115,6 +118,10 @@ pub struct StatusReport {
     pub catalog: CatalogProgress,
     /// Recent digests of its copies.
     pub digests: Vec<(RangeId, StateDigest)>,
+    /// The bytes that its new copies have so far.
+    pub copied: BTreeMap<RangeId, u64>,
+    /// Bytes per second that it has fetched from other copies recently.
+    pub fetch_rate: u64,
 }
 
 /// The last report of each member, and when it arrived.
@@ -135,6 +142,10 @@ pub struct ClusterView {
     pub reports: BTreeMap<NodeId, Arc<StatusReport>>,
     /// Members with a recent report.
     pub live: BTreeSet<NodeId>,
+    /// Members that are away for so long that others take their place. Only the controller sets them.
+    pub absent: BTreeSet<NodeId>,
+    /// For each range, the latest term in which a live member reports to lead it, and that member.
+    leaders: BTreeMap<RangeId, (u64, NodeId)>,
 }
 
 impl Gossip {
@@ -153,8 +164,14 @@ impl Gossip {
 
     /// Members with a recent report, whose process is not known to have ended.
     pub fn running(&self) -> BTreeSet<NodeId> {
-        let live = self.seen().live;
-        &live - &*self.ended.lock()
+        &self.reporting_within(SILENT_AFTER) - &*self.ended.lock()
+    }
+
+    /// Members with a report within `silence`.
+    pub fn reporting_within(&self, silence: Duration) -> BTreeSet<NodeId> {
+        let reported = self.reported.lock();
+        let lately = reported.iter().filter(|(_, (_, at))| at.elapsed() < silence);
+        lately.map(|(node, _)| *node).collect()
     }
 
     /// Removes reports of former members.
@@ -180,19 +197,32 @@ impl Gossip {
 
     /// The same; members with a report within `silence` count as live.
     pub fn seen_within(&self, silence: Duration) -> ClusterView {
+        let live = self.reporting_within(silence);
         let reported = self.reported.lock();
-        let lately = reported.iter().filter(|(_, (_, at))| at.elapsed() < silence);
-        ClusterView {
-            live: lately.map(|(node, _)| *node).collect(),
-            reports: reported
-                .iter()
-                .map(|(node, (report, _))| (*node, report.clone()))
-                .collect(),
-        }
+        let reports = reported.iter().map(|(node, (report, _))| (*node, report.clone()));
+        ClusterView::new(reports.collect(), live)
     }
 }
 
 impl ClusterView {
+    /// The view with these reports, of which those of `live` are recent.
+    pub fn new(reports: BTreeMap<NodeId, Arc<StatusReport>>, live: BTreeSet<NodeId>) -> Self {
+        let mut leaders = BTreeMap::new();
+        for (node, report) in reports.iter().filter(|(node, _)| live.contains(node)) {
+            for (range, led) in &report.led {
+                let latest = leaders.entry(*range).or_insert((led.term, *node));
+                *latest = (led.term, *node).max(*latest);
+            }
+        }
+        let absent = BTreeSet::new();
+        Self {
+            reports,
+            live,
+            absent,
+            leaders,
+        }
+    }
+
     /// The latest leader's report of a range, if it is recent.
     pub fn range(&self, range: RangeId) -> Option<&RangeReport> {
         self.leader(range).map(|(report, _)| report)
@@ -203,10 +233,14 @@ impl ClusterView {
         self.leader(SYSTEM_RANGE)?.1.join_errors.get(&member)
     }
 
+    /// The member that has sent [`Self::range`].
+    pub fn leading(&self, range: RangeId) -> Option<NodeId> {
+        self.leaders.get(&range).map(|(_, node)| *node)
+    }
+
     fn leader(&self, range: RangeId) -> Option<(&RangeReport, &StatusReport)> {
-        let live = self.reports.iter().filter(|(node, _)| self.live.contains(node));
-        live.filter_map(|(_, status_report)| Some((status_report.led.get(&range)?, &**status_report)))
-            .max_by_key(|(report, _)| report.term)
+        let report = self.reports.get(&self.leading(range)?)?;
+        Some((report.led.get(&range)?, report))
     }
 
     /// Members that this node or any range's leader hears. A single broken link hides no member.
@@ -256,19 +290,26 @@ impl ClusterView {
         self.range(range)?.members.get(&node)
     }
 
+    /// The bytes that a node must still copy before it can vote in a range.
+    pub fn bytes_left(&self, range: RangeId, node: NodeId) -> u64 {
+        let Some(report) = self.range(range) else { return 0 };
+        match report.members.get(&node) {
+            Some(replica) if replica.voter || replica.is_caught_up() => 0,
+            _ => {
+                let copied = self.recent(node).and_then(|report| report.copied.get(&range));
+                report.usage.bytes.saturating_sub(copied.copied().unwrap_or(0))
+            }
+        }
+    }
+
     /// Number of ranges that a node leads, as far as known.
     pub fn led(&self, node: NodeId) -> usize {
-        let status_report = self.recent(node);
-        let newest = |(range, report): &(&RangeId, &RangeReport)| {
-            self.range(**range).is_some_and(|newest| newest.term == report.term)
-        };
-        status_report.map_or(0, |status_report| status_report.led.iter().filter(newest).count())
+        self.leaders.values().filter(|(_, leader)| *leader == node).count()
     }
 
     /// The replication status of a node in every range it holds, as far as known.
     pub fn replicas(&self, node: NodeId) -> impl Iterator<Item = &ReplicaReport> {
-        let ranges: BTreeSet<RangeId> = self.reports.values().flat_map(|b| b.led.keys().copied()).collect();
-        ranges.into_iter().filter_map(move |range| self.replica(range, node))
+        self.leaders.keys().filter_map(move |range| self.replica(*range, node))
     }
 }
 

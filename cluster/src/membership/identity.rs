@@ -204,12 +204,8 @@ mod tests {
             let spec = ReplicaSpec {
                 name: format!("m{node}"),
                 at: at.into(),
-                clients_at: None,
-                http_at: None,
-                kafka_at: None,
-                hidden: false,
                 node: Some(node),
-                roles: None,
+                ..ReplicaSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,

@@ -1,9 +1,11 @@
 //! The overview of the members for operators.
 
+use super::controller::is_due_to_vote;
 use super::gossip::{ClusterView, ReplicaReport};
 use crate::catalog::{CatalogState, Member, MemberPhase, RangeRow};
-use crate::ids::{NodeId, SYSTEM_RANGE};
+use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::MemberLoad;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The state of a member.
@@ -13,7 +15,7 @@ pub enum MemberState {
     Joining(Option<String>),
     /// Copying missing data. With the bytes left, as far as its leaders know.
     CatchingUp(u64),
-    /// Votes on the catalog and in every range that it should hold.
+    /// Votes in every range that it should hold, and on the catalog if it is one of its voters.
     Voting,
     /// Holds the catalog without a vote, because it lacks the role `coordinating`.
     Following,
@@ -34,15 +36,38 @@ pub struct Overview {
     pub lag: u64,
     /// Number of ranges that it leads, including the catalog.
     pub leading: usize,
+    /// Number of partitions in these.
+    pub led_partitions: u64,
+    /// Number of data ranges that it has a complete copy of.
+    pub copies: usize,
+    /// Bytes of records in these, as their leaders have them.
+    pub bytes: u64,
     /// What it does and uses, from its last report; `None` if it is silent.
     pub load: Option<MemberLoad>,
 }
 
+/// The number of copies that each range should have.
+type Wanted = BTreeMap<RangeId, usize>;
+
 pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Vec<Overview> {
+    let wanted = state.replicas_wanted();
     let lags = |node| seen.replicas(node).map(|replica| replica.lag_entries).max();
+    let held = |member: &Member| {
+        let (reports, node) = (state.ranges().filter_map(|row| seen.range(row.id)), member.node);
+        reports.filter(move |report| report.voters().any(|voter| Some(voter) == node))
+    };
+    let led = |member: &Member| {
+        let led = state
+            .ranges()
+            .filter(|row| seen.leading(row.id).is_some_and(|node| member.node == Some(node)));
+        led.map(|row| u64::from(row.partitions)).sum()
+    };
     let overview = |member: &Arc<Member>| Overview {
+        led_partitions: led(member),
+        copies: held(member).count(),
+        bytes: held(member).map(|report| report.usage.bytes).sum(),
         member: member.clone(),
-        state: member_state(state, member, me, seen),
+        state: member_state(state, member, me, seen, &wanted),
         lag: member.node.and_then(lags).unwrap_or(0),
         leading: member.node.map_or(0, |node| seen.led(node)),
         load: member.node.and_then(|node| seen.load(node).cloned()),
@@ -50,7 +75,7 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     state.members().map(overview).collect()
 }
 
-fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &ClusterView) -> MemberState {
+fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &ClusterView, wanted: &Wanted) -> MemberState {
     let join_error = || seen.join_error(member.broker).cloned();
     let Some(node) = member.node else {
         return MemberState::Joining(join_error());
@@ -58,7 +83,12 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     let catalog = seen.replica(SYSTEM_RANGE, node);
     let votes = catalog.is_some_and(|replica| replica.voter);
     let holds = || state.ranges().any(|row| row.voters.contains(&node));
-    let catching_up = || MemberState::CatchingUp(seen.replicas(node).map(|replica| replica.lag_bytes).sum());
+    let catching_up = || {
+        let lag = |range| seen.replica(range, node).map_or(0, |replica| replica.lag_bytes);
+        let held = state.ranges().filter(|row| row.voters.contains(&node));
+        let left: u64 = held.map(|row| seen.bytes_left(row.id, node).max(lag(row.id))).sum();
+        MemberState::CatchingUp(left + lag(SYSTEM_RANGE))
+    };
     if node == me && state.members().count() == 1 {
         MemberState::Voting
     } else if member.phase == MemberPhase::Leaving {
@@ -69,10 +99,13 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
         MemberState::Unreachable(join_error())
     } else if (!member.roles.serving && holds()) || (!member.coordinates() && (votes || seen.led(node) > 0)) {
         MemberState::Draining
-    } else if !seen.replicas(node).all(ReplicaReport::is_caught_up) || !votes_wherever_given(state, seen, member, node)
+    } else if !seen.replicas(node).all(ReplicaReport::is_caught_up)
+        || !votes_wherever_given(state, seen, member, node, wanted)
     {
         catching_up()
-    } else if votes && member.phase == MemberPhase::Joined {
+    } else if member.phase == MemberPhase::Joined
+        && (votes || member.coordinates() && catalog.is_some() && !is_due_to_vote(state, seen, node))
+    {
         MemberState::Voting
     } else if member.coordinates() {
         // It is about to become a voter.
@@ -84,10 +117,17 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
 
 /// Whether the node votes in every range that it has or will get. Until then such a range may need its previous
 /// members.
-fn votes_wherever_given(state: &CatalogState, seen: &ClusterView, member: &Member, node: NodeId) -> bool {
-    let wanted = state.replicas_wanted();
+fn votes_wherever_given(
+    state: &CatalogState,
+    seen: &ClusterView,
+    member: &Member,
+    node: NodeId,
+    wanted: &Wanted,
+) -> bool {
     let lacks = |row: &RangeRow| row.voters.len() < wanted[&row.id];
-    let given = |row: &RangeRow| !row.lost && (row.voters.contains(&node) || (member.holds_data() && lacks(row)));
+    let given = |row: &RangeRow| {
+        !row.lost && !state.awaits_split(row) && (row.voters.contains(&node) || (member.holds_data() && lacks(row)))
+    };
     let votes = |row: &RangeRow| seen.replica(row.id, node).is_some_and(|replica| replica.voter);
     state.ranges().all(|row| !given(row) || votes(row))
 }
@@ -106,12 +146,8 @@ mod tests {
             let spec = ReplicaSpec {
                 name: name.into(),
                 at: format!("{name}:1"),
-                clients_at: None,
-                http_at: None,
-                kafka_at: None,
-                hidden: false,
                 node: Some(NodeId(node)),
-                roles: None,
+                ..ReplicaSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,
@@ -134,6 +170,7 @@ mod tests {
             ..ReplicaReport::default()
         };
         let mut report = RangeReport {
+            usage: Default::default(),
             term: 1,
             members: [(NodeId(1), one)].into(),
         };
@@ -142,14 +179,10 @@ mod tests {
             led: [(SYSTEM_RANGE, report)].into(),
             ..StatusReport::default()
         };
-        let mut seen = ClusterView::default();
-        seen.reports.insert(NodeId(1), Arc::new(status_report));
-        seen.live.insert(NodeId(1));
-        if reports_itself {
-            seen.reports.insert(NodeId(2), Arc::default());
-            seen.live.insert(NodeId(2));
-        }
-        seen
+        let mut reports = BTreeMap::from([(NodeId(1), Arc::new(status_report))]);
+        reports.extend(reports_itself.then(|| (NodeId(2), Arc::default())));
+        let live = reports.keys().copied().collect();
+        ClusterView::new(reports, live)
     }
 
     fn two(state: &CatalogState, seen: &ClusterView) -> MemberState {
@@ -216,6 +249,7 @@ mod tests {
         let leads = Arc::make_mut(seen.reports.get_mut(&NodeId(1)).unwrap());
         let report = leads.led[&SYSTEM_RANGE].clone();
         leads.led.extend(given.into_iter().map(|range| (range, report.clone())));
+        let seen = ClusterView::new(seen.reports, seen.live);
         assert_eq!(two(&state, &seen), MemberState::Voting);
     }
 

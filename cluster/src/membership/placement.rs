@@ -1,117 +1,139 @@
-//! Computes the desired voters and leader of each range from the catalog and the set of live nodes.
+//! Computes the desired voters and leader of each range, and the range to split, from the catalog and the reports.
 //!
 //! Rules, in order of priority:
 //!
-//! 1. A range has as many voters as [`CatalogState::replicas_wanted`] says, if there are enough members that hold data.
-//! 2. A voter keeps its range. It loses it only if it leaves or may no longer hold data, or to even out the load
-//!    between members. A silent member keeps its ranges: it is expected to return.
-//! 3. A new voter is a live member.
-//! 4. A range always has a voter.
-//! 5. Leaders are spread over voters that coordinate: evenly, or as `LEADS` says. Preferred leaders are stable and do
-//!    not depend on liveness, so leadership returns to a member that comes back.
+//! 1. A range has as many voters as [`CatalogState::replicas_wanted`] says, in different racks if possible.
+//! 2. A new voter is a live member with room for the range. A range always has a voter.
+//! 3. A silent member keeps its ranges until it counts as absent: it is expected to return.
+//! 4. Members store even shares of the bytes, then of the partitions, then of the ranges.
+//! 5. Members lead what `LEADS` says, or even shares of the partitions and of the namespaces. Then a member with much
+//!    more traffic than the others is relieved. Preferred leaders are stable, so leadership returns to a member that
+//!    comes back.
+//! 6. A range is split if that allows a better balance. This comes before the moves, so that records move only once.
 
-use crate::catalog::{CatalogState, MemberCommand, RangeRow};
-use crate::ids::{NodeId, RangeId};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+mod layout;
+mod spread;
 
-type Voters = BTreeMap<RangeId, BTreeSet<NodeId>>;
+use super::gossip::ClusterView;
+use crate::catalog::{CatalogState, MemberCommand, MemberPhase, RangeRow};
+use crate::ids::NodeId;
+use crate::raft::DiskState;
+use layout::{Layout, Measure};
+use std::collections::BTreeSet;
 
-/// A [`MemberCommand::Place`] for every data range whose voters or leader should change, given the live nodes.
-pub fn placement(state: &CatalogState, live: &BTreeSet<NodeId>) -> Vec<MemberCommand> {
-    let voters = voters(state, live);
-    let leaders = leaders(state, &voters);
-    let place = |row: &Arc<RangeRow>| {
-        let (voters, leader) = (&voters[&row.id], leaders[&row.id]);
-        let changed = !voters.iter().eq(&row.voters) || leader != row.leader;
-        changed.then(|| MemberCommand::Place {
+/// No range is split once the members have this many copies on average. Each copy costs heartbeats and memory.
+const MAX_COPIES_PER_MEMBER: usize = 32;
+/// A range is split only if it has more than this percentage of a member's share. Smaller ones fit anywhere.
+const MIN_SPLIT_PERCENT: u64 = 25;
+/// Splits are tried out for this many ranges of the busiest members, and as many of the least busy ones.
+const SPLITS_TRIED: usize = 2;
+
+/// The commands that bring the placement closer to the rules. Empty if the store is balanced.
+pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
+    let mut required = Layout::new(state, seen);
+    required.fill_copies();
+    let (mut layout, mut split) = (required.clone(), None);
+    if may_balance(state, seen) && required.knows_bytes() {
+        layout = balanced(required.clone());
+        if let Some((range, partitions)) = best_split(state, seen, &layout, &required) {
+            // A range that is moving is split once it has arrived.
+            let row = required.ranges[range].row;
+            let is_ready = required.nodes(&required.ranges[range]).0 == row.voters && is_settled(seen, row);
+            split = is_ready.then(|| MemberCommand::BeginSplit {
+                range: row.id,
+                voters: row.voters.clone(),
+                partitions: partitions as u32,
+            });
+            layout = required;
+        }
+    }
+    layout.balance_leaders();
+    let place = |range| {
+        let (voters, leader) = layout.nodes(range);
+        let row: &RangeRow = range.row;
+        // Ranges without a leader can't move; they wait until they have one.
+        let is_due = (voters != row.voters || leader != row.leader) && seen.range(row.id).is_some();
+        is_due.then_some(MemberCommand::Place {
             range: row.id,
-            voters: voters.iter().copied().collect(),
+            voters,
             leader,
         })
     };
-    state.ranges().filter_map(place).collect()
+    let places = layout.ranges.iter().filter_map(place);
+    // Leaders that were chosen for the ranges before a split would soon change again.
+    let is_needed = |command: &MemberCommand| match command {
+        MemberCommand::Place { range, voters, .. } if split.is_some() || is_splitting(state, seen) => {
+            state.range(*range).is_some_and(|row| row.voters != *voters)
+        }
+        _ => true,
+    };
+    let places: Vec<MemberCommand> = places.filter(is_needed).collect();
+    places.into_iter().chain(split).collect()
 }
 
-fn voters(state: &CatalogState, live: &BTreeSet<NodeId>) -> Voters {
-    let replicas = state.replicas_wanted();
-    let rows = state.ranges().map(|row| (row.id, row.voters.iter().copied().collect()));
-    let mut voters: Voters = rows.collect();
-    for row in state.ranges() {
-        // Present voters first, of these the live ones, and members with few ranges.
-        let mut candidates: Vec<(bool, bool, usize, NodeId)> = loads(state, &voters)
-            .into_iter()
-            .map(|(node, load)| (!row.voters.contains(&node), !live.contains(&node), load, node))
-            .filter(|(new, silent, ..)| !(*new && *silent))
-            .collect();
-        candidates.sort_unstable();
-        if !candidates.is_empty() {
-            let chosen = candidates.into_iter().take(replicas[&row.id]);
-            voters.insert(row.id, chosen.map(|(.., node)| node).collect());
+/// Whether a split is about to change the ranges.
+fn is_splitting(state: &CatalogState, seen: &ClusterView) -> bool {
+    state
+        .ranges()
+        .any(|row| row.split.is_some() && seen.range(row.id).is_some())
+}
+
+/// Whether copies may move, although no rule requires it. Not while a member joins, or the ranges change.
+fn may_balance(state: &CatalogState, seen: &ClusterView) -> bool {
+    let mut joining = state.members().filter(|member| member.phase == MemberPhase::Declared);
+    let one_joins = joining.any(|member| member.node.is_some_and(|node| seen.live.contains(&node)));
+    !state.moves().is_paused && !one_joins && !is_splitting(state, seen)
+}
+
+fn is_settled(seen: &ClusterView, row: &RangeRow) -> bool {
+    let report = seen.range(row.id);
+    report.is_some_and(|report| report.settled_on(&row.voters) && report.in_sync().len() == row.voters.len())
+}
+
+fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
+    layout.balance_copies();
+    layout.balance_leaders();
+    // Only a member with a copy can lead, so copies that are nearly even may keep the leaders from being so.
+    let imbalance @ [_, leaders, _] = layout.imbalance();
+    if leaders > 0 {
+        let mut level = layout.clone();
+        level.level_partitions();
+        level.balance_leaders();
+        if level.imbalance() < imbalance {
+            return level;
         }
     }
-    while let Some((range, from, to)) = uneven(state, live, &voters) {
-        voters.entry(range).and_modify(|voters| {
-            voters.remove(&from);
-            voters.insert(to);
+    layout
+}
+
+/// The range whose split helps most, and the number of partitions for its child. `best`: what moves alone achieve.
+fn best_split(state: &CatalogState, seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
+    if !state.spreads_ranges() || best.copies_per_member() >= MAX_COPIES_PER_MEMBER {
+        return None;
+    }
+    let imbalance = best.imbalance();
+    let uneven = [Measure::Bytes, Measure::Partitions, Measure::Traffic]
+        .into_iter()
+        .zip(imbalance);
+    uneven.filter(|(_, cost)| *cost > 0).find_map(|(measure, _)| {
+        let may_split = |range: usize| {
+            let placed = &required.ranges[range];
+            let (weight, largest) = placed.weight(measure);
+            let is_divisible = placed.partitions > 1 && largest <= weight - weight.div_ceil(3);
+            let is_sound = |node: &NodeId| seen.live.contains(node) && seen.disk(*node) == DiskState::Sound;
+            placed.may_move && is_divisible && required.nodes(placed).0.iter().all(is_sound)
+        };
+        let ranges = best.split_candidates(measure, MIN_SPLIT_PERCENT, SPLITS_TRIED, may_split);
+        let cut = |range: usize| [2, 3, 6].map(|parts| (range, (best.ranges[range].partitions / parts).max(1)));
+        let cuts: BTreeSet<(usize, u64)> = ranges.into_iter().flat_map(cut).collect();
+        let outcomes = cuts.into_iter().rev().map(|(range, partitions)| {
+            let mut layout = best.clone();
+            layout.split(range, partitions);
+            (balanced(layout).imbalance(), (range, partitions))
         });
-    }
-    voters
-}
-
-/// Members that may hold data, with their number of ranges.
-fn loads(state: &CatalogState, voters: &Voters) -> BTreeMap<NodeId, usize> {
-    let load = |node| voters.values().filter(|voters| voters.contains(&node)).count();
-    state.holders().map(|node| (node, load(node))).collect()
-}
-
-/// A replica to move from a member with many ranges to a live one with fewer.
-fn uneven(state: &CatalogState, live: &BTreeSet<NodeId>, voters: &Voters) -> Option<(RangeId, NodeId, NodeId)> {
-    let loads = loads(state, voters);
-    let moves = voters.iter().filter_map(|(range, voters)| {
-        let loads = loads.iter().map(|(node, load)| (*load, *node));
-        let from = loads.clone().filter(|(_, node)| voters.contains(node)).max()?;
-        let to = loads
-            .filter(|(_, node)| live.contains(node) && !voters.contains(node))
-            .min()?;
-        (from.0 > to.0 + 1).then_some((to, Reverse(from.0), Reverse(*range), from.1))
-    });
-    // The newest range first, because it holds the least data.
-    let (to, _, Reverse(range), from) = moves.min()?;
-    Some((range, from, to.1))
-}
-
-/// Keeps the leaders that may lead, chooses missing ones, and then moves leaderships while this lowers the total cost.
-fn leaders(state: &CatalogState, voters: &Voters) -> BTreeMap<RangeId, Option<NodeId>> {
-    let may_lead = |node: &NodeId| state.member(*node).is_some_and(|member| member.coordinates());
-    // The cost of leading one more range than `count`. `LEADS` takes precedence over an even share.
-    let cost = |node: NodeId, count: usize| match state.member(node).and_then(|member| member.leads) {
-        Some(leads) if count < leads as usize => -1_000_000,
-        Some(_) => 1_000_000,
-        None => count as i64,
-    };
-    let keeps = |row: &RangeRow| {
-        row.leader
-            .filter(|node| voters[&row.id].contains(node) && may_lead(node))
-    };
-    let mut leaders: BTreeMap<RangeId, Option<NodeId>> = state.ranges().map(|row| (row.id, keeps(row))).collect();
-    loop {
-        let count = |node| leaders.values().filter(|leader| **leader == Some(node)).count();
-        let better = |(range, leader): (&RangeId, &Option<NodeId>)| {
-            let now = leader.map_or(i64::MAX, |node| cost(node, count(node) - 1));
-            let others = voters[range]
-                .iter()
-                .filter(|node| may_lead(node) && Some(**node) != *leader);
-            let (least, node) = others.map(|node| (cost(*node, count(*node)), *node)).min()?;
-            (least < now).then_some((*range, node))
-        };
-        let without = leaders.iter().filter(|(_, leader)| leader.is_none());
-        let Some((range, leader)) = without.chain(&leaders).find_map(better) else {
-            return leaders;
-        };
-        leaders.insert(range, Some(leader));
-    }
+        let (after, cut) = outcomes.min_by_key(|(after, _)| *after)?;
+        (after < imbalance).then_some(cut)
+    })
 }
 
 #[cfg(test)]

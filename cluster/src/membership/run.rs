@@ -2,7 +2,7 @@
 
 use super::adoption::{Adoptions, is_replaceable};
 use super::changes::{CHANGE_TIMEOUT, Changes};
-use super::controller::{commands, range_goal, system_goal};
+use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
 use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, ReplicaReport, StatusReport};
 use super::identity::Identity;
@@ -239,9 +239,14 @@ impl Membership {
             MemberStatus::default()
         } else {
             let seen = self.inner.gossip.seen_within(HIDDEN_AFTER);
+            let voters = store
+                .host
+                .range(SYSTEM_RANGE)
+                .map(|range| range.voters())
+                .unwrap_or_default();
             MemberStatus {
                 moved: self.inner.identity.moved.borrow().clone(),
-                ..status(&state, self.me(), &seen, started.elapsed() < HIDDEN_AFTER)
+                ..status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER)
             }
         });
     }
@@ -257,8 +262,12 @@ impl Membership {
         let mut changed = store.catalog.changed();
         let mut tick = tokio::time::interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut changes = Changes::default();
-        let mut proposals = JoinSet::new();
+        let mut work = Work {
+            started,
+            changes: Changes::default(),
+            controller: None,
+            proposals: JoinSet::new(),
+        };
         loop {
             let state = store.catalog.view();
             let is_alone = self.is_alone(&state);
@@ -274,29 +283,42 @@ impl Membership {
                     .iter()
                     .for_each(|range| range.set_lacks_space(false));
                 let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
-                if let Some(raise) = raise.filter(|_| proposals.is_empty()) {
-                    proposals.spawn(propose(store.catalog.clone(), vec![raise]));
+                if let Some(raise) = raise.filter(|_| work.proposals.is_empty()) {
+                    work.proposals.spawn(propose(store.catalog.clone(), vec![raise]));
                 }
             } else {
-                self.round(&store, &mut changes, &mut proposals);
+                self.round(&store, &mut work);
             }
             self.report_members(&store, started);
             tokio::select! {
                 // A lone member has nothing to report or to move until the catalog changes.
                 _ = tick.tick(), if !is_alone => {}
-                Some(_) = proposals.join_next() => {}
+                Some(_) = work.proposals.join_next() => {}
                 changed = changed.changed() => if changed.is_err() { return },
             }
         }
     }
 
-    fn round(&self, store: &StoreHandles, changes: &mut Changes, proposals: &mut JoinSet<()>) {
+    fn round(&self, store: &StoreHandles, work: &mut Work) {
+        let Work {
+            started,
+            changes,
+            controller,
+            proposals,
+        } = work;
         let inner = &*self.inner;
         let me = self.me();
         let state = store.catalog.view();
         let led = led(store, me);
         self.publish_status(report_of(store, &led));
-        let seen = inner.gossip.seen();
+        store.host.set_move_rate(state.moves().rate());
+        let mut seen = inner.gossip.seen();
+        if led.contains_key(&SYSTEM_RANGE) {
+            let controller = controller.get_or_insert_with(Controller::new);
+            seen.absent = controller.absent(&state, &inner.gossip, &seen, *started);
+        } else {
+            *controller = None;
+        }
         for range in store.host.running_ranges() {
             range.set_lacks_space(disks::lacks_space(&seen, range.id()));
             if seen.disk(me) == DiskState::Slow && range.leadership().borrow().leader != Some(me) {
@@ -324,19 +346,32 @@ impl Membership {
                 Some(voters) => Some(Step::Voters(voters.clone())),
                 None => goal.and_then(|goal| next_step(me, &goal, &replicas)),
             };
-            if let Some(step) = step {
+            let is_paused =
+                |step: &Step| matches!(step, Step::AddLearner(_)) && *range != SYSTEM_RANGE && state.moves().is_paused;
+            if let Some(step) = step.filter(|step| !is_paused(step)) {
                 changes.consider(&store.host, *range, step);
             }
         }
-        if led.contains_key(&SYSTEM_RANGE) {
+        if let Some(controller) = controller {
             inner.adoptions.look(store, me, &state, &seen);
             inner.gossip.retain(|node| node == me || state.member(node).is_some());
-            let commands = commands(&state, &seen);
-            if proposals.is_empty() && !commands.is_empty() {
-                proposals.spawn(propose(store.catalog.clone(), commands));
+            if proposals.is_empty() {
+                let commands = controller.commands(&state, &seen);
+                if !commands.is_empty() {
+                    proposals.spawn(propose(store.catalog.clone(), commands));
+                }
             }
         }
     }
+}
+
+/// What the control loop keeps between its rounds.
+struct Work {
+    started: Instant,
+    changes: Changes,
+    /// Set while this node leads the catalog.
+    controller: Option<Controller>,
+    proposals: JoinSet<()>,
 }
 
 /// Proposes commands. After a failure it waits, and leaves the rest to the next round.
@@ -355,15 +390,27 @@ async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
 
 /// The part of a status report that describes the ranges, the catalog and the disk.
 fn report_of(store: &StoreHandles, led: &BTreeMap<RangeId, RangeProgress>) -> StatusReport {
-    let mut digests = Vec::new();
+    let (mut digests, mut copied) = (Vec::new(), BTreeMap::new());
+    let usage = |range| store.host.bulk(range).map(|bulk| bulk.usage()).unwrap_or_default();
     for range in store.host.running_ranges() {
         digests.extend(range.digests().into_iter().map(|digest| (range.id(), digest)));
+        if !range.votes() {
+            copied.insert(range.id(), usage(range.id()).bytes);
+        }
     }
+    let report = |(range, progress): (&RangeId, _)| {
+        (
+            *range,
+            RangeReport {
+                usage: usage(*range),
+                ..RangeReport::of(progress)
+            },
+        )
+    };
     StatusReport {
-        led: led
-            .iter()
-            .map(|(range, progress)| (*range, RangeReport::of(progress)))
-            .collect(),
+        led: led.iter().map(report).collect(),
+        copied,
+        fetch_rate: store.host.fetch_rate(),
         disk: store.host.disk_state(),
         catalog: store.catalog.view().progress(),
         digests,

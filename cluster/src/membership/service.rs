@@ -2,7 +2,7 @@
 
 use super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::run::Membership;
-use crate::catalog::{CatalogProgress, ReportedAddresses};
+use crate::catalog::{CatalogProgress, ReportedAddresses, check_rack};
 use crate::clock;
 use crate::ids::{BrokerId, NodeId, RangeId};
 use crate::peer::proto::adoption_client::AdoptionClient;
@@ -124,6 +124,7 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
         range: range.0,
         term: report.term,
         members: report.members.iter().map(replica).collect(),
+        usage: Some(report.usage),
     };
     let digest = |&(RangeId(range), StateDigest { index, hash })| proto::RangeDigest { range, index, hash };
     proto::StatusReport {
@@ -150,6 +151,13 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
         catalog_version: status_report.catalog.version,
         rights_version: status_report.catalog.rights_version,
         digests: status_report.digests.iter().map(digest).collect(),
+        rack: status_report.client_addresses.rack.clone().unwrap_or_default(),
+        copied: status_report
+            .copied
+            .iter()
+            .map(|(range, bytes)| (range.0, *bytes))
+            .collect(),
+        fetch_rate: status_report.fetch_rate,
     }
 }
 
@@ -175,14 +183,15 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
     };
     let range = |report: proto::RangeReport| {
         let members = report.members.into_iter().map(replica).collect::<Result<_, Status>>()?;
-        let term = report.term;
-        Ok((RangeId(report.range), RangeReport { term, members }))
+        let (term, usage) = (report.term, report.usage.unwrap_or_default());
+        Ok((RangeId(report.range), RangeReport { term, members, usage }))
     };
     Ok(StatusReport {
         clock_ms: status_report.clock_ms,
         client_addresses: ReportedAddresses {
             kafka: kafka.transpose()?,
             serve: Some(status_report.serve).filter(|serve| !serve.is_empty()),
+            rack: Some(status_report.rack).filter(|rack| check_rack(rack).is_ok()),
         },
         led: status_report
             .led
@@ -203,6 +212,12 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
             rights_version: status_report.rights_version,
         },
         digests: status_report.digests.into_iter().map(digest).collect(),
+        copied: status_report
+            .copied
+            .into_iter()
+            .map(|(range, bytes)| (RangeId(range), bytes))
+            .collect(),
+        fetch_rate: status_report.fetch_rate,
     })
 }
 
@@ -221,10 +236,17 @@ mod tests {
             is_copying: true,
         };
         let range = RangeReport {
+            usage: proto::RangeUsage {
+                bytes: 9,
+                traffic: Some(0),
+                ..Default::default()
+            },
             term: 7,
             members: [(NodeId(1), report), (NodeId(u128::MAX), ReplicaReport::default())].into(),
         };
         let full = StatusReport {
+            copied: [(RangeId(4), 5)].into(),
+            fetch_rate: 6,
             disk: DiskState::Slow,
             catalog: CatalogProgress {
                 version: 9,
@@ -238,6 +260,7 @@ mod tests {
                 },
             )],
             client_addresses: ReportedAddresses {
+                rack: Some("a".into()),
                 kafka: Some(("fd00::1".into(), 9092)),
                 serve: Some("db:9080".into()),
             },

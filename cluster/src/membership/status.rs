@@ -2,13 +2,29 @@
 
 use super::disks;
 use super::gossip::ClusterView;
-use crate::catalog::{CatalogState, MemberPhase};
-use crate::ids::{NodeId, SYSTEM_RANGE};
+use crate::catalog::{CatalogState, RangeRow};
+use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::raft::DiskState;
-use crate::routes::{MemberStatus, NoMajority};
+use crate::routes::{MemberStatus, Move, NoMajority};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The status of all members as `me` knows it. During the start (`starting`), members without a report count as alive.
-pub(super) fn status(state: &CatalogState, me: NodeId, seen: &ClusterView, starting: bool) -> MemberStatus {
+/// `voters`: those of the catalog, as this node's copy has them.
+pub(super) fn status(
+    state: &CatalogState,
+    me: NodeId,
+    seen: &ClusterView,
+    voters: Vec<NodeId>,
+    starting: bool,
+) -> MemberStatus {
+    let catalog_voters = seen
+        .range(SYSTEM_RANGE)
+        .map_or(voters, |report| report.voters().collect());
+    let moves: BTreeMap<RangeId, Move> = state
+        .ranges()
+        .filter_map(|row| Some((row.id, move_of(seen, row)?)))
+        .collect();
     let heard = seen.heard();
     let alive = |node: &NodeId| {
         let unknown = starting && !seen.reports.contains_key(node);
@@ -24,24 +40,58 @@ pub(super) fn status(state: &CatalogState, me: NodeId, seen: &ClusterView, start
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(|n| !alive(n)).collect(),
         in_sync: Some(in_sync.collect()),
-        no_majority: no_majority(state, seen, alive),
+        no_majority: no_majority(state, &catalog_voters, alive),
+        catalog_voters,
+        full: seen
+            .live
+            .iter()
+            .copied()
+            .filter(|node| seen.disk(*node) == DiskState::Full)
+            .collect(),
+        move_time_left: time_left(seen, &moves),
+        moves,
         steps_back: disks::steps_back(state, seen, me),
         diverged: disks::diverged(seen),
         moved: Default::default(),
     }
 }
 
-/// Uses the voters that the catalog's leader reports. The rows may name members without a vote (after
-/// `unsafe-recover`).
-fn no_majority(state: &CatalogState, seen: &ClusterView, alive: impl Fn(&NodeId) -> bool) -> Option<NoMajority> {
-    let voters: Vec<NodeId> = match seen.range(SYSTEM_RANGE) {
-        Some(report) => report.voters().collect(),
-        None => {
-            let joined = state.members().filter(|member| member.phase != MemberPhase::Declared);
-            let voters = joined.filter(|member| member.coordinates());
-            voters.filter_map(|member| member.node).collect()
+/// The move of a range whose voters are not those of its row.
+fn move_of(seen: &ClusterView, row: &RangeRow) -> Option<Move> {
+    let report = seen
+        .range(row.id)
+        .filter(|report| !report.voters().eq(row.voters.iter().copied()))?;
+    let adding: Vec<NodeId> = row
+        .voters
+        .iter()
+        .copied()
+        .filter(|node| report.voters().all(|voter| voter != *node))
+        .collect();
+    Some(Move {
+        removing: report.voters().filter(|node| !row.voters.contains(node)).collect(),
+        bytes: report.usage.bytes * adding.len() as u64,
+        bytes_left: adding.iter().map(|node| seen.bytes_left(row.id, *node)).sum(),
+        adding,
+    })
+}
+
+/// The time that the slowest member needs at its recent rate. `None` if one of them fetches nothing.
+fn time_left(seen: &ClusterView, moves: &BTreeMap<RangeId, Move>) -> Option<Duration> {
+    let mut left: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for (range, moving) in moves {
+        for node in &moving.adding {
+            *left.entry(*node).or_default() += seen.bytes_left(*range, *node);
         }
-    };
+    }
+    let mut longest = 0;
+    for (node, bytes) in left.into_iter().filter(|(_, bytes)| *bytes > 0) {
+        let rate = Some(seen.recent(node)?.fetch_rate).filter(|rate| *rate > 0)?;
+        longest = bytes.div_ceil(rate).max(longest);
+    }
+    Some(Duration::from_secs(longest))
+}
+
+fn no_majority(state: &CatalogState, voters: &[NodeId], alive: impl Fn(&NodeId) -> bool) -> Option<NoMajority> {
     let name = |node: &NodeId| state.member_name(*node);
     let missing: Vec<String> = voters.iter().filter(|node| !alive(node)).map(name).collect();
     let voters = voters.len();
@@ -66,12 +116,8 @@ mod tests {
             let spec = ReplicaSpec {
                 name: name.into(),
                 at: format!("{name}:1"),
-                clients_at: None,
-                http_at: None,
-                kafka_at: None,
-                hidden: false,
                 node: Some(node),
-                roles: None,
+                ..ReplicaSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,
@@ -91,26 +137,32 @@ mod tests {
             heard: hears.contains(node),
             ..ReplicaReport::default()
         };
-        let mut seen = ClusterView::default();
+        let mut reports = BTreeMap::new();
         for (place, node) in live.iter().enumerate() {
             let mut status_report = StatusReport::default();
             if place == 0 {
                 let members = [ONE, TWO, THREE].iter().map(|node| (*node, report(node)));
                 let range = RangeReport {
+                    usage: Default::default(),
                     term: 1,
                     members: members.collect(),
                 };
                 status_report.led.insert(SYSTEM_RANGE, range);
             }
-            seen.reports.insert(*node, Arc::new(status_report));
-            seen.live.insert(*node);
+            reports.insert(*node, Arc::new(status_report));
         }
-        seen
+        ClusterView::new(reports, live.iter().copied().collect())
     }
 
     #[test]
     fn a_silent_member_is_unreachable_and_out_of_sync() {
-        let status = status(&three(), ONE, &seen(&[ONE, TWO], &[ONE, TWO]), false);
+        let status = status(
+            &three(),
+            ONE,
+            &seen(&[ONE, TWO], &[ONE, TWO]),
+            vec![ONE, TWO, THREE],
+            false,
+        );
         assert_eq!(status.unreachable, [THREE].into());
         assert!(status.is_in_sync(SYSTEM_RANGE, TWO));
         assert!(!status.is_in_sync(SYSTEM_RANGE, THREE));
@@ -119,7 +171,13 @@ mod tests {
 
     #[test]
     fn a_member_that_a_leader_hears_is_alive_for_everybody() {
-        let status = status(&three(), TWO, &seen(&[ONE, TWO], &[ONE, TWO, THREE]), false);
+        let status = status(
+            &three(),
+            TWO,
+            &seen(&[ONE, TWO], &[ONE, TWO, THREE]),
+            vec![ONE, TWO, THREE],
+            false,
+        );
         assert_eq!(status.unreachable, [].into());
     }
 
@@ -130,7 +188,7 @@ mod tests {
         let status_report = seen.reports.get_mut(&ONE).map(Arc::make_mut).unwrap();
         let report = status_report.led.get_mut(&SYSTEM_RANGE).unwrap();
         report.members.retain(|node, _| *node == ONE);
-        let status = status(&three(), ONE, &seen, false);
+        let status = status(&three(), ONE, &seen, vec![ONE, TWO, THREE], false);
         assert_eq!(status.no_majority, None);
         assert_eq!(status.unreachable, [TWO, THREE].into());
     }
@@ -138,9 +196,11 @@ mod tests {
     #[test]
     fn a_member_without_a_majority_names_those_it_misses() {
         let alone = seen(&[ONE], &[ONE]);
-        let lost = status(&three(), ONE, &alone, false).no_majority.unwrap();
+        let lost = status(&three(), ONE, &alone, vec![ONE, TWO, THREE], false)
+            .no_majority
+            .unwrap();
         assert_eq!(lost.to_string(), "2 of 3 members are unreachable: two, three");
-        let starting = status(&three(), ONE, &alone, true);
+        let starting = status(&three(), ONE, &alone, vec![ONE, TWO, THREE], true);
         assert_eq!(starting.no_majority, None);
         assert_eq!(starting.unreachable, [].into());
         assert!(!starting.is_in_sync(SYSTEM_RANGE, TWO), "no member has reported it yet");

@@ -7,11 +7,11 @@ use tonic::Status;
 
 tonic::include_proto!("tessaridb.peer.v1");
 
-pub(crate) fn node_bytes(node: NodeId) -> Bytes {
+pub fn node_bytes(node: NodeId) -> Bytes {
     Bytes::copy_from_slice(&node.0.to_be_bytes())
 }
 
-pub(crate) fn node_id(bytes: &[u8]) -> Result<NodeId, Status> {
+pub fn node_id(bytes: &[u8]) -> Result<NodeId, Status> {
     let bytes: [u8; 16] = bytes
         .try_into()
         .map_err(|_| Status::invalid_argument("a node id must have 16 bytes"))?;

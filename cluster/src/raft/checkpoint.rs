@@ -26,6 +26,10 @@ pub(super) struct ReplicaState {
     pub limit: u64,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Sender<u64>,
+    /// See [`Machine::split_index`](crate::machine::Machine::split_index).
+    pub split_index: AtomicU64,
+    /// Set by each heartbeat of a leader.
+    pub has_heartbeat: AtomicBool,
     /// Set once Raft has started.
     pub started: AtomicBool,
     /// Whether the range has a single voter, according to the entries applied so far.
@@ -51,6 +55,8 @@ impl ReplicaState {
             unsaved: watch::Sender::default(),
             limit: limit.max(1),
             floor: watch::Sender::default(),
+            split_index: AtomicU64::default(),
+            has_heartbeat: AtomicBool::default(),
             started: AtomicBool::default(),
             sole_voter: Arc::default(),
             digests: parking_lot::Mutex::default(),
@@ -178,7 +184,8 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
 /// stopped.
 async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     let covered = raft.data_metrics().borrow_watched().snapshot;
-    let (Some(covered), Some(unneeded)) = (covered, unneeded_upto(raft, group, log)) else {
+    let split = Some(state.split_index.load(Ordering::Relaxed)).filter(|index| *index > 0);
+    let (Some(covered), Some(unneeded)) = (covered, unneeded_upto(raft, group, log).max(split)) else {
         return Some(());
     };
     let upto = unneeded.min(covered.index);

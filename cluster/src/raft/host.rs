@@ -1,10 +1,10 @@
 //! The ranges of a node: opens the log, starts ranges, stops them.
 
 use super::checkpoint::{self, NodeLog, ReplicaState};
-use super::net::{FetchRateLimit, Fetcher, Network};
+use super::net::{FetchPace, Fetcher, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
-use super::{HostConfig, Raft, leadership, range::Range};
+use super::{HostConfig, Raft, heartbeats, leadership, range::Range};
 use crate::fs::{FileSystem, WriteTimer};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::{BulkSource, Machine};
@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -80,7 +81,9 @@ pub(super) struct Inner {
     raft: Arc<Config>,
     peers: Option<Peers>,
     feed: LeadershipFeed,
-    fetch_rate: Arc<FetchRateLimit>,
+    fetch_pace: Arc<FetchPace>,
+    /// All ranges count their heartbeat intervals from here.
+    opened: Instant,
     stop: CancellationToken,
     /// Ranges that are starting. A shutdown waits for them, because no range may write after it.
     starting: TaskTracker,
@@ -150,7 +153,8 @@ impl RangeHost {
                 raft,
                 peers,
                 feed: LeadershipFeed::default(),
-                fetch_rate: Arc::new(FetchRateLimit::new(config.fetch_rate)),
+                fetch_pace: Arc::new(FetchPace::new(config.fetch_rate)),
+                opened: Instant::now(),
                 stop: CancellationToken::new(),
                 starting: TaskTracker::new(),
                 log: Arc::new(NodeLog {
@@ -206,8 +210,27 @@ impl RangeHost {
     }
 
     /// The source of the record data that a range's snapshots leave out.
-    pub(super) fn bulk(&self, id: RangeId) -> Option<Arc<dyn BulkSource>> {
+    pub(crate) fn bulk(&self, id: RangeId) -> Option<Arc<dyn BulkSource>> {
         self.inner.running.lock().get(&id)?.bulk.clone()
+    }
+
+    /// That of any range.
+    pub(super) fn any_bulk(&self) -> Option<Arc<dyn BulkSource>> {
+        self.inner
+            .running
+            .lock()
+            .values()
+            .find_map(|running| running.bulk.clone())
+    }
+
+    /// Sets how many bytes per second new copies fetch. `None`: no limit.
+    pub(crate) fn set_move_rate(&self, rate: Option<u64>) {
+        self.inner.fetch_pace.set_move_rate(rate);
+    }
+
+    /// Bytes per second that this node has fetched from other copies in the last seconds.
+    pub(crate) fn fetch_rate(&self) -> u64 {
+        self.inner.fetch_pace.recent_rate()
     }
 
     /// The log of a range, running or not.
@@ -244,6 +267,9 @@ impl RangeHost {
             return Err(HostError::Missing(id));
         }
         let checkpoint = machine.recovered().map(|marker| decode_marker(&marker)).transpose()?;
+        if let Some(checkpoint) = &checkpoint {
+            super::split::inherit_term(&group, checkpoint).await?;
+        }
         let state = Arc::new(ReplicaState::new(
             checkpoint.clone(),
             inner.log.config.checkpoint_bytes,
@@ -251,7 +277,7 @@ impl RangeHost {
             inner.fatal.clone(),
         ));
         let bulk = machine.bulk();
-        let (pace, wal) = (inner.fetch_rate.clone(), inner.log.wal.clone());
+        let (pace, wal) = (inner.fetch_pace.clone(), inner.log.wal.clone());
         let fetcher = Fetcher::new(id, inner.peers.clone(), pace, wal, state.stop.clone());
         let position = checkpoint.unwrap_or_default();
         let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher);
@@ -271,6 +297,8 @@ impl RangeHost {
         let range = Range::new(id, raft.clone(), inner.log.wal.clone(), state.clone(), capacity);
         let mut tasks = JoinSet::new();
         tasks.spawn(leadership::follow(range.clone(), inner.feed.clone(), state.clone()));
+        let interval = inner.log.config.heartbeat;
+        tasks.spawn(heartbeats::run(raft.clone(), state.clone(), inner.opened, interval));
         tasks.spawn(checkpoint::run(raft, group, state.clone(), inner.log.clone()));
         let running = Running {
             range: range.clone(),

@@ -30,9 +30,6 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
             leader: leader.filter(|leader| *leader != me || here),
         });
         range.publish(Leadership { leader, term, here });
-        // A leader without peers needs no Raft ticks.
-        let alone = metrics.membership_config.nodes().all(|(node, _)| *node == me);
-        raft.runtime_config().tick(!(alone && here));
         let changed = tokio::select! {
             changed = server.changed() => changed,
             changed = data.changed(), if leader == Some(me) && !here => changed,

@@ -11,10 +11,12 @@
 
 mod convert;
 mod fetch;
+mod pace;
 mod service;
 mod session;
 
-pub(super) use fetch::{FetchRateLimit, Fetcher};
+pub(super) use fetch::Fetcher;
+pub(super) use pace::FetchPace;
 
 use super::{MAX_COMMAND, Types};
 use crate::ids::{NodeId, RangeId};

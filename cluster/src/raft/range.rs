@@ -136,6 +136,10 @@ impl Range {
         &self.inner.raft
     }
 
+    pub(super) fn state(&self) -> &ReplicaState {
+        &self.inner.state
+    }
+
     pub(super) fn publish(&self, now: Leadership) {
         let leadership = &self.inner.leadership;
         leadership.send_if_modified(|was| {
@@ -239,6 +243,19 @@ impl Range {
     pub fn members(&self) -> BTreeSet<NodeId> {
         let membership = self.inner.raft.metrics().borrow_watched().membership_config.clone();
         membership.nodes().map(|(node, _)| *node).collect()
+    }
+
+    /// The range's voters, as far as this node knows.
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.inner.raft.voter_ids().collect()
+    }
+
+    /// Whether this node is a voter, as far as it knows.
+    pub(crate) fn votes(&self) -> bool {
+        self.inner
+            .raft
+            .voter_ids()
+            .any(|voter| voter == *self.inner.raft.node_id())
     }
 
     /// Whether all submitted commands were answered.

@@ -49,12 +49,13 @@ struct Marker {
     membership: StoredMembership,
 }
 
-fn encode_marker(meta: &SnapshotMeta) -> io::Result<Vec<u8>> {
-    Ok(serde_json::to_vec(&Marker {
+pub(super) fn encode_marker(meta: &SnapshotMeta) -> Vec<u8> {
+    let marker = Marker {
         version: MARKER_VERSION,
         applied: meta.last_log_id,
         membership: meta.last_membership.clone(),
-    })?)
+    };
+    serde_json::to_vec(&marker).expect("numbers and node ids have a JSON encoding")
 }
 
 pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
@@ -99,6 +100,7 @@ impl StateMachine {
             broken: false,
         };
         this.set_position(position);
+        this.note_split();
         this.take_digest();
         this
     }
@@ -113,6 +115,11 @@ impl StateMachine {
             let slot = usize::from(!index.is_multiple_of(DIGEST_INTERVAL));
             self.state.digests.lock()[slot] = Some(StateDigest { index, hash });
         }
+    }
+
+    fn note_split(&mut self) {
+        let index = self.machine.get_mut().split_index();
+        self.state.split_index.store(index, Ordering::Relaxed);
     }
 
     fn set_position(&mut self, position: SnapshotMeta) {
@@ -178,6 +185,9 @@ impl StateMachine {
         self.catch_panic(|machine| machine.applied())?;
         if let Some(applied) = self.position.last_log_id {
             self.group.applied(applied.index + 1);
+            self.note_split();
+            let is_due = self.machine.get_mut().needs_checkpoint();
+            let bytes = if is_due { bytes.max(self.state.limit) } else { bytes };
             self.state.applied(applied.index + 1, bytes);
         }
         for (responder, answer) in answers.drain(..) {
@@ -243,7 +253,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
         let marker = encode_marker(&self.position);
-        let job = marker.and_then(|marker| self.catch_panic(|machine| machine.checkpoint(marker)));
+        let job = self.catch_panic(|machine| machine.checkpoint(marker));
         // A checkpoint that many bytes have caused is at an index of its own.
         if self.state.unsaved.send_replace(0) < self.state.limit {
             self.take_digest();
@@ -256,10 +266,10 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        let (marker, size) = (encode_marker(meta)?, snapshot.len());
-        let fetch = self.fetcher.of(meta);
+        let (marker, size) = (encode_marker(meta), snapshot.len());
         let state = self.state.clone();
         let mut durable = state.durable.lock().await;
+        let fetch = self.fetcher.of(meta, durable.is_none());
         if state.stop.is_cancelled() {
             return Err(io::Error::other("the range is stopping"));
         }
@@ -267,6 +277,7 @@ impl RaftStateMachine<Types> for StateMachine {
         write(&state, "the installation of a snapshot", job.flatten()).await?;
         *durable = Some(meta.clone());
         self.set_position(meta.clone());
+        self.note_split();
         self.take_digest();
         state.unsaved.send_replace(0);
         tracing::info!(applied = ?meta.last_log_id, bytes = size, "a snapshot from another member was installed");

@@ -31,11 +31,6 @@ pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types
 /// Resigns as leader of `term` after a failed leader transfer. Once openraft's leader has begun a transfer, it accepts
 /// no commands, even if `successor` never learned of it.
 ///
-/// Message: a vote request of `successor` for the next term, which claims a complete log.
-///
-/// Assumption: openraft grants a vote request with `leadership_transfer` despite its own lease, and steps down. The
-/// answer is dropped, so the vote elects no leader. A real request of `successor` is still checked against the log.
-///
 /// Test: `writes_continue_after_a_failed_leader_transfer`.
 pub(super) async fn resign(raft: &Raft, term: u64, successor: NodeId) -> Result<(), Fatal<Types>> {
     let me = *raft.node_id();
@@ -47,8 +42,23 @@ pub(super) async fn resign(raft: &Raft, term: u64, successor: NodeId) -> Result<
         return Ok(());
     }
     tracing::warn!(%successor, term, "leader transfer failed: this node resigns and a new election starts");
-    let last = to_raft(wal::LogId { term, index: u64::MAX });
-    let mut vote = VoteRequest::new(Vote::new(term + 1, successor), Some(last));
+    skip_to_term(raft, term + 1, successor).await
+}
+
+/// Makes this node a follower in `term`, unless it is in that term or a later one.
+///
+/// Message: a vote request of `candidate` for that term, which claims a complete log.
+///
+/// Assumption: openraft grants a vote request with `leadership_transfer` despite its own lease, and steps down. The
+/// answer is dropped, so the vote elects no leader. A real request of `candidate` is still checked against the log.
+///
+/// Tests: `writes_continue_after_a_failed_leader_transfer`, `a_range_continues_in_a_raised_term`.
+pub(super) async fn skip_to_term(raft: &Raft, term: u64, candidate: NodeId) -> Result<(), Fatal<Types>> {
+    let last = to_raft(wal::LogId {
+        term: term.saturating_sub(1),
+        index: u64::MAX,
+    });
+    let mut vote = VoteRequest::new(Vote::new(term, candidate), Some(last));
     vote.leadership_transfer = true;
     match raft.vote(vote).await {
         Ok(_) => Ok(()),

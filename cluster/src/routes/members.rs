@@ -2,6 +2,7 @@
 
 use crate::ids::{NodeId, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +19,27 @@ pub struct MemberStatus {
     pub diverged: BTreeSet<(NodeId, RangeId)>,
     /// The members that this node has found at another address than the declared one.
     pub moved: BTreeMap<NodeId, String>,
+    /// Members whose disks are full.
+    pub full: BTreeSet<NodeId>,
+    /// The members that vote on the catalog.
+    pub catalog_voters: Vec<NodeId>,
+    /// The ranges that are on their way to other members.
+    pub moves: BTreeMap<RangeId, Move>,
+    /// How long these will take at the recent rates. `None` if a member makes no progress.
+    pub move_time_left: Option<Duration>,
+}
+
+/// A change of a range's voters that is in progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Move {
+    /// Members that should vote, and don't yet.
+    pub adding: Vec<NodeId>,
+    /// Members that vote until those do.
+    pub removing: Vec<NodeId>,
+    /// The bytes of all new copies.
+    pub bytes: u64,
+    /// The part of them that is not copied yet.
+    pub bytes_left: u64,
 }
 
 /// Too few members are reachable to elect leaders or to store anything.
@@ -35,6 +57,19 @@ impl MemberStatus {
     pub fn has_majority(&self, voters: &[NodeId]) -> bool {
         let alive = voters.iter().filter(|node| !self.unreachable.contains(node));
         alive.count() * 2 > voters.len()
+    }
+
+    /// The declared `voters` of a range, and then the members that keep their copies until a move is complete.
+    pub fn replicas(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
+        let removing = self.moves.get(&range).into_iter().flat_map(|moving| &moving.removing);
+        let leaving = removing.filter(|node| !voters.contains(node));
+        voters.iter().chain(leaving).copied().collect()
+    }
+
+    /// Whether fewer copies of a range are in sync than it has declared `voters`. A move alone does not cause that.
+    pub fn is_under_replicated(&self, range: RangeId, voters: &[NodeId]) -> bool {
+        let replicas = self.replicas(range, voters).into_iter();
+        replicas.filter(|node| self.is_in_sync(range, *node)).count() < voters.len()
     }
 
     /// Whether a voter of a range is close to the end of its log. `false` while no leader reports on the range.

@@ -6,6 +6,7 @@ use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use bytes::{Bytes, BytesMut};
 use cluster::ids::PartitionId;
 use cluster::machine::{Payload, StoredParts};
+use cluster::planted::{self, Bug};
 use cluster::wal::Extent;
 use metrics::BrokerMetrics;
 use partition_log::{ClientTraffic, Offset, StampedBatch};
@@ -52,6 +53,9 @@ impl PartitionMachine {
         if known.is_none() && self.view.dropped.lock().contains(&batch.id.topic) {
             return Some(BatchVerdict::Gone);
         }
+        if known.is_none() && self.view.moved.load().contains(&batch.id) && !planted::has(Bug::SplitKeepsAppending) {
+            return Some(BatchVerdict::Moved);
+        }
         let (claim, none) = (batch.claim?, ProducerTable::default());
         let producers = known.map_or(&none, |partition| &partition.producers);
         Some(
@@ -83,7 +87,9 @@ impl PartitionMachine {
         let (id, append_ms) = (batch.id, context.append.append_ms);
         let partition = self.partitions.entry(id).or_insert_with(|| {
             self.view.topics.lock().insert(id.topic);
-            Partition::new(self.parts.logs.partition(id), ProducerTable::default(), Offset(0))
+            let log = self.parts.logs.partition(id);
+            self.view.logs.lock().insert(id, log.clone());
+            Partition::new(log, ProducerTable::default(), Offset(0))
         });
         let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
         partition.end += batch.header.offset_count();

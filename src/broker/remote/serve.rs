@@ -3,6 +3,7 @@
 use super::RemoteFetchRequest;
 use super::messages::{self, PartitionResult, encode};
 use crate::batch_run::BatchQuery;
+use crate::command::from_columns;
 use crate::compaction::compacted_end;
 use crate::declare::DeclarationTarget;
 use crate::fetch::Fetched;
@@ -101,9 +102,7 @@ impl MemberServer {
                 )
             }
             Request::Compaction(query) => {
-                let partitions = query.topics.into_iter().zip(query.indexes);
-                let ends =
-                    partitions.map(|(topic, index)| compacted_end(&self.local.logs, PartitionId::new(topic, index)));
+                let ends = from_columns(query.topics, query.indexes).map(|id| compacted_end(&self.local.logs, id));
                 Part::Compacted(CompactedEnds {
                     offsets: ends.map(|end| end.0).collect(),
                 })

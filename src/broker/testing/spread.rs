@@ -35,12 +35,9 @@ impl SpreadCluster {
             let spec = ReplicaSpec {
                 name: name.into(),
                 at: addresses[&NodeId(id)].clone(),
-                clients_at: None,
-                http_at: None,
                 kafka_at: Some(format!("{name}.example:9092")),
-                hidden: false,
                 node: Some(NodeId(id)),
-                roles: None,
+                ..ReplicaSpec::default()
             };
             let if_not_exists = false;
             let define = MemberCommand::Define { spec, if_not_exists };

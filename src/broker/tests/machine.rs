@@ -4,6 +4,7 @@ mod appends;
 mod checkpoints;
 mod deletion;
 mod replay;
+mod splits;
 mod versions;
 
 use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
@@ -104,6 +105,10 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn open(files: MemoryFs) -> Self {
+        Self::open_range(files, RANGE)
+    }
+
+    fn open_range(files: MemoryFs, range: RangeId) -> Self {
         let shared = files.for_process();
         shared.create_dir(Path::new("/data")).unwrap();
         let meta = Arc::new(MetaStore::open(shared.clone(), Path::new("/data/meta")).unwrap());
@@ -118,8 +123,9 @@ impl Node {
         let (wakeups, metrics) = (Arc::<Wakeups>::default(), Arc::<BrokerMetrics>::default());
         let stop = CancellationToken::new();
         let machine = PartitionMachine::open(
-            RANGE,
+            range,
             MachineParts {
+                stored_ranges: Arc::default(),
                 transfer_step_bytes: 1,
                 logs: logs.clone(),
                 meta: meta.clone(),

@@ -64,6 +64,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
     let machine = PartitionMachine::open(
         RANGE,
         MachineParts {
+            stored_ranges: Arc::default(),
             transfer_step_bytes: 1 << 20,
             logs: logs.clone(),
             meta,

@@ -130,12 +130,18 @@ function charts(view) {
 
 const age = (answer) => answer.age && status("warning", answer.age);
 
+/** The copies that are on their way to other members. */
+const moves = (all) => all?.ranges > 0 && h("p", { role: "status" },
+  `Moving ${plural(all.ranges, "range")} to other members: ${bytes(all.bytes_left)} of ${bytes(all.bytes)} left`,
+  all.paused ? ", paused." : all.time_left ? `, about ${duration(all.time_left)}.` : ".");
+
 function members(view) {
   const { members } = api.last.node;
   const chosen = members.find((one) => memberId(one) === view.query.member);
   const drawn = topics.value;
   return h("section", { "aria-labelledby": "members", class: topics.age && "old" },
     h("h2", { id: "members" }, "Members ", h("small", null, "and the partitions they hold ", age(topics))),
+    moves(api.last.node.moves),
     chosen && details(chosen),
     placement(view, members, drawn, loads),
     members.length === 1 &&
@@ -166,6 +172,8 @@ const details = (one) => h("section", { class: "panel", "aria-label": `Member ${
   one.why && h("p", null, one.why),
   facts(["Kafka clients", one.kafka_at ?? "no address"], ["HTTP", one.http_at ?? one.clients_at ?? "–"],
     ["Other members", one.at ?? "–"], ["Leads", plural(one.leading ?? 0, "range")],
+    one.rack && ["Rack", one.rack],
+    one.copies !== undefined && ["Stores", `${bytes(one.bytes)} in ${plural(one.copies, "range")}`],
     ["Lag", plural(one.lag ?? 0, "log entry", "log entries")],
     ["Roles", (one.roles ?? []).join(", ") || "none"], one.load && ["Memory", bytes(one.load.memory)],
     one.load && ["Scrubber", `${one.load.scrub_percent} % of a round, ${plural(one.load.scrub_rounds, "round")} done`],

@@ -36,6 +36,7 @@ fn written(version: i16, committed: bool) -> (FetchResponse, Bytes) {
         partition(0, 9, &[b"!"]),
     ];
     let endpoints = [Endpoint {
+        rack: None,
         broker: 4,
         host: "h".repeat(200),
         port: 9092,

@@ -5,12 +5,13 @@ use crate::call::KafkaCall;
 use crate::errors::{self, AdminError};
 use crate::new_topics::{self, IfExists};
 use crate::partitions;
-use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, replicas, set, topic_value};
+use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, set, topic_value};
 use auth::Action;
 use broker::DeclarationTarget;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    CatalogCommand, CatalogReply, CatalogState, CleanupPolicy, MAX_PARTITIONS, Topic, TopicChange, TopicSpec,
+    CatalogCommand, CatalogReply, CatalogState, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, Topic, TopicChange,
+    TopicSpec,
 };
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
@@ -115,8 +116,8 @@ async fn create(
     }
     let replicas = NamespaceReplicas {
         namespace: parts.namespace,
-        own: replicas(state, replication),
-        most: replicas(state, None),
+        own: state.replicas(replication),
+        most: state.replicas(Some(MAX_REPLICAS)),
     };
     let mut spec = TopicSpec {
         partitions: if requested.assignments.is_empty() {

@@ -5,17 +5,22 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::partitions::{self, LeaderLookup};
 use auth::Action;
-use cluster::catalog::Topic;
+use cluster::catalog::{CatalogState, Topic};
+use cluster::ids::NodeId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kafka_protocol::messages::{
     BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::sync::Arc;
 
 /// KIP-919 endpoint types. Each member is both.
 const BROKERS: i8 = 1;
@@ -48,6 +53,7 @@ pub(crate) async fn describe_cluster(call: &KafkaCall, request: DescribeClusterR
                     DescribeClusterBroker::default()
                         .with_broker_id(BrokerId(e.broker))
                         .with_host(StrBytes::from_string(e.host.clone()))
+                        .with_rack(e.rack.clone().map(StrBytes::from_string))
                         .with_port(i32::from(e.port))
                 })
                 .collect(),
@@ -73,8 +79,7 @@ pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirs
             _ => refused,
         };
     }
-    let describe = |topic: &Topic, name: TopicName, requested: Option<Vec<i32>>| {
-        let all = requested.unwrap_or_else(|| (0..topic.partitions.len() as i32).collect());
+    let describe = |(topic, name, all): (&Topic, TopicName, Vec<i32>)| {
         let partitions = all.into_iter().filter_map(|partition| {
             let index = partitions::index(topic, partition).ok()?;
             let size = call.broker().local.replica_size(topic, index)?;
@@ -88,35 +93,80 @@ pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirs
             .with_name(name)
             .with_partitions(partitions.collect())
     };
-    let topics: Vec<DescribeLogDirsTopic> = match request.topics {
-        None => state
-            .topics()
-            .filter_map(|topic| Some(describe(topic, access.listed_name(topic)?, None)))
-            .collect(),
-        Some(requested) => requested
-            .into_iter()
-            .filter_map(|requested| {
-                let topic = call.shared.names.topic(&state, &requested.topic).ok()?;
-                Some(describe(topic, requested.topic, Some(requested.partitions)))
-            })
-            .collect(),
-    };
+    let requested = request
+        .topics
+        .map(|topics| topics.into_iter().map(|one| (one.topic, one.partitions)));
+    let topics = selected(call, &access, &state, requested).into_iter().map(describe);
     DescribeLogDirsResponse::default().with_results(vec![
         DescribeLogDirsResult::default()
             .with_log_dir(StrBytes::from_string(call.shared.config.log_dir.clone()))
-            .with_topics(topics.into_iter().filter(|t| !t.partitions.is_empty()).collect()),
+            .with_topics(topics.filter(|t| !t.partitions.is_empty()).collect()),
     ])
 }
 
-/// Always empty: replicas are not reassigned in Kafka's sense.
+/// Lists the partitions whose ranges are moving to other members (KIP-455).
 pub(crate) async fn list_partition_reassignments(
     call: &KafkaCall,
-    _request: ListPartitionReassignmentsRequest,
+    request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let state = call.view();
-    let allowed = Access::new(call, &state).cluster(Action::Describe);
+    let (state, members) = (call.view(), call.broker().routes().members());
+    let access = Access::new(call, &state);
+    let allowed = access.cluster(Action::Describe);
+    let brokers = |nodes: &[NodeId]| {
+        let rows = nodes.iter().filter_map(|node| state.member(*node));
+        rows.map(|member| BrokerId(member.broker.0)).collect()
+    };
+    let reassignment = |topic: &Topic, partition: i32| {
+        let row = state.range(topic.partitions[partitions::index(topic, partition).ok()? as usize])?;
+        let moving = members.moves.get(&row.id)?;
+        Some(
+            OngoingPartitionReassignment::default()
+                .with_partition_index(partition)
+                .with_replicas(brokers(&members.replicas(row.id, &row.voters)))
+                .with_adding_replicas(brokers(&moving.adding))
+                .with_removing_replicas(brokers(&moving.removing)),
+        )
+    };
+    let requested = request
+        .topics
+        .map(|topics| topics.into_iter().map(|one| (one.name, one.partition_indexes)));
+    let topics = selected(call, &access, &state, requested)
+        .into_iter()
+        .filter(|_| allowed.is_ok());
+    let topics = topics.map(|(topic, name, partitions)| {
+        let moving = partitions
+            .into_iter()
+            .filter_map(|partition| reassignment(topic, partition));
+        OngoingTopicReassignment::default()
+            .with_name(name)
+            .with_partitions(moving.collect())
+    });
+    let topics = topics.filter(|topic| !topic.partitions.is_empty()).collect();
     let (code, message) = AdminError::fields(allowed.map_err(AdminError::from));
     ListPartitionReassignmentsResponse::default()
         .with_error_code(code)
         .with_error_message(message)
+        .with_topics(topics)
+}
+
+/// The requested topics that exist, with their names and partitions. `None`: all that the client may see.
+fn selected<'s>(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    state: &'s CatalogState,
+    requested: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>,
+) -> Vec<(&'s Topic, TopicName, Vec<i32>)> {
+    let whole = |topic: &'s Arc<Topic>| {
+        Some((
+            &**topic,
+            access.listed_name(topic)?,
+            (0..topic.partitions.len() as i32).collect(),
+        ))
+    };
+    let named =
+        |(name, partitions): (TopicName, _)| Some((&**call.shared.names.topic(state, &name).ok()?, name, partitions));
+    match requested {
+        None => state.topics().filter_map(whole).collect(),
+        Some(requested) => requested.filter_map(named).collect(),
+    }
 }

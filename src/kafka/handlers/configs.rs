@@ -8,7 +8,7 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::topic_configs::{
     BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check, check_cleanup, effective_settings,
-    find, node_value, replicas, set, settings, topic_value,
+    find, node_value, set, settings, topic_value,
 };
 use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
@@ -107,7 +107,7 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
                 return Ok(Vec::new());
             }
             let groups = call.shared.groups.config();
-            let replicas = replicas(state, None);
+            let replicas = state.replicas(None);
             let topics = TOPIC_KEYS.iter();
             let topics = topics.filter_map(|key| Some((key, (key.broker_key?, node_value(config, key)))));
             let own = BROKER_KEYS.iter();

@@ -5,6 +5,7 @@
 //!                                 no, or other members lead some: wait.rs
 //! ```
 
+mod racks;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -24,6 +25,7 @@ use connections::BytePermit;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use partition_log::{Piece, ReadError};
+use racks::ClientRack;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -103,7 +105,10 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     // Never wait for more than fits into the response. Kafka waits if the partition limits are the reason.
     let fits: usize = wants.partitions.iter().map(|wanted| wanted.from.max_bytes).sum();
     bounds.min_bytes = bounds.min_bytes.min(bounds.max_bytes).min(fits);
-    let mut topics = Topics::default();
+    let mut topics = Topics {
+        rack: ClientRack::new(call, &request.rack_id),
+        ..Topics::default()
+    };
     let first = topics.read(call, &wants, &bounds, |_| true).await;
     let is_done = first.failed
         || first.available >= bounds.min_bytes
@@ -135,6 +140,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
 /// right takes effect during a wait and between the fetches of a session.
 #[derive(Default)]
 struct Topics {
+    rack: ClientRack,
     version: Option<u64>,
     found: Vec<Result<Arc<Topic>, ResponseError>>,
 }
@@ -239,10 +245,17 @@ impl Topics {
                         first_whole: bounds.first_whole && pass.bytes == 0,
                     };
                     let from = wanted.from;
-                    match call.broker().local.fetch(topic, index, &from, limit, disk) {
+                    match self.rack.fetch(call, (topic, index), &from, limit, disk) {
                         Ok(Some(fetched)) => {
                             pass.available += fetched.available(from.max_bytes);
-                            answer(wanted, fetched)
+                            let preferred_replica = self
+                                .rack
+                                .preferred_replica(topic, index)
+                                .filter(|_| fetched.diverging.is_none());
+                            PartitionAnswer {
+                                preferred_replica,
+                                ..answer(wanted, fetched)
+                            }
                         }
                         Ok(None) => {
                             let max_bytes = from.max_bytes.min(left);
@@ -276,7 +289,7 @@ impl Topics {
 impl FetchPass {
     fn add(&mut self, answer: PartitionAnswer) {
         self.bytes += answer.bytes;
-        self.failed |= answer.error.is_some() || answer.diverging.is_some();
+        self.failed |= answer.needs_reaction();
         self.answers.push(answer);
     }
 }
@@ -341,8 +354,7 @@ fn record_sent(
         place += 1;
         let wanted = &mut wants.partitions[at];
         let changed = answer.bytes > 0
-            || answer.error.is_some()
-            || answer.diverging.is_some()
+            || answer.needs_reaction()
             || answer.high_watermark != wanted.sent_high_watermark
             || answer.log_start != wanted.sent_log_start;
         if answer.bytes > 0 {

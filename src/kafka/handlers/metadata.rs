@@ -43,6 +43,7 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
             MetadataResponseBroker::default()
                 .with_node_id(BrokerId(e.broker))
                 .with_host(StrBytes::from_string(e.host.clone()))
+                .with_rack(e.rack.clone().map(StrBytes::from_string))
                 .with_port(i32::from(e.port))
         })
         .collect();

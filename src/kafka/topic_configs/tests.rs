@@ -16,12 +16,8 @@ pub(crate) fn members(count: u128) -> CatalogState {
         let spec = ReplicaSpec {
             name: format!("m{node}"),
             at: format!("m{node}:1"),
-            clients_at: None,
-            http_at: None,
-            kafka_at: None,
-            hidden: false,
             node: Some(NodeId(node)),
-            roles: None,
+            ..ReplicaSpec::default()
         };
         let define = MemberCommand::Define {
             spec,
@@ -46,7 +42,7 @@ fn replicas_are_those_declared_as_far_as_members_go() {
         (9, None, 7),
     ] {
         assert_eq!(
-            replicas(&members(count), declared),
+            members(count).replicas(declared),
             expected,
             "{declared:?} of {count} members"
         );
@@ -174,7 +170,7 @@ fn replicas_in_sync_are_taken_up_to_what_writes_wait_for() {
         };
         assert_eq!(check(most), Ok(()), "{count} {replication:?} {acknowledge:?}");
         // A number above the replicas counts as all of them.
-        let is_all = usize::from(most) == replicas(&state, replication);
+        let is_all = usize::from(most) == state.replicas(replication);
         let is_refused = check(most + 1).is_err_and(|why| why.contains(&format!("so set {most} or less")));
         assert_eq!(is_refused, !is_all, "{count} {replication:?}");
     }

@@ -164,6 +164,7 @@ impl Rights<'_> {
             }
             Administration::AlterReplica { name, change } => self.member(MemberCommand::Alter { name, change })?,
             Administration::DropReplica(name) => self.member(MemberCommand::Drop { name })?,
+            Administration::AlterMoves(change) => self.member(MemberCommand::AlterMoves(change))?,
             Administration::NodeRoles(roles) => {
                 let node = broker.node();
                 self.member(MemberCommand::NodeRoles { node, roles })?
@@ -230,6 +231,10 @@ impl Rights<'_> {
 
     fn member(&self, command: MemberCommand) -> Result<CatalogCommand, ErrorKind> {
         self.may(Action::Administer, AccessTarget::Store, "the store")?;
+        if command.needs_spreading() && !self.state.spreads_ranges() {
+            let why = "racks and ALTER STORE need store version 3: upgrade all members first";
+            return Err(ErrorKind::InvalidValue(why.to_owned()));
+        }
         Ok(CatalogCommand::Member(command))
     }
 

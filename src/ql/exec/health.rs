@@ -1,5 +1,7 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operations.md explains more.
 
+mod placement;
+
 use super::super::value::Value;
 use super::groups::{GroupDirectory, GroupRow};
 use super::members::{MemberDirectory, ObservedMember};
@@ -56,6 +58,7 @@ pub(super) async fn info_health(
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
     members.extend(flag_problems(&observed));
     members.extend(observed_problems(rights.state, &broker.routes().members()));
+    members.extend(placement::placement_problems(rights.state, &broker.routes().members()));
     let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
         (Some(_), _) => "down",
         (None, true) => "ok",
@@ -360,12 +363,8 @@ mod tests {
         let spec = ReplicaSpec {
             name: "two".into(),
             at: "two:1".into(),
-            clients_at: None,
-            http_at: None,
-            kafka_at: None,
-            hidden: false,
             node: Some(NodeId(2)),
-            roles: None,
+            ..ReplicaSpec::default()
         };
         let define = MemberCommand::Define {
             spec,
@@ -396,6 +395,9 @@ mod tests {
                 state: state.clone(),
                 lag: 0,
                 leading: 0,
+                led_partitions: 0,
+                copies: 0,
+                bytes: 0,
                 load: None,
             };
             let observed = ObservedMember {

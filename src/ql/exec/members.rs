@@ -6,7 +6,7 @@ use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::ids::NodeId;
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
 use cluster::peer::proto::MemberLoad;
-use cluster::routes::Routes;
+use cluster::routes::{MemberStatus, Move, Routes};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,11 +69,33 @@ impl MemberDirectory {
             ("broker", broker.into()),
             ("kafka_plain_names", plain.into()),
             ("members", Value::Array(members)),
+            ("moves", moves(view, &routes.members())),
             ("node", self.node.to_string().into()),
             ("store_version", view.store_version().into()),
             ("version", env!("CARGO_PKG_VERSION").into()),
         ])
     }
+}
+
+/// The settings of moves, and the progress of those under way. A store of one member has none.
+fn moves(view: &CatalogState, members: &MemberStatus) -> Value {
+    if view.members().nth(1).is_none() {
+        return Value::None;
+    }
+    let sum = |of: fn(&Move) -> u64| members.moves.values().map(of).sum::<u64>().into();
+    let (settings, time) = (view.moves(), |ms| Value::Duration(Duration::from_millis(ms)));
+    let time_left = members
+        .move_time_left
+        .filter(|_| !members.moves.is_empty() && !settings.is_paused);
+    Value::object([
+        ("bytes", sum(|one| one.bytes)),
+        ("bytes_left", sum(|one| one.bytes_left)),
+        ("paused", Value::Bool(settings.is_paused)),
+        ("ranges", sum(|_| 1)),
+        ("rate", settings.bytes_per_second.into()),
+        ("replace_after", settings.replace_after_ms.map(time).into()),
+        ("time_left", time_left.map(Value::Duration).into()),
+    ])
 }
 
 fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Value {
@@ -114,16 +136,23 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     Value::object([
         ("at", member.at.as_deref().into()),
         ("broker", Value::Int(member.broker.0.into())),
+        ("bytes", observed.map(|observed| observed.bytes).into()),
         ("bytes_left", bytes_left.into()),
         ("clients_at", clients_at.into()),
+        ("copies", observed.map(|observed| observed.copies as u64).into()),
         ("http_at", member.http_at.as_deref().into()),
         ("kafka_at", kafka),
         ("lag", observed.map(|observed| observed.lag).into()),
         ("leading", observed.map(|observed| observed.leading as u64).into()),
+        (
+            "leading_partitions",
+            observed.map(|observed| observed.led_partitions).into(),
+        ),
         ("leads", member.leads.into()),
         ("load", load.as_ref().map(load_of).into()),
         ("name", member.name.as_deref().into()),
         ("node", member.node.map(|node| node.to_string()).into()),
+        ("rack", member.rack().into()),
         ("roles", Value::Array(member.roles.names().map(Value::from).collect())),
         ("state", state.into()),
         ("why", why.into()),
@@ -179,6 +208,9 @@ mod tests {
             state: MemberState::CatchingUp(0),
             lag: 0,
             leading: 0,
+            led_partitions: 0,
+            copies: 0,
+            bytes: 0,
             load: None,
         };
         let member = ObservedMember {

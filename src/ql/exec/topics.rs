@@ -22,24 +22,27 @@ pub(super) struct RangeReplicas {
     pub(super) all: Vec<NodeId>,
     /// Those that have everything.
     in_sync: Vec<NodeId>,
+    /// The number of copies that it should have. `all` has more during a move.
+    wanted: usize,
 }
 
 impl RangeReplicas {
     pub(super) fn new(range: RangeId, state: &CatalogState, routes: &Table) -> Self {
-        let all = state.range(range).map(|row| row.voters.clone()).unwrap_or_default();
-        let members = routes.members();
+        let (row, members) = (state.range(range), routes.members());
+        let all = row.map(|row| members.replicas(row.id, &row.voters)).unwrap_or_default();
         let in_sync = all.iter().filter(|node| members.is_in_sync(range, **node));
         let leader = routes.range(range).map(|leader| leader.node);
         Self {
             leader: leader.filter(|node| !members.unreachable.contains(node)),
             in_sync: in_sync.copied().collect(),
             all,
+            wanted: row.map_or(0, |row| row.voters.len()),
         }
     }
 
     /// Whether a copy is missing or behind, though there is a leader.
     pub(super) fn is_under_replicated(&self) -> bool {
-        self.leader.is_some() && self.in_sync.len() < self.all.len()
+        self.leader.is_some() && self.in_sync.len() < self.wanted
     }
 }
 
@@ -72,7 +75,7 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
             bytes += marks.size;
             written = written.map(|written| written + marks.high_watermark.0);
         }
-        let copies = replicas.iter().map(|range| range.all.len() as u64).max();
+        let copies = replicas.iter().map(|range| range.wanted as u64).max();
         Value::object([
             ("bytes", bytes.into()),
             ("compact", describe(&topic.cleanup)),

@@ -3,7 +3,7 @@
 use super::super::ast::Administration;
 use super::super::error::{Error, ErrorKind};
 use super::Parser;
-use cluster::catalog::{ObjectKind, ReplicaChange, ReplicaSpec, Roles};
+use cluster::catalog::{MoveChange, ObjectKind, ReplicaChange, ReplicaSpec, Roles};
 use cluster::ids::NodeId;
 
 impl Parser<'_> {
@@ -11,12 +11,13 @@ impl Parser<'_> {
         let if_not_exists = self.if_not_exists()?;
         let name = self.name(ObjectKind::Replica)?;
         let (mut at, mut clients_at, mut http_at, mut kafka) = (None, None, None, None);
-        let (mut node, mut roles) = (None, None);
+        let (mut node, mut roles, mut rack) = (None, None, None);
         while self.clause(&mut at, "AT", Self::string)?
             || self.clause(&mut clients_at, "CLIENTS AT", Self::string)?
             || self.clause(&mut http_at, "HTTP AT", Self::string)?
             || self.clause(&mut kafka, "KAFKA", Self::address_or_none)?
             || self.clause(&mut node, "NODE", Self::node_id)?
+            || self.clause(&mut rack, "RACK", Self::string)?
             || self.clause(&mut roles, "ROLES", Self::roles)?
         {}
         let Some(at) = at else {
@@ -31,21 +32,41 @@ impl Parser<'_> {
             kafka_at: kafka.flatten(),
             node,
             roles,
+            rack,
         };
         Ok(Administration::DefineReplica { if_not_exists, spec })
     }
 
     pub(super) fn alter_replica(&mut self) -> Result<Administration, Error> {
         let name = self.name(ObjectKind::Replica)?;
-        let change = match self.one_of(&["AT", "CLIENTS", "HTTP", "KAFKA", "ROLES", "LEADS"])? {
+        let change = match self.one_of(&["AT", "CLIENTS", "HTTP", "KAFKA", "RACK", "ROLES", "LEADS"])? {
             "AT" => ReplicaChange::At(self.string()?),
             "CLIENTS" => ReplicaChange::ClientsAt(self.address_or_none()?),
             "HTTP" => ReplicaChange::HttpAt(self.address_or_none()?),
             "KAFKA" => ReplicaChange::KafkaAt(self.address_or_none()?),
+            "RACK" => ReplicaChange::Rack(self.or_none(Self::string)?),
             "ROLES" => ReplicaChange::Roles(self.roles()?),
             _ => ReplicaChange::Leads(self.or_none(|parser| parser.count(0, u32::MAX.into()))?),
         };
         Ok(Administration::AlterReplica { name, change })
+    }
+
+    pub(super) fn alter_store(&mut self) -> Result<Administration, Error> {
+        let change = match self.one_of(&["PAUSE", "RESUME", "MOVE", "REPLACE"])? {
+            "MOVE" => {
+                self.expect("RATE")?;
+                MoveChange::BytesPerSecond(self.or_none(|parser| parser.count(1, i64::MAX as u64))?)
+            }
+            "REPLACE" => {
+                self.expect("AFTER")?;
+                MoveChange::ReplaceAfterMs(self.or_none(Self::ms)?)
+            }
+            verb => {
+                self.expect("MOVES")?;
+                MoveChange::IsPaused(verb == "PAUSE")
+            }
+        };
+        Ok(Administration::AlterMoves(change))
     }
 
     pub(super) fn node_roles(&mut self) -> Result<Administration, Error> {

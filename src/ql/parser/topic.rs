@@ -123,7 +123,7 @@ impl Parser<'_> {
     }
 
     /// A duration in milliseconds.
-    fn ms(&mut self) -> Result<u64, Error> {
+    pub(super) fn ms(&mut self) -> Result<u64, Error> {
         Ok(u64::try_from(self.duration()?.as_millis()).unwrap_or(ANY))
     }
 

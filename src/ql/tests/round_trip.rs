@@ -293,6 +293,7 @@ fn administration() -> impl Strategy<Value = Statement> {
     let addresses = (text(), of(text()), of(text()), of(of(text())));
     let spec = (name(), addresses, of(any::<u128>().prop_map(NodeId)), of(roles()));
     let spec = spec.prop_map(|(name, (at, clients_at, http_at, kafka), node, roles)| ReplicaSpec {
+        rack: http_at.clone(),
         name,
         at,
         clients_at,

@@ -32,6 +32,7 @@
 //! trace with it is another one than without.
 
 mod campaign;
+mod copies;
 mod damage;
 mod endpoints;
 mod history;
@@ -203,8 +204,8 @@ fn one(requested: &Options, seed: u64, nodes: usize) -> anyhow::Result<ExitCode>
     let outcome = run::run(seed, nodes, trace, requested.only.clone());
     let (events, sum) = outcome.trace;
     let ran = format!(
-        "seed={seed} nodes={nodes} time={} records={} events={events} trace={sum:016x}",
-        outcome.time, outcome.records
+        "seed={seed} nodes={nodes} time={} records={} splits={} events={events} trace={sum:016x}",
+        outcome.time, outcome.records, outcome.splits
     );
     Ok(match outcome.violation {
         None => {

@@ -107,6 +107,18 @@ pub enum Fault {
         /// Seconds that it is ahead; below 0 it is behind.
         ahead: i64,
     },
+    /// A member that had no roles gets them, so the store grows.
+    Grow {
+        /// The node.
+        node: usize,
+    },
+    /// A range is split, whether the controller wants that or not.
+    Split {
+        /// Which of the ranges with several partitions, counted round.
+        range: usize,
+    },
+    /// A namespace with ranges of its own is declared, and soon dropped. Its ranges are then retired.
+    Scratch,
     /// A range's leader hands over.
     HandOver {
         /// Which of the store's ranges, counted round.
@@ -152,6 +164,13 @@ pub struct Plan {
     pub pause: u64,
     /// The number of records after which the compacted topic is altered to keep all.
     pub compacted_records: Option<i64>,
+    /// Whether the topics are declared on the first member alone. Two more join before the faults, the others during
+    /// them.
+    pub grows: bool,
+    /// Whether the members are in three racks.
+    pub has_racks: bool,
+    /// Whether the simulation goes on until the members have deleted the copies that they gave up.
+    pub awaits_removals: bool,
     /// In order of their beginnings.
     pub episodes: Vec<Episode>,
 }
@@ -174,6 +193,9 @@ impl Plan {
             slow_sync: *pick(r, &[0, 2, 10, 40]),
             pause: *pick(r, &[20, 60, 200]),
             compacted_records: r.random_bool(0.3).then(|| r.random_range(20..150)),
+            grows: seed.is_multiple_of(2),
+            has_racks: seed.is_multiple_of(3),
+            awaits_removals: seed.is_multiple_of(8),
             episodes: Vec::new(),
         };
         // Only one node's clock is ever wrong: the store trusts the median.
@@ -208,7 +230,7 @@ impl Plan {
             at += r.random_range(100..2_500);
         }
         // All on one node, and it loses its disk once at most: what was acknowledged is on a majority, which outlives that.
-        let node = r.random_range(0..nodes);
+        let node = r.random_range(0..if plan.grows { FIRST_MEMBERS } else { nodes });
         let mut faults = Vec::new();
         let kind = r.random_range(0..10);
         match kind {
@@ -229,6 +251,14 @@ impl Plan {
                 node,
                 damage: Damage::of_records(r),
             }));
+        }
+        if plan.grows {
+            plan.partitions = 2 * nodes as u32;
+            faults.extend((FIRST_MEMBERS..nodes).map(|node| Fault::Grow { node }));
+            faults.extend((0..r.random_range(1..=4)).map(|_| Fault::Split {
+                range: r.random_range(0..8),
+            }));
+            faults.extend(r.random_bool(0.3).then_some(Fault::Scratch));
         }
         for fault in faults {
             let at = r.random_range(0..length - 100);
@@ -251,9 +281,19 @@ impl Plan {
 
     /// Whether a member gives up copies.
     pub fn moves_ranges(&self) -> bool {
-        self.has(|fault| matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }))
+        self.grows
+            || self.nodes > FIRST_MEMBERS
+            || self.has(|fault| matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }))
+    }
+
+    /// Stretches a time limit for a large store.
+    pub fn limit(&self, ms: u64) -> u64 {
+        ms * (1 + self.nodes as u64 / 5)
     }
 }
+
+/// The members of a growing store when the faults begin. Each has a copy of everything.
+pub const FIRST_MEMBERS: usize = 3;
 
 /// In seconds.
 const MONTH: i64 = 30 * 24 * 60 * 60;

@@ -16,7 +16,7 @@ const RARE: [Bug; 2] = [Bug::AckBeforeSync, Bug::ForgottenVote];
 /// The invariant that must notice a bug.
 fn noticed_by(bug: Bug) -> &'static str {
     match bug {
-        Bug::AckBeforeSync | Bug::RepeatsStored => "acknowledged",
+        Bug::AckBeforeSync | Bug::RepeatsStored | Bug::SplitKeepsAppending => "acknowledged",
         Bug::ForgottenVote | Bug::LeadsUnelected => "leaders",
         Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutCopy => "replicas",
         Bug::KeepsOldest | Bug::DeletesAlone => "compaction",
@@ -24,7 +24,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::ReadWithoutLead => "watermarks",
         Bug::UnsavedPositions => "positions",
         Bug::SkippedDeclaration => "catalog",
-        Bug::NeverReady => "liveness",
+        Bug::NeverReady | Bug::SplitForgetsProducers => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly => "promises",
         Bug::IdleScrubber => "scrubbed",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
@@ -40,7 +40,8 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
         Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && !plan.moves_ranges(),
-        Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })),
+        Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })) && !plan.moves_ranges(),
+        Bug::SplitForgetsProducers | Bug::SplitKeepsAppending => plan.grows,
         // The member must come back behind the log that the others keep.
         Bug::DeletesAlone => {
             plan.keep_bytes < 2048

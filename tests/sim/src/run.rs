@@ -1,16 +1,17 @@
 //! A simulation from its beginning to its end.
 
+use crate::copies;
 use crate::history::{History, Violation};
 use crate::invariants::{FORMING, HEALING, LIVENESS, compaction, scrubbed};
 use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::{Clients, Shared, Stage, Working, declare};
+use crate::workload::{Clients, Shared, Stage, Working, change_roles, declare, scratch, split};
 use crate::world::World;
 use cluster::catalog::Topic;
 use cluster::ids::{PartitionId, SYSTEM_RANGE};
-use partition_log::Slice;
+use partition_log::{PartitionLog, Slice};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 /// Milliseconds between two looks at all replicas.
 const COMPARE: u64 = 2_000;
 
-/// Milliseconds between two looks for damage.
+/// Milliseconds between two looks for damage, or for copies that have not settled.
 const SOUND: u64 = 200;
 
 /// How a simulation ended.
@@ -30,6 +31,8 @@ pub struct Outcome {
     pub time: u64,
     /// Records acknowledged.
     pub records: usize,
+    /// Ranges that were split off.
+    pub splits: usize,
     /// Number of events, and what they come to.
     pub trace: (u64, u64),
 }
@@ -51,6 +54,7 @@ pub fn run(seed: u64, nodes: usize, trace: Trace, only: Option<String>) -> Outco
         violation: world.history.violation(),
         time: world.now,
         records,
+        splits: copies::splits(&world),
         trace: trace.sum(),
     };
     // What is left has no meaning any more, and need not be taken down.
@@ -92,17 +96,17 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     befall(world, plan, &topic)?;
     heal(world, plan);
     stage.send_replace(Stage::Healed);
-    while !world.has_all_roles() && world.now < FORMING + plan.length + HEALING {
+    while !world.operators_are_done() && world.now < plan.limit(FORMING + HEALING) + plan.length {
         ensure_up(world, plan);
         step(world, &topic)?;
     }
     let healed = world.now;
     let work = |world: &mut World, what: &str, done: &dyn Fn(&World) -> bool| {
         while !done(world) {
-            if world.now > healed + HEALING {
+            if world.now > healed + plan.limit(HEALING) {
                 return Err(Violation {
                     invariant: LIVENESS,
-                    what: format!("{HEALING} ms after all has healed, {what}"),
+                    what: format!("{} ms after all has healed, {what}", plan.limit(HEALING)),
                 });
             }
             ensure_up(world, plan);
@@ -120,14 +124,22 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     work(world, "a partition takes no records through a node", &|_| probed())?;
     stage.send_replace(Stage::Produced);
     work(world, "readers have not come to the end", &|_| working.have_read())?;
-    for topic in [&topic, &table] {
-        work(world, "replicas differ in length", &|world| settled(world, plan, topic))
-            .map_err(|violation| lengths(violation, world, plan, topic))?;
-    }
+    let is_settled = |world: &World| world.now.is_multiple_of(SOUND) && copies::unsettled(world, plan).is_none();
+    let explain = |world: &World, violation: Violation| Violation {
+        what: format!(
+            "{}: {}",
+            violation.what,
+            copies::unsettled(world, plan).unwrap_or_default()
+        ),
+        ..violation
+    };
+    work(world, "the copies have not settled", &is_settled).map_err(|violation| explain(world, violation))?;
     if plan.damages() {
         let rounds = RefCell::default();
         let is_repaired = |world: &World| world.now.is_multiple_of(SOUND) && is_sound(world, &mut rounds.borrow_mut());
         work(world, "a damaged copy is not repaired", &is_repaired)?;
+        // The controller may have begun a move meanwhile.
+        work(world, "the copies have not settled", &is_settled).map_err(|violation| explain(world, violation))?;
     }
     end(world, plan, &topic, &clients)
 }
@@ -161,10 +173,10 @@ fn form(world: &mut World, plan: &Arc<Plan>) -> Result<[Arc<Topic>; 2], Violatio
         if let Ok(topic) = topic.try_recv() {
             return Ok(topic);
         }
-        if world.now > FORMING {
+        if world.now > plan.limit(FORMING) {
             return Err(Violation {
                 invariant: LIVENESS,
-                what: format!("the store does not form in {FORMING} ms"),
+                what: format!("the store does not form in {} ms", plan.limit(FORMING)),
             });
         }
     }
@@ -215,7 +227,13 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Wipe { node } => world.wipe(*node),
         Fault::Replace { node } => world.replace(*node),
         Fault::Damage { node, damage } => world.aim(*node, *damage),
-        Fault::Roles { node, lasts } => world.change_roles(*node, *lasts),
+        Fault::Roles { node, lasts } => {
+            let id = world.id(*node);
+            world.operate(|endpoints| change_roles(endpoints, id, *lasts));
+        }
+        Fault::Grow { node } => world.operate(|endpoints| change_roles(endpoints, id_of(*node), 0)),
+        Fault::Split { range } => world.operate(|endpoints| split(endpoints, *range)),
+        Fault::Scratch => world.operate(scratch),
         Fault::Full { node, left } => world.limit_space(*node, Some(*left)),
         Fault::Clock { node, ahead } => world.set_clock(*node, *ahead),
         Fault::Blackout => (0..plan.nodes).for_each(|node| world.kill(node, true, true)),
@@ -235,7 +253,12 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Full { node, .. } => world.limit_space(*node, None),
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
         Fault::Damage { node, damage } => world.damage(*node, *damage),
-        Fault::HandOver { .. } | Fault::Replace { .. } | Fault::Roles { .. } => {}
+        Fault::HandOver { .. }
+        | Fault::Replace { .. }
+        | Fault::Roles { .. }
+        | Fault::Grow { .. }
+        | Fault::Split { .. }
+        | Fault::Scratch => {}
     }
 }
 
@@ -279,31 +302,6 @@ fn ensure_up(world: &mut World, plan: &Plan) {
     }
 }
 
-/// Where the replicas of a partition begin and end.
-fn ends(world: &World, topic: &Topic, index: u32) -> BTreeMap<u128, (i64, i64)> {
-    let partition = PartitionId { topic: topic.id, index };
-    let nodes = (0..world.endpoints.count()).filter_map(|node| world.open(node));
-    nodes
-        .map(|node| {
-            let log = node.logs.get(partition);
-            (
-                node.id.0,
-                log.map_or((0, 0), |log| (log.log_start().0, log.log_end().0)),
-            )
-        })
-        .collect()
-}
-
-/// Whether all replicas hold as much.
-fn settled(world: &World, plan: &Plan, topic: &Topic) -> bool {
-    (0..topic.partitions.len() as u32).all(|partition| {
-        let ends = ends(world, topic, partition);
-        let mut all = ends.values();
-        let first = all.next();
-        ends.len() == plan.nodes && all.all(|end| Some(end) == first)
-    })
-}
-
 /// Whether each node's scrubber has made a whole round, and all that it found is repaired. `rounds`: how many it had
 /// made at the first call.
 fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
@@ -320,21 +318,6 @@ fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
             now > *first + 1 && node.logs.damaged().is_empty() && node.host.extents().lists_to_rebuild().is_empty();
     }
     is_sound
-}
-
-/// Adds to it how much each node holds of the partitions that are not settled.
-fn lengths(violation: Violation, world: &World, plan: &Plan, topic: &Topic) -> Violation {
-    if violation.invariant != LIVENESS {
-        return violation;
-    }
-    let all = (0..topic.partitions.len() as u32).map(|partition| (partition, ends(world, topic, partition)));
-    let apart: Vec<_> = all
-        .filter(|(_, ends)| ends.len() != plan.nodes || ends.values().any(|end| Some(end) != ends.values().next()))
-        .collect();
-    Violation {
-        what: format!("{}: {apart:?}", violation.what),
-        ..violation
-    }
 }
 
 /// Reads all replicas and compares them.
@@ -369,14 +352,21 @@ fn sum(slice: &Slice) -> std::io::Result<u64> {
 fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(), Violation> {
     compare(world, topic);
     for partition in 0..plan.partitions {
-        let ends = ends(world, topic, partition);
+        let ends = copies::ends(
+            world,
+            PartitionId {
+                topic: topic.id,
+                index: partition,
+            },
+        );
         world.history.report(|i| i.replicas.end(partition, &ends));
         for (start, end) in ends.values() {
             world.history.report(|i| i.watermarks.end(partition, *end, *start));
         }
     }
     for node in (0..plan.nodes).filter_map(|node| world.open(node)) {
-        for log in node.logs.all() {
+        let is_held = |log: &Arc<PartitionLog>| copies::holds(node, log.id());
+        for log in node.logs.all().into_iter().filter(is_held) {
             world.history.report(|_| scrubbed::copy(&log, node.id.0));
         }
         let repaired = node.broker.metrics().repaired_segments.get();
@@ -384,7 +374,7 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
             .history
             .report(|i| i.replicas.repaired(repaired, plan.damages(), node.id.0));
         world.history.note(format_args!("repaired {repaired}"));
-        let log = |topic: &Topic, index| node.logs.get(PartitionId { topic: topic.id, index });
+        let log = |topic: &Topic, index| node.logs.get(PartitionId { topic: topic.id, index }).filter(is_held);
         for log in (0..plan.partitions).filter_map(|index| log(topic, index)) {
             world.history.report(|i| i.replicas.readable(&log, node.id.0));
         }

@@ -5,6 +5,7 @@ mod declare;
 mod groups;
 mod members;
 mod producer;
+mod ranges;
 mod reader;
 mod replace;
 mod roles;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use declare::declare;
+pub use ranges::{scratch, split};
 pub use replace::replace;
 pub use roles::change_roles;
 

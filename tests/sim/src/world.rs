@@ -13,7 +13,7 @@ use crate::node::{Beginning, Node, id_of};
 use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::{change_roles, replace};
+use crate::workload::replace;
 use cluster::fs::{FileSystem, MemoryFs};
 use cluster::ids::{NodeId, SYSTEM_RANGE};
 use cluster::planted::{self, Bug};
@@ -268,16 +268,13 @@ impl World {
         }
     }
 
-    /// A member loses its roles for a time.
-    pub fn change_roles(&mut self, node: usize, lasts: u64) {
-        let task = self
-            .clients
-            .spawn(change_roles(self.endpoints.clone(), self.id(node), lasts));
-        self.operators.push(task);
+    /// Starts the work of an operator.
+    pub fn operate<F: Future<Output = ()> + Send + 'static>(&mut self, work: impl FnOnce(Endpoints) -> F) {
+        self.operators.push(self.clients.spawn(work(self.endpoints.clone())));
     }
 
-    /// Whether all members have their roles back.
-    pub fn has_all_roles(&self) -> bool {
+    /// Whether all operators have finished.
+    pub fn operators_are_done(&self) -> bool {
         self.operators.iter().all(JoinHandle::is_finished)
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Kafka clients address topics by name and continue with a new topic of the same name. But they ignore a leader whose
 //! epoch is below the last one they saw. A leader epoch is the term of the partition's range, and terms only grow. The
-//! partitions of the new topic therefore go to the ranges of the old one.
+//! partitions of the new topic therefore go to the ranges of the old one. If such a range was retired, the range that
+//! takes its place raises its term.
 
 use super::super::model::Topic;
 use super::MAX_PARTITIONS;

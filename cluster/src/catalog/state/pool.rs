@@ -1,17 +1,20 @@
 //! The pool of data ranges. Ranges are created for the first namespace of a replication factor, and more when members
-//! join.
+//! join or ranges split.
 
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Topic};
-use super::CatalogState;
+use super::{Candidate, CatalogState};
 use crate::ids::{NodeId, RangeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Each replication factor's pool is two ranges per member that holds data, within these bounds.
-const RANGES: std::ops::RangeInclusive<u32> = 2..=16;
-/// Most replicas of one range, even if a namespace wants one on every member. More replicas don't make writes safer in
-/// practice.
+/// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
+const RANGES_PER_MEMBER: usize = 2;
+/// The size of a pool was limited before store version 3.
+const OLD_MAX_RANGES: usize = 16;
+/// The replication factor of a namespace that declares none.
+const DEFAULT_REPLICAS: u8 = 3;
+/// Most replicas of one range. More don't make writes safer in practice.
 pub const MAX_REPLICAS: u8 = 7;
 
 impl CatalogState {
@@ -41,9 +44,20 @@ impl CatalogState {
     }
 
     /// The number of replicas that a replication factor gives with the present members.
-    fn replicas(&self, replication: Option<u8>) -> usize {
-        let most = self.holders().count().clamp(1, usize::from(MAX_REPLICAS));
-        replication.map_or(most, |factor| usize::from(factor).clamp(1, most))
+    pub fn replicas(&self, replication: Option<u8>) -> usize {
+        let default = if self.spreads_ranges() {
+            DEFAULT_REPLICAS
+        } else {
+            MAX_REPLICAS
+        };
+        usize::from(replication.unwrap_or(default))
+            .min(self.holders().count())
+            .max(1)
+    }
+
+    pub(super) fn find_range(&self, id: RangeId) -> Result<&Arc<RangeRow>, CatalogError> {
+        let row = self.range(id);
+        row.ok_or_else(|| CatalogError::InvalidValue(format!("there is no range {id}")))
     }
 
     /// One data range.
@@ -80,46 +94,81 @@ impl CatalogState {
         (1..self.next.range).contains(&id.0) && !self.ranges.contains_key(&id)
     }
 
+    /// Whether this state is too old to know the range.
+    pub fn predates(&self, id: RangeId) -> bool {
+        id.0 >= self.next.range
+    }
+
     /// Removes a range that holds nothing. The pool gets a new one when it is needed.
     pub(super) fn remove_range(&mut self, id: RangeId) -> Result<(), CatalogError> {
-        if self.range(id).is_some_and(|row| !row.is_empty()) {
+        if self
+            .range(id)
+            .is_some_and(|row| !row.is_empty() || self.awaits_split(row))
+        {
             return Err(CatalogError::InvalidValue(format!("range {id} is in use")));
         }
-        self.ranges.remove(&id);
+        if let Some(split) = self.ranges.remove(&id).as_ref().and_then(|row| row.split.as_ref()) {
+            self.ranges.remove(&split.child);
+        }
         Ok(())
     }
 
+    /// The ranges that hold nothing, and that their pools don't need for new partitions. The newest first.
+    pub(crate) fn spare_ranges(&self) -> Vec<RangeId> {
+        let factors: BTreeSet<Option<u8>> = self.ranges().map(|row| row.replication).collect();
+        let mut spare = Vec::new();
+        for factor in factors {
+            let is_used = self.namespaces().any(|namespace| namespace.replication == factor);
+            let pool: Vec<_> = self.pool(factor).collect();
+            let extra = pool.len().saturating_sub(if is_used { self.pool_size() } else { 0 });
+            let empty = pool
+                .into_iter()
+                .rev()
+                .filter(|row| row.is_empty() && row.split.is_none());
+            spare.extend(empty.take(extra).map(|row| row.id));
+        }
+        spare
+    }
+
+    /// The ranges that may get new partitions.
     fn pool(&self, replication: Option<u8>) -> impl Iterator<Item = &Arc<RangeRow>> {
         self.ranges()
-            .filter(move |row| row.replication == replication && !row.lost)
+            .filter(move |row| row.replication == replication && !row.lost && !self.awaits_split(row))
+    }
+
+    fn pool_size(&self) -> usize {
+        let size = RANGES_PER_MEMBER * self.holders().count();
+        if self.spreads_ranges() {
+            size
+        } else {
+            size.min(OLD_MAX_RANGES)
+        }
     }
 
     fn grow_pool(&mut self, replication: Option<u8>) {
-        let wanted = match self.holders().count() as u32 {
-            0 => return,
-            holders => (2 * holders).clamp(*RANGES.start(), *RANGES.end()),
-        };
-        for _ in self.pool(replication).count() as u32..wanted {
-            let held = |node: &NodeId| self.ranges().filter(|row| row.voters.contains(node)).count();
-            let mut voters: Vec<NodeId> = self.holders().collect();
-            voters.sort_by_key(|node| (self.avoided.contains(node), held(node), *node));
-            voters.truncate(self.replicas(replication));
+        for _ in self.pool(replication).count()..self.pool_size() {
+            let candidate = |node| Candidate {
+                node,
+                is_last_resort: self.avoided.contains(&node),
+                rank: self.ranges().filter(|row| row.voters.contains(&node)).count(),
+            };
+            let mut voters = self.choose(self.holders().map(candidate).collect(), self.replicas(replication));
             voters.sort_unstable();
-            let id = RangeId(self.next.range);
-            self.next.range += 1;
-            let row = RangeRow {
-                id,
+            self.add_range(RangeRow {
                 founders: voters.clone(),
                 voters,
-                moved: false,
-                leader: None,
                 replication,
-                lost: false,
-                partitions: 0,
-                coordinated_namespaces: 0,
-            };
-            self.ranges.insert(id, Arc::new(row));
+                ..RangeRow::default()
+            });
         }
+    }
+
+    /// Adds a row under the next id, and returns that.
+    pub(super) fn add_range(&mut self, row: RangeRow) -> RangeId {
+        let id = RangeId(self.next.range);
+        self.next.range += 1;
+        self.ranges.insert(id, Arc::new(RangeRow { id, ..row }));
+        id
     }
 
     /// Places new partitions until the topic has `wanted`. If the topic continues a dropped one, its partitions go to
@@ -132,6 +181,7 @@ impl CatalogState {
         let partitions = &mut topic.partitions;
         let pool = self.pool(replication);
         let mut load: Vec<(bool, u32, RangeId)> = pool.map(|r| (self.is_down(r), r.partitions, r.id)).collect();
+        let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
             let place = match load.iter().position(|(.., id)| Some(id) == earlier) {
@@ -139,8 +189,15 @@ impl CatalogState {
                 None => load.iter_mut().min(),
             };
             let Some((_, count, id)) = place else { return };
+            if earlier.is_some_and(|earlier| self.was_removed(*earlier)) {
+                successors.insert(*id);
+            }
             *count += 1;
             partitions.push(*id);
+        }
+        let term = self.retired_term;
+        for id in successors {
+            self.change_range(id, |r| r.min_term = term);
         }
         for (_, count, id) in load {
             self.change_range(id, |r| r.partitions = count);

@@ -4,7 +4,7 @@ use super::super::command::CatalogReply;
 use super::super::error::{CatalogError, ObjectKind};
 use super::super::names::check_name;
 use super::super::replica::{
-    KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles,
+    KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles, check_rack,
 };
 use super::{CatalogState, name_taken, unknown};
 use crate::ids::{BrokerId, NodeId, RangeId};
@@ -111,6 +111,17 @@ impl CatalogState {
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
             MemberCommand::MarkLost { range } => self.change_range(range, |row| row.lost = true),
             MemberCommand::RemoveRange { range } => self.remove_range(range)?,
+            MemberCommand::RetireRange { range, term } => {
+                self.remove_range(range)?;
+                self.retired_term = self.retired_term.max(term);
+            }
+            MemberCommand::BeginSplit {
+                range,
+                voters,
+                partitions,
+            } => self.begin_split(range, &voters, partitions)?,
+            MemberCommand::FinishSplit { range, child, index } => self.finish_split(range, child, index),
+            MemberCommand::AlterMoves(change) => self.moves.apply(change)?,
             MemberCommand::RaiseVersion { to, members } => self.raise_version(to, &members)?,
         }
         match self.lacking_role() {
@@ -145,6 +156,7 @@ impl CatalogState {
             clients_at: None,
             http_at: None,
             kafka: KafkaAddress::Reported,
+            declared_rack: None,
             roles: Roles::ALL,
             leads: None,
             phase,
@@ -187,6 +199,7 @@ impl CatalogState {
             None if spec.hidden => KafkaAddress::Hidden,
             None => KafkaAddress::Reported,
         };
+        member.declared_rack = spec.rack.map(checked_rack).transpose()?;
         member.roles = spec.roles.unwrap_or(member.roles);
         let broker = member.broker;
         self.put_member(member);
@@ -205,6 +218,7 @@ impl CatalogState {
             ReplicaChange::KafkaAt(Some(at)) => member.kafka = KafkaAddress::At(host_and_port(&at)?),
             ReplicaChange::KafkaAt(None) => member.kafka = KafkaAddress::Hidden,
             ReplicaChange::Leads(count) => member.leads = count,
+            ReplicaChange::Rack(rack) => member.declared_rack = rack.map(checked_rack).transpose()?,
             ReplicaChange::Roles(roles) => return self.change_roles(member, roles),
         }
         self.put_member(member);
@@ -251,8 +265,9 @@ impl CatalogState {
         if let Some(stranger) = voters.iter().find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));
         }
-        if self.range(range).is_none() {
-            return Err(CatalogError::InvalidValue(format!("there is no range {range}")));
+        let row = self.find_range(range)?;
+        if self.is_splitting(row) && row.voters != voters {
+            return Err(CatalogError::InvalidValue(format!("range {range} is being split")));
         }
         self.change_range(range, |row| {
             if !row.moved && row.founders != voters {
@@ -287,6 +302,10 @@ fn existing(row: Option<&Arc<Member>>, name: impl ToString) -> Result<Member, Ca
 
 fn checked_address(text: String) -> Result<String, CatalogError> {
     host_and_port(&text).map(|_| text)
+}
+
+fn checked_rack(rack: String) -> Result<String, CatalogError> {
+    check_rack(&rack).map(|()| rack)
 }
 
 fn checked_url(text: String) -> Result<String, CatalogError> {

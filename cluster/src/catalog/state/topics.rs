@@ -68,7 +68,7 @@ impl CatalogState {
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
 
-    fn put_topic(&mut self, topic: Topic) -> Arc<Topic> {
+    pub(super) fn put_topic(&mut self, topic: Topic) -> Arc<Topic> {
         let topic = Arc::new(topic);
         self.topics.insert((topic.database, topic.name.clone()), topic.clone());
         self.topics_by_id.insert(topic.id, topic.clone());

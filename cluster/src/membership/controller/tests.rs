@@ -84,12 +84,8 @@ impl Cluster {
         let spec = ReplicaSpec {
             name: name(node),
             at: format!("m{node}:1"),
-            clients_at: None,
-            http_at: None,
-            kafka_at: None,
-            hidden: false,
             node: Some(NodeId(node)),
-            roles: None,
+            ..ReplicaSpec::default()
         };
         self.apply(CatalogCommand::Member(MemberCommand::Define {
             spec,
@@ -103,11 +99,12 @@ impl Cluster {
     }
 
     fn seen(&self) -> ClusterView {
-        let mut seen = ClusterView::default();
+        let mut reports = BTreeMap::new();
         for node in self.nodes.difference(&self.away) {
             let led = self.ranges.iter().filter(|(_, (leader, _))| leader == node);
             let report = |members: &BTreeMap<NodeId, bool>| RangeReport {
                 term: 1,
+                usage: Default::default(),
                 members: members
                     .iter()
                     .map(|(node, voter)| {
@@ -122,22 +119,22 @@ impl Cluster {
             };
             let status_report = StatusReport {
                 client_addresses: ReportedAddresses {
+                    rack: None,
                     kafka: Some((format!("k{}", node.0), 9092)),
                     serve: None,
                 },
                 led: led.map(|(range, (_, members))| (*range, report(members))).collect(),
                 ..StatusReport::default()
             };
-            seen.reports.insert(*node, Arc::new(status_report));
-            seen.live.insert(*node);
+            reports.insert(*node, Arc::new(status_report));
         }
-        seen
+        ClusterView::new(reports, &self.nodes - &self.away)
     }
 
     /// Runs one round of all controllers. Returns whether anything changed.
     fn round(&mut self) -> bool {
         let seen = self.seen();
-        let commands = commands(&self.state, &seen);
+        let commands = Controller::new().commands(&self.state, &seen);
         let mut changed = !commands.is_empty();
         for command in commands {
             self.apply(CatalogCommand::Member(command));

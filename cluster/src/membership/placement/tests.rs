@@ -1,6 +1,13 @@
+mod balance;
+
+use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, ReplicaChange, ReplicaSpec, Roles};
+use crate::ids::NodeId;
+use crate::peer::SUPPORTED_STORE_VERSION;
 use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 fn name(node: u128) -> String {
     format!("m{node}")
@@ -14,6 +21,8 @@ fn member(command: MemberCommand) -> CatalogCommand {
 fn store(count: u128) -> CatalogState {
     let mut state = CatalogState::default();
     state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
+    let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
+    state.apply(member(raise.unwrap())).unwrap();
     (1..=count).for_each(|node| join(&mut state, node));
     state
 }
@@ -22,12 +31,8 @@ fn join(state: &mut CatalogState, node: u128) {
     let spec = ReplicaSpec {
         name: name(node),
         at: format!("m{node}:1"),
-        clients_at: None,
-        http_at: None,
-        kafka_at: None,
-        hidden: false,
         node: Some(NodeId(node)),
-        roles: None,
+        ..ReplicaSpec::default()
     };
     let define = MemberCommand::Define {
         spec,
@@ -57,10 +62,50 @@ fn nodes(nodes: impl IntoIterator<Item = u128>) -> BTreeSet<NodeId> {
     nodes.into_iter().map(NodeId).collect()
 }
 
+/// The reports of the live members, if every range has settled on its voters. The first member reports them all.
+fn reports(state: &CatalogState, live: &BTreeSet<NodeId>) -> BTreeMap<NodeId, StatusReport> {
+    let report = |row: &Arc<RangeRow>| {
+        let replica = |node: &NodeId| {
+            (
+                *node,
+                ReplicaReport {
+                    voter: true,
+                    heard: live.contains(node),
+                    ..ReplicaReport::default()
+                },
+            )
+        };
+        let members = row.voters.iter().map(replica).collect();
+        (
+            row.id,
+            RangeReport {
+                members,
+                ..RangeReport::default()
+            },
+        )
+    };
+    let mut reports: BTreeMap<_, _> = live.iter().map(|node| (*node, StatusReport::default())).collect();
+    if let Some(first) = reports.values_mut().next() {
+        first.led = state.ranges().map(report).collect();
+    }
+    reports
+}
+
+fn view(reports: BTreeMap<NodeId, StatusReport>) -> ClusterView {
+    let live = reports.keys().copied().collect();
+    ClusterView::new(
+        reports
+            .into_iter()
+            .map(|(node, report)| (node, Arc::new(report)))
+            .collect(),
+        live,
+    )
+}
+
 /// Applies the placement. Returns how many replicas and leaders moved.
 fn place(state: &mut CatalogState, live: &BTreeSet<NodeId>) -> (usize, usize) {
     let (mut replicas, mut leaders) = (0, 0);
-    for command in placement(state, live) {
+    for command in placement(state, &view(reports(state, live))) {
         let MemberCommand::Place { range, voters, leader } = &command else {
             panic!("not a placement: {command:?}")
         };
@@ -263,7 +308,7 @@ fn check(before: &CatalogState, after: &CatalogState, live: &BTreeSet<NodeId>) -
         .filter_map(|m| m.node)
         .collect();
     let takers = holders.intersection(live).count();
-    for row in after.ranges() {
+    for row in after.ranges().filter(|_| !live.is_empty()) {
         let old = before.range(row.id).unwrap();
         let voters: BTreeSet<NodeId> = row.voters.iter().copied().collect();
         prop_assert!(!voters.is_empty());
@@ -279,16 +324,6 @@ fn check(before: &CatalogState, after: &CatalogState, live: &BTreeSet<NodeId>) -
         match row.leader {
             Some(leader) => prop_assert!(voters.contains(&leader) && may_lead(&leader)),
             None => prop_assert!(!voters.iter().any(may_lead)),
-        }
-    }
-    // The load is even, as far as replicas could be moved.
-    let held = held(after);
-    let count = |node: &NodeId| held.get(&node.0).copied().unwrap_or(0);
-    for to in holders.iter().filter(|n| live.contains(n)) {
-        for row in after.ranges().filter(|row| !row.voters.contains(to)) {
-            for from in row.voters.iter().filter(|n| holders.contains(n)) {
-                prop_assert!(count(from) <= count(to) + 1, "{from} holds more than {to}");
-            }
         }
     }
     Ok(())

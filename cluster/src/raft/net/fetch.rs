@@ -1,7 +1,7 @@
 //! Fetches the record data that snapshots leave out from any member that has it.
 
 use super::super::{LogId, SnapshotMeta};
-use super::{MAX_MESSAGE, convert};
+use super::{FetchPace, MAX_MESSAGE, convert};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::BulkFetcher;
 use crate::peer::proto::FetchRequest;
@@ -10,13 +10,12 @@ use crate::peer::{Class, PeerError, Peers};
 use crate::threads;
 use crate::wal::Wal;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Time limit for one chunk.
@@ -24,40 +23,19 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after no member had the chunk: the first, and the longest.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Rate limit of a node's fetches in bytes per second, all ranges together.
-pub(in crate::raft) struct FetchRateLimit {
-    rate: Option<u64>,
-    free: Mutex<Instant>,
-}
-
-impl FetchRateLimit {
-    pub fn new(rate: Option<u64>) -> Self {
-        Self {
-            rate,
-            free: Mutex::new(Instant::now()),
-        }
-    }
-
-    /// Accounts for these bytes and returns when the next chunk may be requested.
-    fn after(&self, bytes: usize) -> Instant {
-        let seconds = self.rate.map_or(0.0, |rate| bytes as f64 / rate.max(1) as f64);
-        let mut free = self.free.lock();
-        *free = (*free).max(Instant::now()) + Duration::from_secs_f64(seconds);
-        *free
-    }
-}
-
 /// Fetches chunks of one range.
 #[derive(Clone)]
 pub(in crate::raft) struct Fetcher {
     range: RangeId,
     peers: Option<Peers>,
-    pace: Arc<FetchRateLimit>,
+    pace: Arc<FetchPace>,
     wal: Arc<Wal>,
     stop: CancellationToken,
     runtime: Handle,
     /// The last entry of the snapshot.
     committed: Option<LogId>,
+    /// Whether the records are for a move, and are fetched at its pace.
+    is_move: bool,
     /// The first one gets the next request.
     members: VecDeque<NodeId>,
     /// Consecutive failures.
@@ -69,7 +47,7 @@ impl Fetcher {
     pub fn new(
         range: RangeId,
         peers: Option<Peers>,
-        pace: Arc<FetchRateLimit>,
+        pace: Arc<FetchPace>,
         wal: Arc<Wal>,
         stop: CancellationToken,
     ) -> Self {
@@ -81,14 +59,20 @@ impl Fetcher {
             stop,
             runtime: Handle::current(),
             committed: None,
+            is_move: false,
             members: VecDeque::new(),
             failures: 0,
         }
     }
 
     /// A fetcher for a snapshot. It tries the snapshot's members first. Use it on a thread that may block.
-    pub fn of(&self, snapshot: &SnapshotMeta) -> Box<dyn BulkFetcher> {
+    ///
+    /// Only the first snapshot of a learner is a move. Later ones bring what was written meanwhile: at the pace of a
+    /// move, a copy of a busy range would never catch up.
+    pub fn of(&self, snapshot: &SnapshotMeta, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
+        let me = self.peers.as_ref().map(Peers::node);
+        fetcher.is_move = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
         fetcher.committed = snapshot.last_log_id;
         fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
         Box::new(fetcher)
@@ -146,6 +130,9 @@ impl BulkFetcher for Fetcher {
         while self.wal.space().full {
             self.wait(sleep(PAUSE.0))?;
         }
+        while let Some(delay) = self.pace.delay(self.is_move) {
+            self.wait(sleep(delay))?;
+        }
         loop {
             let Some(node) = self.members.front().copied() else {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "the range has no other member"));
@@ -153,9 +140,7 @@ impl BulkFetcher for Fetcher {
             match self.wait(self.fetch_from(node, chunk.clone()))? {
                 Ok(piece) => {
                     self.failures = 0;
-                    if self.pace.rate.is_some() {
-                        self.wait(sleep_until(self.pace.after(piece.len())))?;
-                    }
+                    self.pace.count(piece.len(), self.is_move);
                     return Ok(piece);
                 }
                 Err(error) => {

@@ -2,15 +2,16 @@
 
 use super::super::host::RangeHost;
 use super::super::synthetic::{install_snapshot_from, learn_commit};
-use super::super::{Entry, Raft, Types};
+use super::super::{Entry, Raft, Range, Types};
 use super::{MAX_MESSAGE, convert};
 use crate::ids::RangeId;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
 use crate::peer::{CallingNode, PeerServer, proto};
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use std::future::ready;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -35,9 +36,13 @@ impl RangeHost {
     }
 }
 
-fn replica(host: &RangeHost, range: u32) -> Result<Raft, Status> {
+fn running(host: &RangeHost, range: u32) -> Result<Range, Status> {
     let missing = || Status::not_found(format!("this node has no replica of range {range}"));
-    Ok(host.range(RangeId(range)).ok_or_else(missing)?.raft().clone())
+    host.range(RangeId(range)).ok_or_else(missing)
+}
+
+fn replica(host: &RangeHost, range: u32) -> Result<Raft, Status> {
+    Ok(running(host, range)?.raft().clone())
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
@@ -46,6 +51,10 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 
 fn disk_is_full() -> Status {
     Status::resource_exhausted("the disk is full")
+}
+
+fn predates_split() -> Status {
+    Status::failed_precondition("a new copy needs a snapshot from after the range's last split")
 }
 
 fn has_records(entry: &Entry) -> bool {
@@ -67,6 +76,9 @@ fn requests(
                 return Err(Status::invalid_argument("a session serves one range only"));
             }
             let request = convert::append_from(request)?;
+            if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
+                return Err(predates_split());
+            }
             if request.entries.iter().any(has_records) && !host.takes_records(RangeId(range)) {
                 return Err(disk_is_full());
             }
@@ -112,10 +124,13 @@ impl RaftRpc for Service {
         request: Request<proto::AppendRequest>,
     ) -> Result<Response<proto::AppendResponse>, Status> {
         let request = request.into_inner();
-        let raft = replica(&self.host, request.range)?;
+        let range = running(&self.host, request.range)?;
         let request = convert::append_from(request)?;
         let prev = request.prev_log_id;
-        let answer = raft.append_entries(request).await.map_err(stopped)?;
+        let answer = range.raft().append_entries(request).await.map_err(stopped)?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            range.state().has_heartbeat.store(true, Relaxed);
+        }
         Ok(Response::new(convert::appended_to(
             answer.into_stream_result(prev, prev),
         )))
@@ -152,6 +167,10 @@ impl RaftRpc for Service {
             "received a snapshot"
         );
         let raft = replica(&self.host, request.range)?;
+        let id = RangeId(request.range);
+        if self.host.needs_snapshot(id) && request.last.map_or(0, |last| last.index) < self.host.split_index(id) {
+            return Err(predates_split());
+        }
         let (vote, snapshot) = convert::snapshot_from(request)?;
         let vote = install_snapshot_from(&raft, vote, snapshot).await.map_err(stopped)?;
         let vote = Some(convert::vote_to(&vote));
@@ -165,7 +184,9 @@ impl RaftRpc for Service {
             committed,
         } = request.into_inner();
         let missing = || Status::not_found(format!("this node has no data of range {range}"));
-        let bulk = self.host.bulk(RangeId(range)).ok_or_else(missing)?;
+        // After a split, the records may be in another range.
+        let bulk = self.host.bulk(RangeId(range)).or_else(|| self.host.any_bulk());
+        let bulk = bulk.ok_or_else(missing)?;
         if let (Some(committed), Ok(raft)) = (convert::log_id_from(committed), replica(&self.host, range)) {
             // Not awaited: the chunk may be here already, and the caller tries again if not.
             tokio::spawn(learn_commit(raft, committed));

@@ -218,6 +218,20 @@ async fn writes_continue_after_a_failed_leader_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_range_continues_in_a_raised_term() {
+    let mut cluster = RaftCluster::formed(3, config(), None).await;
+    cluster.write(10, 10).await;
+    let (leader, _) = cluster.led().await;
+    cluster.host(leader).raise_term(RANGE, 500).await;
+    until("a leader of a later term", || {
+        cluster.leader().is_some_and(|(_, term)| term > 500)
+    })
+    .await;
+    cluster.write(10, 10).await;
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_takes_no_bulk_still_hears_the_leader() {
     let config = HostConfig {
         election: (Duration::from_millis(1000), Duration::from_millis(2000)),

@@ -295,7 +295,9 @@ fn led_by(call: &KafkaCall, topics: &Topics, wants: &RequestedPartitions) -> Vec
     in_turn(wants)
         .map(|wanted| {
             let (topic, index) = topics.find(wanted).ok()?;
-            call.remote_leader(topic, index)
+            let id = PartitionId { topic: topic.id, index };
+            let leader = call.remote_leader(topic, index);
+            leader.filter(|_| !topics.rack.is_served_by_follower(call, id, &wanted.from))
         })
         .collect()
 }

@@ -164,5 +164,6 @@ fn endpoint(broker: &Endpoint) -> NodeEndpoint {
     NodeEndpoint::default()
         .with_node_id(BrokerId(broker.broker))
         .with_host(StrBytes::from_string(broker.host.clone()))
+        .with_rack(broker.rack.clone().map(StrBytes::from_string))
         .with_port(i32::from(broker.port))
 }

@@ -3,63 +3,86 @@
 use super::Arc;
 use crate::endpoints::{Endpoints, Gone, Life};
 use crate::node::{address_of, id_of};
-use crate::plan::Plan;
+use crate::plan::{FIRST_MEMBERS, Plan};
 use cluster::catalog::{
     Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, GroupSetting, MemberCommand,
-    MemberPhase, ReplicaSpec, Topic, TopicSpec,
+    MemberPhase, RangeRow, ReplicaSpec, Roles, Topic, TopicSpec,
 };
 use cluster::raft::ProposeError;
 use consumer_groups::GroupType;
 use uuid::Uuid;
 
-/// Declares the members, waits until all have joined, declares a plain and a compacted topic, and waits until all know
-/// them.
+/// Declares the members, a plain and a compacted topic, and waits until all members know them.
 pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
+    declare_members(&endpoints, &plan, if plan.grows { 1 } else { plan.nodes }).await;
+    let topics = declare_topics(&endpoints, &plan).await;
+    declare_members(&endpoints, &plan, plan.nodes).await;
+    let (id, copies) = (topics[1].id, FIRST_MEMBERS);
+    let is_ready = move |life: Life| async move {
+        let (view, routes) = (life.node().broker.catalog().view(), life.node().broker.routes().table());
+        let is_whole = |row: &Arc<RangeRow>| {
+            routes.range(row.id).is_some()
+                && row.voters.len() == copies
+                && !routes.members().is_under_replicated(row.id, &row.voters)
+        };
+        view.topic_by_id(id).is_some() && view.ranges().all(is_whole)
+    };
     for node in 0..plan.nodes {
+        while endpoints.ask(node, is_ready).await != Ok(true) {
+            endpoints.pause(100).await;
+        }
+    }
+    endpoints.history.note(format_args!("formed"));
+    topics
+}
+
+/// Declares the first `count` members, and waits until they have joined.
+async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
+    for node in 0..count {
         let spec = ReplicaSpec {
             name: format!("member{node}"),
             at: address_of(node),
-            clients_at: None,
-            http_at: None,
-            kafka_at: None,
-            hidden: false,
             node: Some(id_of(node)),
-            roles: None,
+            roles: (plan.grows && node >= FIRST_MEMBERS).then_some(Roles::NONE),
+            rack: plan.has_racks.then(|| (node % 3).to_string()),
+            ..ReplicaSpec::default()
         };
         let define = MemberCommand::Define {
             spec,
             if_not_exists: true,
         };
-        propose(&endpoints, 0, CatalogCommand::Member(define)).await;
+        propose(endpoints, 0, CatalogCommand::Member(define)).await;
     }
-    let nodes = plan.nodes;
     let all_joined = move |life: Life| async move {
         let view = life.node().broker.catalog().view();
         let joined = view.members().filter(|member| member.phase == MemberPhase::Joined);
-        joined.count() == nodes && view.replicates_groups()
+        joined.count() == count && view.spreads_ranges()
     };
     while endpoints.ask(0, all_joined).await != Ok(true) {
         endpoints.pause(100).await;
     }
+}
+
+async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 2] {
     let namespace = CatalogCommand::DefineNamespace {
         name: "shop".into(),
         if_not_exists: true,
         replication: None,
         acknowledge: Acknowledge::Majority,
     };
-    propose(&endpoints, endpoints.some(), namespace).await;
+    propose(endpoints, 0, namespace).await;
     let database = CatalogCommand::DefineDatabase {
         namespace: "shop".into(),
         name: "orders".into(),
         if_not_exists: true,
     };
-    propose(&endpoints, endpoints.some(), database).await;
+    propose(endpoints, 0, database).await;
     let settings = CatalogCommand::AlterGroup {
         scope: None,
         group: GroupType::Consumer.name().into(),
         changes: vec![(GroupSetting::SessionTimeout, Some(super::members::SESSION_TIMEOUT))],
     };
-    propose(&endpoints, endpoints.some(), settings).await;
+    propose(endpoints, 0, settings).await;
     let plain = TopicSpec {
         partitions: plan.partitions,
         // Longer than a simulation lasts.
@@ -77,15 +100,13 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
         },
         ..TopicSpec::default()
     };
-    let topics = [
-        declare_topic(&endpoints, &plan, "placed", plain).await,
-        declare_topic(&endpoints, &plan, "table", compacted).await,
-    ];
-    endpoints.history.note(format_args!("formed"));
-    topics
+    [
+        declare_topic(endpoints, "placed", plain).await,
+        declare_topic(endpoints, "table", compacted).await,
+    ]
 }
 
-async fn declare_topic(endpoints: &Endpoints, plan: &Plan, name: &str, spec: TopicSpec) -> Arc<Topic> {
+async fn declare_topic(endpoints: &Endpoints, name: &str, spec: TopicSpec) -> Arc<Topic> {
     let topic = CatalogCommand::DefineTopic {
         namespace: "shop".into(),
         database: "orders".into(),
@@ -95,27 +116,11 @@ async fn declare_topic(endpoints: &Endpoints, plan: &Plan, name: &str, spec: Top
         uuid: Uuid::new_v4(),
         now_ms: 1,
     };
-    let topic = loop {
-        if let CatalogReply::Topic(topic) = propose(endpoints, endpoints.some(), topic.clone()).await {
-            break topic;
-        }
-    };
-    for node in 0..plan.nodes {
-        loop {
-            let id = topic.id;
-            let known = endpoints.ask(node, move |life| async move {
-                let broker = &life.node().broker;
-                let view = broker.catalog().view();
-                let led = view.ranges().all(|row| broker.routes().table().range(row.id).is_some());
-                view.topic_by_id(id).is_some() && led
-            });
-            if known.await == Ok(true) {
-                break;
-            }
-            endpoints.pause(100).await;
+    loop {
+        if let CatalogReply::Topic(topic) = propose(endpoints, 0, topic.clone()).await {
+            return topic;
         }
     }
-    topic
 }
 
 /// Proposes a command until it is applied.

@@ -47,7 +47,7 @@ pub fn append_batch(topic: &Topic, index: u32, bytes: &Bytes) -> AppendBatch {
 pub async fn run(clients: Clients, producer: u32) {
     let id = producer_id(&clients, || clients.endpoints.some()).await;
     let partitions = clients.plan.partitions;
-    let both: std::collections::BTreeSet<u32> = [producer % partitions, (producer + 1) % partitions].into();
+    let both: std::collections::BTreeSet<u32> = [2 * producer % partitions, (2 * producer + 1) % partitions].into();
     futures::future::join_all(both.into_iter().map(|partition| {
         let sends = Sends {
             clients: clients.clone(),

@@ -86,7 +86,10 @@ fn take(clients: &Clients, partition: u32, node: usize, run: &BatchRun, mut posi
         hasher.write(batch);
         let sum = hasher.finish();
         let base = match BatchHeader::parse(batch) {
-            Ok(header) => header.base_offset,
+            Ok(header) => {
+                history.report(|i| i.offsets.stamp(partition, header.base_offset.0, header.leader_epoch));
+                header.base_offset
+            }
             Err(error) => {
                 clients.wrong("reader", format!("partition {partition}: {error}"));
                 return position;

@@ -30,12 +30,7 @@ pub async fn replace(endpoints: Endpoints, node: usize, id: NodeId, left: Arc<At
     let spec = ReplicaSpec {
         name: format!("again{node}"),
         at: address_of(node),
-        clients_at: None,
-        http_at: None,
-        kafka_at: None,
-        hidden: false,
-        node: None,
-        roles: None,
+        ..ReplicaSpec::default()
     };
     let define = MemberCommand::Define {
         spec,

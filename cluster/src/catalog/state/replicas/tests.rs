@@ -16,12 +16,8 @@ fn spec(name: &str, node: Option<u128>) -> ReplicaSpec {
     ReplicaSpec {
         name: name.into(),
         at: format!("{name}.internal:9180"),
-        clients_at: None,
-        http_at: None,
-        kafka_at: None,
-        hidden: false,
         node: node.map(NodeId),
-        roles: None,
+        ..ReplicaSpec::default()
     }
 }
 
@@ -264,6 +260,7 @@ fn unusable_addresses_are_refused() {
 fn a_declared_kafka_address_overrides_the_reported_one() {
     let mut s = three();
     let addresses = ReportedAddresses {
+        rack: None,
         kafka: Some(("told".into(), 9092)),
         serve: None,
     };

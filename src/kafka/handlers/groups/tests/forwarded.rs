@@ -348,12 +348,9 @@ async fn declare_members(cluster: &KafkaCluster) {
         let spec = ReplicaSpec {
             name: name.into(),
             at: format!("{name}:1"),
-            clients_at: None,
-            http_at: None,
             kafka_at: Some(format!("{name}.example:9092")),
-            hidden: false,
             node: Some(NodeId(id)),
-            roles: None,
+            ..ReplicaSpec::default()
         };
         let if_not_exists = false;
         for command in [

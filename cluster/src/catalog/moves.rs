@@ -1,0 +1,60 @@
+//! The settings of moves: how fast copies go to other members, and when they leave a member that is away.
+
+use super::error::CatalogError;
+use serde::{Deserialize, Serialize};
+
+/// The least time after which copies are replaced. A restart must fit into it.
+const MIN_REPLACE_AFTER_MS: u64 = 10_000;
+
+/// The settings of moves, for the whole store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveSettings {
+    /// No range is split or gets other members, and new copies fetch no records.
+    pub is_paused: bool,
+    /// Most bytes per second that each member fetches for its new copies; `None`: no limit. Default 100 MB.
+    pub bytes_per_second: Option<u64>,
+    /// The copies of a member that is away for this many milliseconds are made again on others; `None`: never. Default
+    /// 15 minutes.
+    pub replace_after_ms: Option<u64>,
+}
+
+impl Default for MoveSettings {
+    fn default() -> Self {
+        Self {
+            is_paused: false,
+            bytes_per_second: Some(100_000_000),
+            replace_after_ms: Some(15 * 60 * 1000),
+        }
+    }
+}
+
+/// A new value for the field of [`MoveSettings`] with the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)]
+pub enum MoveChange {
+    IsPaused(bool),
+    BytesPerSecond(Option<u64>),
+    ReplaceAfterMs(Option<u64>),
+}
+
+impl MoveSettings {
+    /// The limit that applies now, in bytes per second.
+    pub(crate) fn rate(&self) -> Option<u64> {
+        if self.is_paused { Some(0) } else { self.bytes_per_second }
+    }
+
+    pub(super) fn apply(&mut self, change: MoveChange) -> Result<(), CatalogError> {
+        let invalid = |why: &str| Err(CatalogError::InvalidValue(why.to_owned()));
+        match change {
+            MoveChange::BytesPerSecond(Some(0)) => return invalid("the move rate must be above 0; use PAUSE MOVES"),
+            MoveChange::ReplaceAfterMs(Some(..MIN_REPLACE_AFTER_MS)) => {
+                return invalid("copies are replaced after 10s at the earliest");
+            }
+            MoveChange::IsPaused(is_paused) => self.is_paused = is_paused,
+            MoveChange::BytesPerSecond(rate) => self.bytes_per_second = rate,
+            MoveChange::ReplaceAfterMs(ms) => self.replace_after_ms = ms,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Racks: sets of members that may fail together. A member without a rack counts as a rack of its own.
+
+use super::CatalogState;
+use crate::ids::NodeId;
+
+/// A member that may get a copy or a vote. `rank` decides among those in equally used racks: the least one first.
+pub struct Candidate<Rank> {
+    pub node: NodeId,
+    /// It is chosen only if there is no other, whatever its rack.
+    pub is_last_resort: bool,
+    pub rank: Rank,
+}
+
+impl CatalogState {
+    /// The rack of a member, if it has one.
+    pub fn rack(&self, node: NodeId) -> Option<&str> {
+        self.member(node)?.rack()
+    }
+
+    /// How many of `nodes` are in the rack of `node`.
+    pub fn in_rack_of(&self, node: NodeId, nodes: &[NodeId]) -> usize {
+        let rack = self.rack(node);
+        let is_near = |other: &&NodeId| **other == node || rack.is_some() && self.rack(**other) == rack;
+        nodes.iter().filter(is_near).count()
+    }
+
+    /// A rack with several of these voters, whose failure would leave no majority.
+    pub fn crowded_rack(&self, voters: &[NodeId]) -> Option<&str> {
+        let is_crowded = |count: usize| count > 1 && count * 2 >= voters.len();
+        self.rack(*voters.iter().find(|node| is_crowded(self.in_rack_of(**node, voters)))?)
+    }
+
+    /// Chooses up to `count` candidates, as evenly over the racks as possible. Returns the best one first.
+    pub(crate) fn choose<Rank: Ord + Copy>(&self, mut candidates: Vec<Candidate<Rank>>, count: usize) -> Vec<NodeId> {
+        let mut chosen = Vec::new();
+        while chosen.len() < count {
+            let key = |one: &Candidate<Rank>| {
+                (
+                    one.is_last_resort,
+                    self.in_rack_of(one.node, &chosen),
+                    one.rank,
+                    one.node,
+                )
+            };
+            let Some(best) = (0..candidates.len()).min_by_key(|at| key(&candidates[*at])) else {
+                break;
+            };
+            chosen.push(candidates.swap_remove(best).node);
+        }
+        chosen
+    }
+}

@@ -1,0 +1,73 @@
+//! Splits in the catalog's state. `src/node/ranges/splits.rs` shows the steps of a split.
+
+use super::super::error::CatalogError;
+use super::super::model::{RangeRow, Split, Topic};
+use super::CatalogState;
+use crate::ids::{NodeId, PartitionId, RangeId};
+
+impl CatalogState {
+    /// Whether the range is the parent or the child of a split in progress.
+    pub fn is_splitting(&self, row: &RangeRow) -> bool {
+        row.split.is_some() || self.awaits_split(row)
+    }
+
+    /// Whether the range is the child of a split in progress.
+    pub fn awaits_split(&self, row: &RangeRow) -> bool {
+        let parent = row.ancestors.last().and_then(|parent| self.range(*parent));
+        parent.is_some_and(|parent| parent.split.as_ref().is_some_and(|split| split.child == row.id))
+    }
+
+    pub(super) fn begin_split(&mut self, range: RangeId, voters: &[NodeId], count: u32) -> Result<(), CatalogError> {
+        let parent = self.find_range(range)?.clone();
+        if self.is_splitting(&parent) || parent.voters != voters || !(1..parent.partitions).contains(&count) {
+            return Err(CatalogError::InvalidValue(format!(
+                "range {range} has changed, and is not split"
+            )));
+        }
+        let of_range = self.topics_by_age().flat_map(|topic| {
+            let indexes = (0..).zip(&topic.partitions).filter(|(_, of)| **of == range);
+            indexes.map(|(index, _)| PartitionId { topic: topic.id, index })
+        });
+        // At even distances, so that the child gets the same share of each large topic.
+        let due = |seen: u64| seen * u64::from(count) / u64::from(parent.partitions);
+        let chosen = (0..).zip(of_range).filter(|(seen, _)| due(seen + 1) > due(*seen));
+        let partitions = chosen.map(|(_, id)| id).collect();
+        let child = self.add_range(RangeRow {
+            moved: true,
+            voters: parent.voters.clone(),
+            leader: parent.leader,
+            replication: parent.replication,
+            ancestors: [&parent.ancestors[..], &[range]].concat(),
+            min_term: parent.min_term,
+            ..RangeRow::default()
+        });
+        self.change_range(range, |row| row.split = Some(Split { child, partitions }));
+        Ok(())
+    }
+
+    /// Does nothing if the split is complete already.
+    pub(super) fn finish_split(&mut self, range: RangeId, child: RangeId, index: u64) {
+        let split = self.range(range).and_then(|row| row.split.clone());
+        let Some(split) = split.filter(|split| split.child == child) else {
+            return;
+        };
+        let mut count = 0;
+        for partitions in split.partitions.chunk_by(|one, next| one.topic == next.topic) {
+            // The topic may have been dropped meanwhile.
+            let Some(topic) = self.topic_by_id(partitions[0].topic) else {
+                continue;
+            };
+            let mut topic = Topic::clone(topic);
+            partitions
+                .iter()
+                .for_each(|id| topic.partitions[id.index as usize] = child);
+            count += partitions.len() as u32;
+            self.put_topic(topic);
+        }
+        self.change_range(child, |row| row.partitions = count);
+        self.change_range(range, |row| {
+            row.partitions -= count;
+            (row.split, row.split_index) = (None, index);
+        });
+    }
+}

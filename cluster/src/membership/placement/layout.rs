@@ -1,0 +1,407 @@
+//! A model of the members and the ranges, in which placements are tried out.
+
+use super::super::gossip::ClusterView;
+use super::spread::{Share, Spread};
+use crate::catalog::{Candidate, CatalogState, Member, RangeRow};
+use crate::ids::NodeId;
+use crate::peer::proto::RangeUsage;
+use crate::raft::DiskState;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// A difference of so many stored bytes between a member and its even share is not worth a move.
+const BYTES_SLACK: u64 = 32 << 20;
+/// A member is relieved if it has 1.5 times the average traffic, and at least this many bytes per second more.
+const TRAFFIC_SLACK: u64 = 1_000_000;
+/// Leaderships move for free, so a member may pass one on to make room for another.
+const LONGEST_CHAIN: usize = 4;
+
+/// A member that has a node.
+#[derive(Clone, Copy)]
+struct Site<'s> {
+    node: NodeId,
+    row: &'s Member,
+    is_live: bool,
+    is_absent: bool,
+    /// The bytes that it can take on top of what it was given. `None`: it takes no new copies.
+    room: Option<u64>,
+}
+
+/// A range, and where it should be. Members are indexes of sites.
+#[derive(Clone)]
+pub(super) struct Placed<'s> {
+    pub row: &'s RangeRow,
+    pub partitions: u64,
+    pub namespaces: u64,
+    pub usage: RangeUsage,
+    voters: Vec<usize>,
+    leader: Option<usize>,
+    /// Whether its voters may change.
+    pub may_move: bool,
+}
+
+/// What a split can even out.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Measure {
+    Bytes,
+    Partitions,
+    Traffic,
+}
+
+/// The members and the ranges.
+#[derive(Clone)]
+pub(super) struct Layout<'s> {
+    state: &'s CatalogState,
+    sites: Vec<Site<'s>>,
+    pub ranges: Vec<Placed<'s>>,
+    /// Whether the usage of all ranges is known.
+    knows_bytes: bool,
+    knows_traffic: bool,
+}
+
+impl Placed<'_> {
+    /// Its weight, and that of its heaviest partition.
+    pub fn weight(&self, measure: Measure) -> (u64, u64) {
+        match measure {
+            Measure::Bytes => (self.usage.bytes, self.usage.largest_bytes),
+            Measure::Partitions => (self.partitions, 1),
+            Measure::Traffic => (self.usage.traffic(), self.usage.largest_traffic),
+        }
+    }
+}
+
+/// The bytes that a member can take, without those of the moves to it that have begun.
+fn room(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
+    let report = seen
+        .recent(node)
+        .filter(|report| report.disk == DiskState::Sound && !report.stopping)?;
+    let Some(load) = &report.load else {
+        return Some(u64::MAX / 2);
+    };
+    let coming = state.ranges().filter(|row| row.voters.contains(&node));
+    let coming: u64 = coming.map(|row| seen.bytes_left(row.id, node)).sum();
+    load.disk_free.checked_sub(coming + load.disk_headroom)
+}
+
+impl<'s> Layout<'s> {
+    /// The placement that the catalog has.
+    pub fn new(state: &'s CatalogState, seen: &ClusterView) -> Self {
+        let site = |row: &'s Member| {
+            let node = row.node?;
+            Some(Site {
+                node,
+                row,
+                is_live: seen.live.contains(&node),
+                is_absent: seen.absent.contains(&node),
+                room: room(state, seen, node).filter(|_| row.holds_data()),
+            })
+        };
+        let sites: Vec<Site> = state.members().filter_map(|row| site(row)).collect();
+        let index = |node: &NodeId| sites.iter().position(|site| site.node == *node);
+        let placed = |row: &'s RangeRow| Placed {
+            row,
+            partitions: row.partitions.into(),
+            namespaces: row.coordinated_namespaces.into(),
+            usage: seen.range(row.id).map(|report| report.usage).unwrap_or_default(),
+            voters: row.voters.iter().filter_map(index).collect(),
+            leader: row.leader.as_ref().and_then(index),
+            may_move: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.moves().is_paused,
+        };
+        let ranges: Vec<Placed> = state.ranges().map(|row| placed(row)).collect();
+        // The others have no leader for longer than an election takes.
+        let working = || {
+            state
+                .ranges()
+                .filter(|row| !row.is_empty() && row.has_majority(|node| seen.live.contains(&node)))
+        };
+        Self {
+            knows_bytes: working().all(|row| seen.range(row.id).is_some()),
+            knows_traffic: working().all(|row| seen.range(row.id).is_some_and(|report| report.usage.traffic.is_some())),
+            state,
+            sites,
+            ranges,
+        }
+    }
+
+    pub fn knows_bytes(&self) -> bool {
+        self.knows_bytes
+    }
+
+    /// The voters of a range, in order, and its leader.
+    pub fn nodes(&self, range: &Placed) -> (Vec<NodeId>, Option<NodeId>) {
+        let mut voters: Vec<NodeId> = range.voters.iter().map(|site| self.sites[*site].node).collect();
+        voters.sort_unstable();
+        let voters = if range.may_move && !voters.is_empty() {
+            voters
+        } else {
+            range.row.voters.clone()
+        };
+        (voters, range.leader.map(|site| self.sites[site].node))
+    }
+
+    /// The average number of copies on a member.
+    pub fn copies_per_member(&self) -> usize {
+        let copies: usize = self.ranges.iter().map(|range| range.voters.len()).sum();
+        copies / self.state.holders().count().max(1)
+    }
+
+    /// Even shares for the members that count. What the others have is left out.
+    fn spread<const D: usize>(
+        &self,
+        members: impl Fn(&Placed) -> Vec<usize>,
+        weights: impl Fn(&Placed) -> [u64; D],
+        counts: impl Fn(&Site) -> bool,
+        shares: impl Fn(&Site, [Share; D]) -> [Share; D],
+    ) -> Spread<D> {
+        let members: Vec<Vec<usize>> = self.ranges.iter().map(members).collect();
+        let weights: Vec<[u64; D]> = self.ranges.iter().map(weights).collect();
+        let counted = |members: &[usize]| members.iter().filter(|site| counts(&self.sites[**site])).count() as u64;
+        let even = std::array::from_fn(|d| Share::Even {
+            total: members
+                .iter()
+                .zip(&weights)
+                .map(|(members, weights)| counted(members) * weights[d])
+                .sum(),
+            members: self.sites.iter().filter(|site| counts(site)).count().max(1) as u64,
+            slack: 0,
+        });
+        let shares = self
+            .sites
+            .iter()
+            .map(|site| shares(site, if counts(site) { even } else { [Share::Any; D] }));
+        Spread::new(members, weights, shares.collect())
+    }
+
+    /// Dimensions: bytes, partitions, ranges.
+    fn copies(&self) -> Spread<3> {
+        self.spread(
+            |range| range.voters.clone(),
+            |range| [range.usage.bytes, range.partitions, 1],
+            |site| site.row.holds_data() && !site.is_absent,
+            |_, [mut bytes, partitions, ranges]| {
+                if let Share::Even { slack, .. } = &mut bytes {
+                    *slack = BYTES_SLACK;
+                }
+                [bytes, partitions, ranges]
+            },
+        )
+    }
+
+    /// Dimensions: `LEADS`, partitions, namespaces whose groups are coordinated, traffic, ranges.
+    fn leaders(&self) -> Spread<5> {
+        self.spread(
+            |range| Vec::from_iter(range.leader),
+            |range| [1, range.partitions, range.namespaces, range.usage.traffic(), 1],
+            |site| site.row.coordinates() && site.row.holds_data() && !site.is_absent && site.row.leads.is_none(),
+            |site, [_, partitions, namespaces, traffic, ranges]| {
+                let leads = site
+                    .row
+                    .leads
+                    .map_or(Share::Any, |leads| Share::Between(leads.into(), leads.into()));
+                let traffic = match traffic {
+                    Share::Even { total, members, .. } if self.knows_traffic => {
+                        Share::Between(0, total / members + TRAFFIC_SLACK.max(total / members / 2))
+                    }
+                    _ => Share::Any,
+                };
+                [leads, partitions, namespaces, traffic, ranges]
+            },
+        )
+    }
+
+    /// Whether a member has room for a copy, besides those that `now` has added since `before`.
+    fn has_room(&self, site: usize, range: usize, before: &Spread<3>, now: &Spread<3>) -> bool {
+        let added = now.loads[site][0].saturating_sub(before.loads[site][0]);
+        self.sites[site]
+            .room
+            .is_some_and(|room| room >= added + now.weights[range][0])
+    }
+
+    fn set_copies(&mut self, before: &Spread<3>, now: Spread<3>) {
+        for (site, (before, now)) in self.sites.iter_mut().zip(before.loads.iter().zip(&now.loads)) {
+            site.room = site
+                .room
+                .map(|room| room.saturating_sub(now[0].saturating_sub(before[0])));
+        }
+        for (range, voters) in self.ranges.iter_mut().zip(now.members) {
+            range.voters = voters;
+        }
+        self.fill_leaders();
+    }
+
+    /// Gives each range as many voters as it should have, in different racks. Voters stay where they may.
+    pub fn fill_copies(&mut self) {
+        let (wanted, before) = (self.state.replicas_wanted(), self.copies());
+        let mut now = before.clone();
+        for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_move) {
+            placed.voters.iter().for_each(|site| now.remove(range, *site));
+            let candidate = |(index, site): (usize, &Site)| {
+                let (is_new, [bytes, partitions, ranges]) = (!placed.voters.contains(&index), now.loads[index]);
+                let is_possible = if is_new {
+                    self.has_room(index, range, &before, &now)
+                } else {
+                    site.row.holds_data()
+                };
+                is_possible.then_some(Candidate {
+                    node: site.node,
+                    is_last_resort: site.is_absent,
+                    rank: (is_new, !site.is_live, bytes / BYTES_SLACK, partitions, ranges),
+                })
+            };
+            let candidates = self.sites.iter().enumerate().filter_map(candidate).collect();
+            let chosen = self.state.choose(candidates, wanted[&placed.row.id]);
+            let keeps = |site: &usize| match &chosen[..] {
+                [] => placed.voters.contains(site),
+                chosen => chosen.contains(&self.sites[*site].node),
+            };
+            (0..self.sites.len())
+                .filter(keeps)
+                .for_each(|site| now.add(range, site));
+        }
+        self.set_copies(&before, now);
+    }
+
+    /// Moves copies to even out the members.
+    pub fn balance_copies(&mut self) {
+        self.move_copies(self.copies());
+    }
+
+    /// The same, until all members hold equally many partitions.
+    pub fn level_partitions(&mut self) {
+        let mut copies = self.copies();
+        copies.tighten(1);
+        self.move_copies(copies);
+    }
+
+    /// No move crowds a rack, or begins while a copy of its range is away.
+    fn move_copies(&mut self, before: Spread<3>) {
+        let targets = |now: &Spread<3>, range: usize, from: usize| {
+            let voters = &now.members[range];
+            if !self.ranges[range].may_move || !voters.iter().all(|site| self.sites[*site].is_live) {
+                return Vec::new();
+            }
+            let neighbours = |site: usize| {
+                let rack = self.sites[site].row.rack();
+                let others = voters.iter().filter(|other| **other != from);
+                others
+                    .filter(|other| rack.is_some() && self.sites[**other].row.rack() == rack)
+                    .count()
+            };
+            let fits = |to: &usize| self.has_room(*to, range, &before, now) && neighbours(*to) <= neighbours(from);
+            (0..self.sites.len())
+                .filter(|to| !voters.contains(to))
+                .filter(fits)
+                .collect()
+        };
+        let mut now = before.clone();
+        now.balance(&targets, 1);
+        self.set_copies(&before, now);
+    }
+
+    /// The voters of a range that may lead it.
+    fn may_lead(&self, range: usize) -> impl Iterator<Item = usize> {
+        let voters = self.ranges[range].voters.iter().copied();
+        voters.filter(|site| self.sites[*site].row.coordinates() && !self.sites[*site].is_absent)
+    }
+
+    /// Keeps the leaders that may lead, and chooses the missing ones.
+    fn fill_leaders(&mut self) {
+        let mut now = self.leaders();
+        for range in 0..self.ranges.len() {
+            let leader = self.ranges[range].leader;
+            if self.may_lead(range).all(|site| Some(site) != leader) {
+                leader.into_iter().for_each(|site| now.remove(range, site));
+                let load = |site: &usize| {
+                    (
+                        !self.sites[*site].is_live,
+                        now.loads[*site][1],
+                        now.loads[*site][4],
+                        *site,
+                    )
+                };
+                self.ranges[range].leader = self.may_lead(range).min_by_key(load);
+                self.ranges[range]
+                    .leader
+                    .into_iter()
+                    .for_each(|site| now.add(range, site));
+            }
+        }
+    }
+
+    /// Moves leaderships to even out the members.
+    pub fn balance_leaders(&mut self) {
+        let targets = |_: &Spread<5>, range: usize, from: usize| {
+            self.may_lead(range)
+                .filter(|to| *to != from && self.sites[*to].is_live)
+                .collect()
+        };
+        let mut now = self.leaders();
+        now.balance(&targets, LONGEST_CHAIN);
+        for (range, leader) in self.ranges.iter_mut().zip(now.members) {
+            range.leader = leader.first().copied();
+        }
+    }
+
+    /// How far the members are from an even share, in the order of [`Measure`].
+    pub fn imbalance(&self) -> [u128; 3] {
+        let leaders = self.leaders().cost();
+        [self.copies().cost()[0], leaders[1], leaders[3]]
+    }
+
+    /// The load of each member that has a share of it.
+    fn loads(&self, measure: Measure) -> Vec<Option<u64>> {
+        match measure {
+            Measure::Bytes => self.copies().shared_loads(0),
+            Measure::Partitions => self.leaders().shared_loads(1),
+            Measure::Traffic => self.leaders().shared_loads(3),
+        }
+    }
+
+    /// The ranges whose splits are most likely to help: the `count` largest of the busiest members, and as many of
+    /// those that the least busy members have a copy of. Each has more than `percent` of a member's share.
+    pub fn split_candidates(
+        &self,
+        measure: Measure,
+        percent: u64,
+        count: usize,
+        may_split: impl Fn(usize) -> bool,
+    ) -> BTreeSet<usize> {
+        let loads = self.loads(measure);
+        let average = loads.iter().flatten().sum::<u64>() / loads.iter().flatten().count().max(1) as u64;
+        let weight = |range: &usize| self.ranges[*range].weight(measure).0;
+        let busiest = |range: &usize| match (measure, &self.ranges[*range]) {
+            (Measure::Bytes, placed) => placed.voters.iter().filter_map(|site| loads[*site]).max(),
+            (_, placed) => loads[placed.leader?],
+        };
+        let least_busy = |range: &usize| self.ranges[*range].voters.iter().filter_map(|site| loads[*site]).min();
+        let large = (0..self.ranges.len()).filter(|range| weight(range) * 100 > average * percent && may_split(*range));
+        let mut ranges: Vec<usize> = large.collect();
+        ranges.sort_by_key(|range| Reverse((busiest(range), weight(range))));
+        let mut chosen: BTreeSet<usize> = ranges.iter().take(count).copied().collect();
+        ranges.sort_by_key(least_busy);
+        chosen.extend(ranges.into_iter().take(count));
+        chosen
+    }
+
+    /// Splits off so many partitions of a range, which are taken to be of average weight.
+    pub fn split(&mut self, range: usize, partitions: u64) {
+        let parent = &mut self.ranges[range];
+        let share = |weight: u64| (u128::from(weight) * u128::from(partitions) / u128::from(parent.partitions)) as u64;
+        let (bytes, traffic) = (share(parent.usage.bytes), share(parent.usage.traffic()));
+        let usage = RangeUsage {
+            bytes,
+            traffic: Some(traffic),
+            ..parent.usage
+        };
+        let child = Placed {
+            partitions,
+            namespaces: 0,
+            usage,
+            ..parent.clone()
+        };
+        parent.partitions -= partitions;
+        parent.usage.bytes -= bytes;
+        parent.usage.traffic = Some(parent.usage.traffic() - traffic);
+        self.ranges.push(child);
+    }
+}

@@ -1,0 +1,238 @@
+//! Spreads weights over members by a local search. Copies and leaders both use it.
+//!
+//! A range has a weight in each of several dimensions, and counts on each of its members. A member should carry an
+//! even share of each dimension, within a tolerance. The dimensions are in order of priority.
+
+/// A store is balanced while each member is within this percentage of its even share.
+const TOLERANCE: u64 = 20;
+/// Once it is not, the search aims at this percentage. So a small change does not start it again.
+const AIM: u64 = 10;
+/// Most steps that one search for a chain tries.
+const CHAIN_BUDGET: usize = 10_000;
+
+/// For each dimension, the sum of the squares by which members miss their bounds. Less is better.
+pub(super) type Cost<const D: usize> = [u128; D];
+
+/// What a member should carry in one dimension.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Share {
+    Any,
+    /// The least and the most.
+    Between(u64, u64),
+    /// `total / members`. A difference of up to `slack` never matters.
+    Even {
+        total: u64,
+        members: u64,
+        slack: u64,
+    },
+}
+
+impl Share {
+    /// The least and the most, with a tolerance in percent.
+    fn bounds(self, tolerance: u64) -> (u64, u64) {
+        match self {
+            Self::Any => (0, u64::MAX),
+            Self::Between(least, most) => (least, most),
+            Self::Even { total, members, slack } => {
+                let (below, above) = (total / members, total.div_ceil(members));
+                let least = (total.saturating_mul(100 - tolerance)).div_ceil(members * 100);
+                let most = total.saturating_mul(100 + tolerance) / (members * 100);
+                (least.min(below.saturating_sub(slack)), most.max(above + slack))
+            }
+        }
+    }
+}
+
+/// A range goes from one member to another. All three are indexes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shift {
+    pub range: usize,
+    pub from: usize,
+    pub to: usize,
+}
+
+/// Lists the members that a range may go to from one of its members.
+pub(super) type Targets<'t, const D: usize> = &'t dyn Fn(&Spread<D>, usize, usize) -> Vec<usize>;
+
+/// Ranges on members.
+#[derive(Clone)]
+pub(super) struct Spread<const D: usize> {
+    /// By range.
+    pub members: Vec<Vec<usize>>,
+    pub weights: Vec<[u64; D]>,
+    /// By member.
+    pub loads: Vec<[u64; D]>,
+    shares: Vec<[Share; D]>,
+    bounds: Vec<[(u64, u64); D]>,
+}
+
+impl<const D: usize> Spread<D> {
+    /// `members` and `weights`: for each range. `shares`: for each member.
+    pub fn new(members: Vec<Vec<usize>>, weights: Vec<[u64; D]>, shares: Vec<[Share; D]>) -> Self {
+        let mut spread = Self {
+            members: vec![Vec::new(); weights.len()],
+            weights,
+            loads: vec![[0; D]; shares.len()],
+            shares,
+            bounds: Vec::new(),
+        };
+        spread.tolerate(TOLERANCE);
+        for (range, members) in members.into_iter().enumerate() {
+            members.into_iter().for_each(|member| spread.add(range, member));
+        }
+        spread
+    }
+
+    fn tolerate(&mut self, percent: u64) {
+        self.bounds = self
+            .shares
+            .iter()
+            .map(|shares| shares.map(|share| share.bounds(percent)))
+            .collect();
+    }
+
+    /// Allows no tolerance in one dimension.
+    pub fn tighten(&mut self, dimension: usize) {
+        for shares in &mut self.shares {
+            let (least, most) = shares[dimension].bounds(0);
+            shares[dimension] = Share::Between(least, most);
+        }
+        self.tolerate(TOLERANCE);
+    }
+
+    pub fn add(&mut self, range: usize, member: usize) {
+        self.members[range].push(member);
+        (0..D).for_each(|d| self.loads[member][d] += self.weights[range][d]);
+    }
+
+    pub fn remove(&mut self, range: usize, member: usize) {
+        self.members[range].retain(|other| *other != member);
+        (0..D).for_each(|d| self.loads[member][d] -= self.weights[range][d]);
+    }
+
+    /// The load of each member in one dimension; `None` if it has no share there.
+    pub fn shared_loads(&self, dimension: usize) -> Vec<Option<u64>> {
+        let members = self.loads.iter().zip(&self.shares);
+        members
+            .map(|(loads, shares)| (!matches!(shares[dimension], Share::Any)).then_some(loads[dimension]))
+            .collect()
+    }
+
+    fn cost_of(&self, member: usize, dimension: usize) -> u128 {
+        let (load, (least, most)) = (self.loads[member][dimension], self.bounds[member][dimension]);
+        u128::from(least.saturating_sub(load) + load.saturating_sub(most)).pow(2)
+    }
+
+    pub fn cost(&self) -> Cost<D> {
+        std::array::from_fn(|d| (0..self.loads.len()).map(|member| self.cost_of(member, d)).sum())
+    }
+
+    /// Makes a shift, and returns what becomes of `cost`.
+    fn shift(&mut self, Shift { range, from, to }: Shift, cost: Cost<D>) -> Cost<D> {
+        let others: Cost<D> = std::array::from_fn(|d| cost[d] - self.cost_of(from, d) - self.cost_of(to, d));
+        self.remove(range, from);
+        self.add(range, to);
+        std::array::from_fn(|d| others[d] + self.cost_of(from, d) + self.cost_of(to, d))
+    }
+
+    fn undo(&mut self, Shift { range, from, to }: Shift) {
+        self.remove(range, to);
+        self.add(range, from);
+    }
+
+    /// The possible shifts away from `source`, or from any member.
+    fn shifts(&self, source: Option<usize>, targets: Targets<'_, D>) -> Vec<Shift> {
+        let mut shifts = Vec::new();
+        for (range, members) in self.members.iter().enumerate() {
+            for &from in members
+                .iter()
+                .filter(|from| source.is_none_or(|source| source == **from))
+            {
+                shifts.extend(
+                    targets(self, range, from)
+                        .into_iter()
+                        .map(|to| Shift { range, from, to }),
+                );
+            }
+        }
+        shifts
+    }
+
+    /// Shifts ranges if the members are not balanced, and if that helps. A chain has up to `longest_chain` shifts, each
+    /// from the member that the one before went to.
+    pub fn balance(&mut self, targets: Targets<'_, D>, longest_chain: usize) {
+        if self.cost() == [0; D] {
+            return;
+        }
+        for tolerance in [AIM, TOLERANCE] {
+            let mut next = self.clone();
+            next.tolerate(tolerance);
+            while next.cost() > [0; D] && next.improve(targets, longest_chain) {}
+            next.tolerate(TOLERANCE);
+            if next.cost() < self.cost() {
+                *self = next;
+            }
+        }
+    }
+
+    /// Makes the best shift that lowers the cost, or else one of the shortest such chains. False if it finds none.
+    fn improve(&mut self, targets: Targets<'_, D>, longest_chain: usize) -> bool {
+        let cost = self.cost();
+        let outcomes = self.shifts(None, targets).into_iter().map(|shift| {
+            let after = self.shift(shift, cost);
+            self.undo(shift);
+            // Of equal ones, the lightest range goes to the emptiest member.
+            (
+                (
+                    after,
+                    self.weights[shift.range],
+                    self.loads[shift.to],
+                    shift.range,
+                    shift.from,
+                ),
+                shift,
+            )
+        });
+        if let Some((_, shift)) = outcomes.filter(|(key, _)| key.0 < cost).min_by_key(|(key, _)| *key) {
+            self.shift(shift, cost);
+            return true;
+        }
+        let mut search = ChainSearch {
+            targets,
+            to_beat: cost,
+            budget: CHAIN_BUDGET,
+        };
+        (2..=longest_chain).any(|length| search.extend(self, None, cost, length))
+    }
+}
+
+struct ChainSearch<'t, const D: usize> {
+    targets: Targets<'t, D>,
+    to_beat: Cost<D>,
+    budget: usize,
+}
+
+impl<const D: usize> ChainSearch<'_, D> {
+    /// Makes `length` more shifts after `last`, if they lower the cost. Otherwise changes nothing, and returns false.
+    fn extend(&mut self, spread: &mut Spread<D>, last: Option<Shift>, cost: Cost<D>, length: usize) -> bool {
+        if length == 0 {
+            return cost < self.to_beat;
+        }
+        let shifts = spread.shifts(last.map(|last| last.to), self.targets);
+        for shift in shifts
+            .into_iter()
+            .filter(|shift| last.is_none_or(|last| last.range != shift.range))
+        {
+            let Some(budget) = self.budget.checked_sub(1) else {
+                break;
+            };
+            self.budget = budget;
+            let after = spread.shift(shift, cost);
+            if self.extend(spread, Some(shift), after, length - 1) {
+                return true;
+            }
+            spread.undo(shift);
+        }
+        false
+    }
+}

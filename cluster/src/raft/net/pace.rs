@@ -1,0 +1,120 @@
+//! The rate at which a node fetches records from other copies, all ranges together.
+
+use parking_lot::Mutex;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Bytes count less and less towards the recent rate, with this time constant.
+const RECENT_SECONDS: f64 = 3.0;
+/// A fetch that waits asks again after this time, as the settings may have changed.
+const LONGEST_WAIT: Duration = Duration::from_millis(250);
+
+/// Limits and measures the fetches of a node.
+pub(in crate::raft) struct FetchPace(Mutex<Fetches>);
+
+struct Fetches {
+    /// The limit on all fetches, in bytes per second.
+    rate: Option<u64>,
+    /// The limit on the fetches for new copies. 0 while moves are paused.
+    move_rate: Option<u64>,
+    /// Bytes that were fetched ahead of each limit.
+    debt: f64,
+    move_debt: f64,
+    /// Bytes per second.
+    recent: f64,
+    updated: Instant,
+}
+
+impl Fetches {
+    fn update(&mut self) -> &mut Self {
+        let seconds = std::mem::replace(&mut self.updated, Instant::now())
+            .elapsed()
+            .as_secs_f64();
+        let repaid = |debt: f64, rate: Option<u64>| rate.map_or(0.0, |rate| (debt - seconds * rate as f64).max(0.0));
+        self.debt = repaid(self.debt, self.rate);
+        self.move_debt = repaid(self.move_debt, self.move_rate);
+        self.recent *= (-seconds / RECENT_SECONDS).exp();
+        self
+    }
+}
+
+impl FetchPace {
+    pub fn new(rate: Option<u64>) -> Self {
+        Self(Mutex::new(Fetches {
+            rate: rate.map(|rate| rate.max(1)),
+            move_rate: None,
+            debt: 0.0,
+            move_debt: 0.0,
+            recent: 0.0,
+            updated: Instant::now(),
+        }))
+    }
+
+    pub fn set_move_rate(&self, rate: Option<u64>) {
+        self.0.lock().update().move_rate = rate;
+    }
+
+    /// Counts fetched bytes. `is_move`: they are for a new copy.
+    pub fn count(&self, bytes: usize, is_move: bool) {
+        let mut fetches = self.0.lock();
+        let (fetches, bytes) = (fetches.update(), bytes as f64);
+        fetches.debt += bytes;
+        fetches.move_debt += if is_move { bytes } else { 0.0 };
+        fetches.recent += bytes / RECENT_SECONDS;
+    }
+
+    /// How long a fetch must wait before it asks again. `None`: it may begin.
+    pub fn delay(&self, is_move: bool) -> Option<Duration> {
+        let mut fetches = self.0.lock();
+        let fetches = fetches.update();
+        let seconds = |debt: f64, rate: Option<u64>| match rate {
+            None => 0.0,
+            Some(0) => f64::MAX,
+            Some(rate) => debt / rate as f64,
+        };
+        let for_move = seconds(fetches.move_debt, fetches.move_rate.filter(|_| is_move));
+        let longest = seconds(fetches.debt, fetches.rate).max(for_move);
+        let seconds = longest.min(LONGEST_WAIT.as_secs_f64());
+        (seconds > 0.0).then(|| Duration::from_secs_f64(seconds))
+    }
+
+    /// Bytes per second in the last seconds.
+    pub fn recent_rate(&self) -> u64 {
+        self.0.lock().update().recent as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seconds that it takes to fetch 100 MB.
+    async fn seconds(pace: &FetchPace, is_move: bool) -> u64 {
+        let start = Instant::now();
+        for _ in 0..100 {
+            pace.count(1_000_000, is_move);
+            while let Some(delay) = pace.delay(is_move) {
+                tokio::time::sleep(delay).await;
+            }
+        }
+        start.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_move_rate_limits_only_new_copies() {
+        let pace = FetchPace::new(Some(20_000_000));
+        pace.set_move_rate(Some(5_000_000));
+        assert_eq!(seconds(&pace, false).await, 5);
+        assert_eq!(seconds(&pace, true).await, 20);
+        assert!((4_500_000..5_500_000).contains(&pace.recent_rate()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_stops_only_new_copies() {
+        let pace = FetchPace::new(None);
+        pace.set_move_rate(Some(0));
+        assert_eq!((pace.delay(false), pace.delay(true)), (None, Some(LONGEST_WAIT)));
+        pace.set_move_rate(None);
+        assert_eq!(pace.delay(true), None);
+    }
+}

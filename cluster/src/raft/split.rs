@@ -1,0 +1,80 @@
+//! What Raft needs for the split of a range. The state machine does the rest.
+//!
+//! The child is a new Raft group. Each copy of the parent gives it the same first checkpoint, so its log counts as
+//! purged from the start, and every other member begins with a snapshot.
+
+use super::host::RangeHost;
+use super::state_machine::encode_marker;
+use super::store::durable;
+use super::succession::ElectionOrder;
+use super::synthetic::skip_to_term;
+use super::{SnapshotMeta, StoredMembership, to_raft};
+use crate::ids::{NodeId, RangeId};
+use crate::wal::{self, GroupLog};
+use openraft::Membership;
+use std::collections::BTreeSet;
+use std::io;
+
+/// Terms that a child skips. Terms are leader epochs, which must not fall when a partition changes its range. The parent
+/// may hold elections until all members know of the change.
+const SKIPPED_TERMS: u64 = 100;
+
+/// The marker of a child's first checkpoint. `term`: that of the parent's entry with the split.
+pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
+    let term = term + SKIPPED_TERMS;
+    let last_log_id = Some(to_raft(wal::LogId { term, index: 1 }));
+    let membership = Membership::new_with_defaults(vec![voters], []);
+    encode_marker(&SnapshotMeta {
+        last_log_id,
+        last_membership: StoredMembership::new(last_log_id, membership),
+    })
+}
+
+/// Gives a copy without a vote the term of its checkpoint, so that its elections are of later terms.
+pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) -> io::Result<()> {
+    let Some(last) = checkpoint.last_log_id.filter(|_| group.state().vote.is_none()) else {
+        return Ok(());
+    };
+    let vote = wal::Vote {
+        term: last.leader_id.term,
+        node: NodeId::default(),
+        committed: false,
+    };
+    durable(|done| {
+        group.save_vote(vote, done);
+        Ok(())
+    })
+    .await
+}
+
+impl RangeHost {
+    /// Stands for election in a range without a leader, and does not wait for the election timeout. Returns when the
+    /// range has a leader, or when the ordinary elections begin.
+    pub async fn elect(&self, range: RangeId) {
+        if let Some(range) = self.range(range) {
+            // An error means that the range is stopping.
+            let _ = self.campaign(&range, ElectionOrder::ALONE).await;
+        }
+    }
+
+    /// Lets a range that this node leads continue in a term above `term`. That takes an election.
+    pub async fn raise_term(&self, id: RangeId, term: u64) {
+        if let Some(range) = self.range(id)
+            && skip_to_term(range.raft(), term, NodeId::default()).await.is_ok()
+        {
+            self.elect(id).await;
+        }
+    }
+
+    /// Whether this node's copy of a range must not be built from the range's log, but from a snapshot. The first
+    /// entries are about partitions that other ranges on this node may own by now.
+    pub(super) fn needs_snapshot(&self, id: RangeId) -> bool {
+        self.split_index(id) > 0 && self.last(id).is_none()
+    }
+
+    /// See [`Machine::split_index`](crate::machine::Machine::split_index). 0 if the range does not run.
+    pub(super) fn split_index(&self, id: RangeId) -> u64 {
+        let index = |range: super::Range| range.state().split_index.load(std::sync::atomic::Ordering::Relaxed);
+        self.range(id).map_or(0, index)
+    }
+}

@@ -1,0 +1,207 @@
+//! Applies a split: partitions leave the range, and become the first checkpoint of a new one, the child. No record is
+//! copied, because logs belong to partitions and not to ranges.
+//!
+//! ```text
+//!   SplitOff      the parent refuses the partitions. Its state keeps a snapshot of them
+//!   checkpoint    one write takes them from the parent's rows, and makes them the child's
+//!   ReleaseChild  a majority of the child has them, so the parent forgets the snapshot
+//! ```
+//!
+//! A copy that gets the parent's snapshot before the release takes the child's first state from it. One that gets it
+//! afterwards deletes the partitions, and joins the child as a new copy.
+
+use super::install::WantedLogs;
+use super::{LogEnds, Partition, PartitionMachine, RangeView};
+use crate::checkpoint::CheckpointRows;
+use crate::command::{from_columns, to_columns};
+use crate::stored_ranges::StoredRanges;
+use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
+use cluster::machine::EntryPosition;
+use cluster::peer::proto::SplitRow;
+use cluster::planted::{self, Bug};
+use cluster::raft::child_marker;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Release};
+
+/// The splits of a range.
+#[derive(Default)]
+pub(super) struct Splits {
+    /// Without the partitions, which the view has.
+    row: SplitRow,
+    /// Whether the last checkpoint lacks a change of the row.
+    pub(super) is_changed: bool,
+    /// The index of the last split, as the catalog had it when this copy was started.
+    known_index: u64,
+    /// Children that may be in no checkpoint yet. A replay can pass several.
+    unsaved: Vec<Child>,
+}
+
+struct Child {
+    id: RangeId,
+    marker: Vec<u8>,
+    partitions: Vec<Partition>,
+}
+
+/// The children that a checkpoint creates.
+pub(super) struct NewChildren {
+    ids: Vec<RangeId>,
+    last_child: RangeId,
+    view: Arc<RangeView>,
+    stored_ranges: Arc<StoredRanges>,
+}
+
+impl NewChildren {
+    /// Lets the children start. The checkpoint must be durable, and the logs that it leaves out must be dropped.
+    pub(super) fn announce(self) {
+        if self.view.saved_child.load(Acquire) < self.last_child.0 {
+            // In this order: a grandchild waits for its parent only if it knows that the parent is here.
+            self.stored_ranges.add(&self.ids);
+            self.view.saved_child.store(self.last_child.0, Release);
+            self.stored_ranges.notify();
+        }
+    }
+}
+
+impl Splits {
+    pub(super) fn last_child(&self) -> RangeId {
+        RangeId(self.row.last_child)
+    }
+
+    pub(super) fn index(&self) -> u64 {
+        self.row.index.max(self.known_index)
+    }
+}
+
+impl PartitionMachine {
+    /// Tells a copy the [split index](cluster::machine::Machine::split_index) that it may not have reached.
+    pub(crate) fn expect_split(&mut self, index: u64) {
+        self.splits.known_index = index;
+    }
+
+    pub(super) fn split_off(
+        &mut self,
+        at: EntryPosition,
+        child: RangeId,
+        voters: BTreeSet<NodeId>,
+        mut ids: Vec<PartitionId>,
+    ) {
+        // Any leader repeats the command until the catalog has the result.
+        if child <= self.splits.last_child() {
+            return;
+        }
+        ids.retain(|id| !self.view.dropped.lock().contains(&id.topic));
+        let mut partitions: Vec<Partition> = ids.iter().filter_map(|id| self.partitions.remove(id)).collect();
+        let mut snapshot = CheckpointRows::new(child, Vec::new());
+        for partition in &mut partitions {
+            self.producers -= partition.producers.len();
+            if planted::has(Bug::SplitForgetsProducers) {
+                partition.producers = Default::default();
+            }
+            partition.add_to_snapshot(&mut snapshot);
+            self.view.logs.lock().remove(&partition.log.id());
+        }
+        self.view.topics.lock().extend(ids.iter().map(|id| id.topic));
+        let moved = self.view.moved.load().iter().chain(&ids).copied().collect();
+        self.view.moved.store(Arc::new(moved));
+        self.to_wake.extend(ids);
+        let marker = child_marker(at.term, voters);
+        self.splits.row = SplitRow {
+            last_child: child.0,
+            index: at.index.0,
+            child_marker: marker.clone().into(),
+            child_snapshot: snapshot.into_snapshot(),
+            ..SplitRow::default()
+        };
+        self.splits.is_changed = true;
+        self.splits.unsaved.push(Child {
+            id: child,
+            marker,
+            partitions,
+        });
+    }
+
+    pub(super) fn release_child(&mut self, at: EntryPosition, child: RangeId) {
+        if child == self.splits.last_child() {
+            self.splits.row = SplitRow {
+                last_child: child.0,
+                index: at.index.0,
+                ..SplitRow::default()
+            };
+            self.splits.is_changed = true;
+        }
+    }
+
+    /// Forgets which partitions of a dropped topic have moved.
+    pub(super) fn forget_moved(&mut self, topic: TopicId) {
+        let moved = self.view.moved.load();
+        let kept: BTreeSet<PartitionId> = moved.iter().filter(|id| id.topic != topic).copied().collect();
+        self.splits.is_changed |= kept.len() < moved.len();
+        self.view.moved.store(Arc::new(kept));
+    }
+
+    pub(super) fn restore_splits(&mut self, mut row: SplitRow) {
+        let moved = from_columns(std::mem::take(&mut row.topics), std::mem::take(&mut row.indexes));
+        self.view.moved.store(Arc::new(moved.collect()));
+        self.splits.row = row;
+    }
+
+    /// Adds the row of a range that has split.
+    pub(super) fn add_splits(&self, rows: &mut CheckpointRows) {
+        if self.splits.row.last_child > 0 {
+            let (topics, indexes) = to_columns(self.view.moved.load().iter());
+            rows.splits(&SplitRow {
+                topics,
+                indexes,
+                ..self.splits.row.clone()
+            });
+        }
+    }
+
+    /// Gives the rows of partitions that were split off to their children, unless an earlier checkpoint has done so.
+    pub(super) fn save_children(&mut self, rows: &mut CheckpointRows, ends: &mut LogEnds) -> NewChildren {
+        // They are kept until a checkpoint is durable: the job of one that a snapshot has overtaken never runs.
+        let saved = RangeId(self.view.saved_child.load(Acquire));
+        self.splits.unsaved.retain(|child| child.id > saved);
+        for child in &self.splits.unsaved {
+            let mut child_rows = CheckpointRows::new(child.id, child.marker.clone());
+            for Partition {
+                log, producers, end, ..
+            } in &child.partitions
+            {
+                let (id, log_end) = (log.id(), log.log_end());
+                rows.drop_partition(id);
+                child_rows.log(id, &log.checkpoint());
+                child_rows.applied_end(id, *end, log_end);
+                child_rows.producers(id, producers);
+                ends.push((log.clone(), log_end));
+            }
+            rows.append(child_rows);
+        }
+        NewChildren {
+            ids: self.splits.unsaved.iter().map(|child| child.id).collect(),
+            last_child: self.splits.last_child(),
+            view: self.view.clone(),
+            stored_ranges: self.parts.stored_ranges.clone(),
+        }
+    }
+
+    /// The first state of the child in a snapshot that was just restored, unless the child is released, or this copy had
+    /// `passed` its split before. Adds it to `children`.
+    pub(super) fn unreleased_child(
+        &self,
+        passed: RangeId,
+        children: &mut NewChildren,
+    ) -> io::Result<Option<(CheckpointRows, WantedLogs)>> {
+        let (child, row) = (self.splits.last_child(), &self.splits.row);
+        if child <= passed || row.child_marker.is_empty() {
+            return Ok(None);
+        }
+        let mut rows = CheckpointRows::new(child, row.child_marker.to_vec());
+        let partitions = rows.add_snapshot(&row.child_snapshot)?.partitions.into_iter();
+        let wanted = partitions.map(|(id, (checkpoint, _))| (id, self.parts.logs.partition(id), checkpoint));
+        children.ids.push(child);
+        Ok(Some((rows, wanted.collect())))
+    }
+}

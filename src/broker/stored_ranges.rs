@@ -1,0 +1,43 @@
+//! The ranges that have state in this node's checkpoint. The child of a split has that before it has a log.
+
+use super::checkpoint::checkpointed_ranges;
+use cluster::ids::RangeId;
+use cluster::meta::{MetaError, MetaStore};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use tokio::sync::watch;
+
+/// The ranges of the checkpoint at the start, and the children of splits since.
+#[derive(Default)]
+pub(super) struct StoredRanges {
+    /// `None` until they are first needed.
+    ids: Mutex<Option<BTreeSet<RangeId>>>,
+    changed: watch::Sender<()>,
+}
+
+impl StoredRanges {
+    pub fn get(&self, meta: &MetaStore) -> Result<BTreeSet<RangeId>, MetaError> {
+        Ok(match &mut *self.ids.lock() {
+            Some(ids) => ids.clone(),
+            unknown => unknown.insert(checkpointed_ranges(meta)?).clone(),
+        })
+    }
+
+    /// Call it after their rows are written.
+    pub fn add(&self, added: &[RangeId]) {
+        self.ids.lock().iter_mut().for_each(|ids| ids.extend(added));
+    }
+
+    /// Call it after its rows are removed.
+    pub fn remove(&self, id: RangeId) {
+        self.ids.lock().iter_mut().for_each(|ids| _ = ids.remove(&id));
+    }
+
+    pub fn notify(&self) {
+        self.changed.send_replace(());
+    }
+
+    pub fn changed(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+}

@@ -1,0 +1,78 @@
+//! Measures how much a copy of a range stores and serves, for the placement.
+
+use super::machine::RangeView;
+use cluster::ids::PartitionId;
+use cluster::peer::proto::RangeUsage;
+use parking_lot::Mutex;
+use partition_log::PartitionLog;
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Traffic is the average over this time, so that a short burst moves nothing.
+const WINDOW: Duration = Duration::from_secs(30);
+
+/// The usage of one copy. While the range is idle, it looks at the partitions only once per window.
+#[derive(Default)]
+pub(super) struct UsageMeter {
+    is_changed: AtomicBool,
+    measured: Mutex<(RangeUsage, Option<Window>)>,
+}
+
+struct Window {
+    /// The term in which this node leads, and the range's last child. Each change begins a new window.
+    tenure: (Option<u64>, u32),
+    begun: Instant,
+    /// The bytes that clients had written and read by then, in the partitions that have any.
+    totals: HashMap<PartitionId, u64>,
+}
+
+fn total(log: &PartitionLog) -> u64 {
+    log.traffic.appended_bytes.load(Relaxed) + log.traffic.read_bytes.load(Relaxed)
+}
+
+fn sum_and_max(values: impl Iterator<Item = u64>) -> (u64, u64) {
+    values.fold((0, 0), |(sum, max), value| (sum + value, max.max(value)))
+}
+
+impl UsageMeter {
+    pub fn set_changed(&self) {
+        self.is_changed.store(true, Relaxed);
+    }
+
+    pub fn measure(&self, view: &RangeView) -> RangeUsage {
+        let ((usage, window), logs) = (&mut *self.measured.lock(), view.logs.lock());
+        let now = view.leadership.get().map(|(_, leadership)| *leadership.borrow());
+        let tenure = (
+            now.filter(|now| now.here).map(|now| now.term),
+            view.saved_child.load(Relaxed),
+        );
+        let is_over = |window: &Window| window.tenure != tenure || window.begun.elapsed() >= WINDOW;
+        let is_due = window.as_ref().is_none_or(is_over);
+        if is_due {
+            let ended = window.take().filter(|window| window.tenure == tenure);
+            let rates = ended.map(|Window { begun, totals, .. }| {
+                let bytes = logs
+                    .iter()
+                    .map(|(id, log)| total(log).saturating_sub(*totals.get(id).unwrap_or(&0)));
+                sum_and_max(bytes.map(|bytes| bytes / begun.elapsed().as_secs()))
+            });
+            (usage.traffic, usage.largest_traffic) = (rates.map(|(sum, _)| sum), rates.map_or(0, |(_, max)| max));
+            let totals = logs
+                .iter()
+                .map(|(id, log)| (*id, total(log)))
+                .filter(|(_, total)| *total > 0);
+            *window = Some(Window {
+                tenure,
+                begun: Instant::now(),
+                totals: totals.collect(),
+            });
+        }
+        if self.is_changed.swap(false, Relaxed) || is_due || view.is_installing.load(Relaxed) {
+            (usage.bytes, usage.largest_bytes) = sum_and_max(logs.values().map(|log| log.size()));
+        }
+        *usage
+    }
+}

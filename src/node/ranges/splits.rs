@@ -1,0 +1,106 @@
+//! Carries out the splits of the ranges that this node leads, and decides when a range may start beside its ancestors.
+//!
+//! ```text
+//!   catalog   BeginSplit     the controller: names the child and its partitions. Both ranges keep their voters
+//!   parent    SplitOff       each copy writes the child's first checkpoint, and starts the child
+//!   child                    elects a leader, which commits an entry
+//!   parent    ReleaseChild
+//!   catalog   FinishSplit    clients are sent to the child
+//! ```
+//!
+//! The partitions are not served from the second step to the last. Any leader of the parent can repeat the steps.
+
+use broker::Broker;
+use cluster::catalog::{CatalogState, RangeRow, Split};
+use cluster::ids::RangeId;
+use cluster::meta::MetaError;
+use cluster::raft::RangeHost;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A split that takes longer is begun again.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after a failure.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Runs until the catalog stops. Also raises the terms that the catalog asks for.
+pub(super) async fn run(host: &RangeHost, broker: &Broker) {
+    let (mut catalog, mut routes) = (broker.catalog().changed(), broker.routes().changed());
+    loop {
+        let (view, table) = (broker.catalog().view(), broker.routes().table());
+        let work = view.ranges().filter_map(|row| {
+            let term = table.range(row.id).filter(|leader| leader.here)?.epoch;
+            (row.split.is_some() || term <= row.min_term).then_some(async move {
+                match &row.split {
+                    Some(split) => try_split(host, broker, row, split).await,
+                    None => host.raise_term(row.id, row.min_term).await,
+                }
+            })
+        });
+        let is_idle = join_all(work).await.is_empty();
+        tokio::select! {
+            changed = catalog.changed() => if changed.is_err() { return },
+            Ok(()) = routes.changed() => {}
+            () = sleep(RETRY_DELAY), if !is_idle => {}
+        }
+    }
+}
+
+async fn try_split(host: &RangeHost, broker: &Broker, parent: &RangeRow, split: &Split) {
+    let (range, child) = (parent.id, split.child);
+    let steps = async {
+        broker.hosting.split_off(parent, split).await?;
+        let elect = async {
+            broker.hosting.started(child).await;
+            if broker.routes().table().range(child).is_none() {
+                host.elect(child).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            finished = broker.hosting.finish_split(range, child) => finished,
+            never = elect => never,
+        }
+    };
+    match timeout(SPLIT_TIMEOUT, steps).await {
+        Ok(Ok(())) => tracing::info!(%range, %child, partitions = split.partitions.len(), "split a range"),
+        Ok(Err(error)) => tracing::info!(%range, %child, %error, "a split is not complete yet, will retry"),
+        Err(_) => tracing::warn!(%range, %child, "a split takes long, will retry"),
+    }
+}
+
+/// Whether a range may start now. Copies of two ranges on one node must never own the same partition.
+///
+/// # Errors
+/// The metadata store can't be read.
+pub(super) fn may_start(
+    host: &RangeHost,
+    broker: &Broker,
+    view: &CatalogState,
+    row: &RangeRow,
+) -> Result<bool, MetaError> {
+    let local = || {
+        let mut ranges: BTreeSet<RangeId> = broker.hosting.stored_ranges()?;
+        ranges.extend(host.ranges_in_log());
+        Ok::<_, MetaError>(ranges)
+    };
+    let has_log = host.ranges_in_log().contains(&row.id) && host.last(row.id).is_some();
+    if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
+        return Ok(true);
+    }
+    // A new copy must know the last split of its range, if the child is here. An outdated catalog does not tell it.
+    let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
+    if local()?.iter().any(is_unknown) {
+        return Ok(false);
+    }
+    // The copy of an ancestor may still have the partitions. The oldest first, because it may create the next one.
+    let children = row.ancestors.iter().skip(1).chain([&row.id]);
+    for (parent, child) in row.ancestors.iter().zip(children) {
+        if local()?.contains(parent) && !broker.hosting.has_passed(*parent, *child) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
