@@ -2,6 +2,8 @@
 //!
 //! * `bench load ..`: one workload against one broker, one line of JSON.
 //! * `bench groups ..`: large consumer groups, and many groups in a failover.
+//! * `bench growth ..`: the writes that three and six members take, with disks of the same rate.
+//! * `bench partitions ..`: the cost of many partitions on three members.
 //! * `bench hop ..`: the cost of a request to a member that does not lead.
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
@@ -15,9 +17,11 @@ mod disk;
 mod e2e;
 mod failover;
 mod groups;
+mod growth;
 mod hop;
 mod latency;
 mod meter;
+mod partitions;
 mod peer;
 mod produce;
 mod startup;
@@ -40,6 +44,10 @@ enum Command {
     Compare(compare::Compare),
     /// Consumer groups of KIP-848: a large one beside Apache Kafka, and many in a failover.
     Groups(groups::Groups),
+    /// A topic of one member, written on three and on six. Needs root, to limit their disks.
+    Growth(growth::Growth),
+    /// Three members with many partitions: idle, in a failover, and in a restart.
+    Partitions(partitions::Partitions),
     /// Produce to the leader, and through a member that does not lead.
     Hop(hop::Hop),
     /// One appended 4 KiB pwrite + fdatasync at a time on the same disk.
@@ -51,6 +59,8 @@ fn main() -> anyhow::Result<()> {
         Command::Load(load) => println!("{}", load.run()?),
         Command::Compare(compare) => compare.run()?,
         Command::Groups(groups) => groups.run()?,
+        Command::Growth(growth) => growth.run()?,
+        Command::Partitions(partitions) => partitions.run()?,
         Command::Hop(hop) => hop.run()?,
         Command::Disk(probe) => println!("{}", probe.run()?),
     }

@@ -61,6 +61,12 @@ impl Brokers {
         Ok(())
     }
 
+    /// Kills one, and waits until it has ended.
+    pub fn kill(&mut self, number: usize) -> Result<()> {
+        self.0[number].process.kill()?;
+        Ok(self.0[number].process.wait().map(drop)?)
+    }
+
     /// Starts the brokers that have ended again, and waits until all listen.
     pub fn restart_ended(&mut self) -> Result<()> {
         for broker in &mut self.0 {
@@ -103,9 +109,8 @@ pub fn tessaridb_command(binary: &Path, dir: &Path, kafka: u16, http: u16) -> Co
     command
 }
 
-/// Starts `nodes` of tessaridb, the first on the ports given, makes one store of them, and declares the namespace and
-/// database that the benches' topics live in.
-pub fn start_tessaridb(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16) -> Result<Brokers> {
+/// Starts `nodes` of tessaridb, the first on the ports given. Each has a store of its own.
+pub fn start_nodes(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16) -> Result<Brokers> {
     fs::create_dir_all(dir)?;
     if nodes > 1 {
         let mut command = Command::new(binary);
@@ -130,26 +135,40 @@ pub fn start_tessaridb(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: 
         brokers.start(command, &own.join("log"), kafka + n)?;
     }
     brokers.wait()?;
-    if nodes > 1 {
-        for n in 0..nodes {
-            let (at, id) = (peer_address(http, n), node_id(n));
-            script(binary, http, &format!("DEFINE REPLICA m{n} AT '{at}' NODE '{id}'"))?;
-        }
-        let start = Instant::now();
-        while script(binary, http, "INFO FOR NODE")?.matches("'voting'").count() < nodes.into() {
-            ensure!(start.elapsed() < TIMEOUT, "the members do not come together");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+    Ok(brokers)
+}
+
+/// Makes the first `nodes` of [`start_nodes`] one store, and waits until they have their copies.
+pub fn add_members(binary: &Path, nodes: u16, http: u16) -> Result<()> {
+    for n in 0..nodes {
+        let (at, id) = (peer_address(http, n), node_id(n));
+        script(
+            binary,
+            http,
+            &format!("DEFINE REPLICA IF NOT EXISTS m{n} AT '{at}' NODE '{id}'"),
+        )?;
     }
-    let declare = format!(
-        "DEFINE NAMESPACE IF NOT EXISTS bench {}; USE NAMESPACE bench; DEFINE DATABASE IF NOT EXISTS bench;",
-        if nodes > 1 {
-            format!("REPLICATION FACTOR {nodes}")
-        } else {
-            String::new()
-        }
-    );
-    script(binary, http, &declare)?;
+    let start = Instant::now();
+    while script(binary, http, "INFO FOR NODE")?.matches("'voting'").count() < nodes.into() {
+        ensure!(start.elapsed() < TIMEOUT, "the members do not come together");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
+}
+
+/// Declares the namespace and database that the benches' topics live in.
+pub fn declare_database(binary: &Path, http: u16) -> Result<()> {
+    let declare = "DEFINE NAMESPACE IF NOT EXISTS bench; USE NAMESPACE bench; DEFINE DATABASE IF NOT EXISTS bench";
+    script(binary, http, declare).map(drop)
+}
+
+/// Starts a store of `nodes` members with the database of the benches.
+pub fn start_tessaridb(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16) -> Result<Brokers> {
+    let brokers = start_nodes(binary, dir, nodes, kafka, http)?;
+    if nodes > 1 {
+        add_members(binary, nodes, http)?;
+    }
+    declare_database(binary, http)?;
     Ok(brokers)
 }
 
