@@ -7,7 +7,7 @@ use super::ranges::Ranges;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand, RangeRow, Split};
 use cluster::ids::{PartitionId, RangeId};
 use cluster::meta::MetaError;
-use cluster::raft::{ProposeError, Range};
+use cluster::raft::{HostError, ProposeError, Range, RangeHost};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -59,6 +59,14 @@ impl Hosting {
             }
         }));
         self.ranges.insert(range, view);
+    }
+
+    /// Completes [`recover_child`](crate::recover_child). Call it before each start of a range.
+    ///
+    /// # Errors
+    /// The metadata store or the log can't be read or written.
+    pub async fn finish_recovery(&self, host: &RangeHost, id: RangeId) -> Result<(), HostError> {
+        super::recovery::finish(host, &self.machines.meta, id).await
     }
 
     /// Resolves once this node serves the range.

@@ -56,6 +56,7 @@ fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
 }
 
 async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) -> anyhow::Result<()> {
+    broker.hosting.finish_recovery(host, row.id).await?;
     let machine = broker.hosting.machine(row.id)?;
     let range = host.start(row.id, Box::new(machine), how).await?;
     broker.hosting.add_range(row.id, range);

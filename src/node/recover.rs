@@ -12,7 +12,7 @@ use super::folder::{Folder, META, existing_node_id, metadata_store};
 use super::runtime;
 use crate::config::UnsafeRecover;
 use anyhow::{Context, anyhow, bail, ensure};
-use broker::range_marker;
+use broker::{range_marker, recover_child};
 use cluster::catalog::CatalogMachine;
 use cluster::fs::{FileSystem, Overlay};
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
@@ -188,7 +188,14 @@ impl<'a> Recovery<'a> {
         }
         let here: BTreeSet<RangeId> = ranges.iter().map(|range| range.range).collect();
         for row in self.catalog.state().ranges().filter(|row| !here.contains(&row.id)) {
-            writeln!(report, "{} is not held by this node", title(row.id))?;
+            let follows_parent = row.ancestors.last().is_some_and(|parent| alone.contains(parent));
+            let what = if !lost.is_empty() && follows_parent && state.awaits_split(row) {
+                recover_child(self.meta, row.id)?;
+                "is being split off, and goes on with this node alone"
+            } else {
+                "is not held by this node"
+            };
+            writeln!(report, "{} {what}", title(row.id))?;
         }
         Ok(report)
     }

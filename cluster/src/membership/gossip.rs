@@ -162,6 +162,11 @@ impl Gossip {
         self.ended.lock().insert(node);
     }
 
+    /// Whether the process of `node` is known to have ended since its last report.
+    pub fn has_ended(&self, node: NodeId) -> bool {
+        self.ended.lock().contains(&node)
+    }
+
     /// Members with a recent report, whose process is not known to have ended.
     pub fn running(&self) -> BTreeSet<NodeId> {
         &self.reporting_within(SILENT_AFTER) - &*self.ended.lock()

@@ -40,8 +40,8 @@ pub struct Overview {
     pub led_partitions: u64,
     /// Number of data ranges that it has a complete copy of.
     pub copies: usize,
-    /// Bytes of records in these, as their leaders have them.
-    pub bytes: u64,
+    /// Bytes of records in these, as their leaders have them. `None` for a lone member, which sends no reports.
+    pub bytes: Option<u64>,
     /// What it does and uses, from its last report; `None` if it is silent.
     pub load: Option<MemberLoad>,
 }
@@ -65,14 +65,20 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
     let overview = |member: &Arc<Member>| Overview {
         led_partitions: led(member),
         copies: held(member).count(),
-        bytes: held(member).map(|report| report.usage.bytes).sum(),
+        bytes: Some(held(member).map(|report| report.usage.bytes).sum()),
         member: member.clone(),
         state: member_state(state, member, me, seen, &wanted),
         lag: member.node.and_then(lags).unwrap_or(0),
         leading: member.node.map_or(0, |node| seen.led(node)),
         load: member.node.and_then(|node| seen.load(node).cloned()),
     };
-    state.members().map(overview).collect()
+    let mut all: Vec<Overview> = state.members().map(overview).collect();
+    if let [lone] = &mut all[..] {
+        let ranges = || state.ranges().filter(|row| row.voters.contains(&me));
+        (lone.copies, lone.leading, lone.bytes) = (ranges().count(), ranges().count() + 1, None);
+        lone.led_partitions = ranges().map(|row| u64::from(row.partitions)).sum();
+    }
+    all
 }
 
 fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &ClusterView, wanted: &Wanted) -> MemberState {
@@ -223,6 +229,14 @@ mod tests {
     }
 
     /// Regression test: a rolling restart checked the vote on the catalog only and stopped ranges.
+    #[test]
+    fn a_lone_member_leads_although_it_sends_no_reports() {
+        let mut state = CatalogState::default();
+        state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
+        let lone = &overview(&state, NodeId(1), &ClusterView::default())[0];
+        assert_eq!((lone.leading, lone.bytes), (1, None));
+    }
+
     #[test]
     fn a_member_is_voting_once_it_votes_in_every_range_it_was_given() {
         let mut state = store();

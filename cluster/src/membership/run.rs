@@ -244,10 +244,13 @@ impl Membership {
                 .range(SYSTEM_RANGE)
                 .map(|range| range.voters())
                 .unwrap_or_default();
-            MemberStatus {
-                moved: self.inner.identity.moved.borrow().clone(),
-                ..status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER)
+            let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
+            status.moved = self.inner.identity.moved.borrow().clone();
+            // A leader would report it only after some seconds, and send consumers of its rack there meanwhile.
+            for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
+                in_sync.retain(|node| !self.inner.gossip.has_ended(*node));
             }
+            status
         });
     }
 

@@ -397,7 +397,7 @@ mod tests {
                 leading: 0,
                 led_partitions: 0,
                 copies: 0,
-                bytes: 0,
+                bytes: None,
                 load: None,
             };
             let observed = ObservedMember {

@@ -136,7 +136,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     Value::object([
         ("at", member.at.as_deref().into()),
         ("broker", Value::Int(member.broker.0.into())),
-        ("bytes", observed.map(|observed| observed.bytes).into()),
+        ("bytes", observed.and_then(|observed| observed.bytes).into()),
         ("bytes_left", bytes_left.into()),
         ("clients_at", clients_at.into()),
         ("copies", observed.map(|observed| observed.copies as u64).into()),
@@ -210,7 +210,7 @@ mod tests {
             leading: 0,
             led_partitions: 0,
             copies: 0,
-            bytes: 0,
+            bytes: None,
             load: None,
         };
         let member = ObservedMember {

@@ -16,7 +16,8 @@ const RARE: [Bug; 2] = [Bug::AckBeforeSync, Bug::ForgottenVote];
 /// The invariant that must notice a bug.
 fn noticed_by(bug: Bug) -> &'static str {
     match bug {
-        Bug::AckBeforeSync | Bug::RepeatsStored | Bug::SplitKeepsAppending => "acknowledged",
+        Bug::AckBeforeSync | Bug::RepeatsStored => "acknowledged",
+        Bug::SplitForgetsProducers | Bug::SplitKeepsAppending => "answers",
         Bug::ForgottenVote | Bug::LeadsUnelected => "leaders",
         Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutCopy => "replicas",
         Bug::KeepsOldest | Bug::DeletesAlone => "compaction",
@@ -24,7 +25,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::ReadWithoutLead => "watermarks",
         Bug::UnsavedPositions => "positions",
         Bug::SkippedDeclaration => "catalog",
-        Bug::NeverReady | Bug::SplitForgetsProducers => "liveness",
+        Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly => "promises",
         Bug::IdleScrubber => "scrubbed",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",

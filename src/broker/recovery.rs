@@ -1,0 +1,67 @@
+//! Carries `tessaridb unsafe-recover` over to the child of a split in progress.
+//!
+//! The child may not exist yet when the command runs. It would then be created with the lost voters of its parent, and
+//! never elect a leader. So the command leaves a row, which the child's first start acts on.
+
+use super::checkpoint::range_marker;
+use cluster::ids::RangeId;
+use cluster::meta::{Change, MetaError, MetaStore};
+use cluster::raft::{HostError, RangeHost};
+use std::io;
+
+const RECOVERING: &str = "recovering";
+
+/// Notes that `child` must continue with this node alone, like its parent.
+///
+/// # Errors
+/// The metadata store can't be written.
+pub fn recover_child(meta: &MetaStore, child: RangeId) -> Result<(), MetaError> {
+    meta.write(vec![Change::put(RECOVERING, child.0.to_be_bytes(), [])])
+}
+
+/// Does what [`recover_child`] has noted for a range that does not run, if anything.
+pub(super) async fn finish(host: &RangeHost, meta: &MetaStore, range: RangeId) -> Result<(), HostError> {
+    let key = range.0.to_be_bytes();
+    if meta.get(RECOVERING, &key).map_err(io::Error::other)?.is_none() {
+        return Ok(());
+    }
+    // Without a checkpoint, this is a new copy of a child that other members have.
+    if let Some(marker) = range_marker(meta, range).map_err(io::Error::other)? {
+        tracing::warn!(%range, "the child of a recovered range continues with this node alone");
+        host.force_sole_voter(range, Some(&marker)).await?;
+    }
+    Ok(meta
+        .write(vec![Change::delete(RECOVERING, key)])
+        .map_err(io::Error::other)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::CheckpointRows;
+    use cluster::fs::MemoryFs;
+    use cluster::ids::NodeId;
+    use cluster::raft::{HostConfig, child_marker};
+    use std::collections::BTreeSet;
+    use std::path::Path;
+    use std::sync::Arc;
+    use tokio_util::sync::CancellationToken;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_child_of_a_recovered_range_continues_alone() {
+        let (files, me) = (Arc::new(MemoryFs::new(1)), NodeId(1));
+        let host = RangeHost::open(files.clone(), Path::new("/wal"), me, HostConfig::default());
+        let (host, meta) = (host.await.unwrap(), MetaStore::open(files, Path::new("/meta")).unwrap());
+        let marker = child_marker(1, [me, NodeId(2)].into());
+        recover_child(&meta, RangeId(5)).unwrap();
+        for (child, voters) in [(RangeId(5), vec![me]), (RangeId(6), vec![me, NodeId(2)])] {
+            let rows = CheckpointRows::new(child, marker.clone());
+            rows.write(&meta, &CancellationToken::new()).unwrap();
+            finish(&host, &meta, child).await.unwrap();
+            let copy = host.surviving_replica(child, Some(&marker)).unwrap();
+            assert_eq!(copy.voters, [BTreeSet::from_iter(voters)]);
+            finish(&host, &meta, child).await.unwrap();
+            assert_eq!(host.surviving_replica(child, Some(&marker)).unwrap(), copy, "only once");
+        }
+    }
+}
