@@ -1,6 +1,7 @@
 //! Membership changes of a range, the progress of its members, and leader transfer.
 
 use super::Types;
+use super::checkpoint::purge_start;
 use super::host::RangeHost;
 use super::succession::ElectionOrder;
 use super::synthetic::resign;
@@ -13,6 +14,9 @@ use std::time::Duration;
 
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;
+
+/// A new copy gets a snapshot instead of a log of more bytes than this. Only snapshots are fetched at the move rate.
+const MAX_UNPACED_BYTES: u64 = 1 << 20;
 
 /// Why a membership change or leader transfer failed. Each variant names its outcome class.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +91,14 @@ impl RangeHost {
     /// the range ([`Start::Join`](super::Start)) or do so soon. Does nothing if the node is already a member. Returns
     /// once the change is committed, long before the copy is complete.
     pub async fn add_learner(&self, range: RangeId, node: NodeId) -> Result<(), ChangeError> {
+        let has_whole_log = self.progress(range).is_some_and(|progress| progress.purged.is_none());
+        if let Some(local) = self.range(range)
+            && has_whole_log
+            && self.group(range).bytes_from(0) > MAX_UNPACED_BYTES
+        {
+            // If the range has stopped, the change reports it.
+            purge_start(local.raft(), local.state(), &self.inner.log).await;
+        }
         let add = ChangeMembers::AddNodes(BTreeMap::from([(node, EmptyNode::default())]));
         self.change_members(range, add).await
     }

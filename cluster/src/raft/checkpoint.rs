@@ -180,6 +180,13 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
     }
 }
 
+/// Purges the first entries of the log, so that a member without any must begin with a snapshot. `None` if the range has
+/// stopped.
+pub(super) async fn purge_start(raft: &Raft, state: &ReplicaState, log: &NodeLog) -> Option<()> {
+    checkpoint(raft, state, log.config.checkpoint_interval).await?;
+    raft.trigger().purge_log(1).await.ok()
+}
+
 /// Purges the log that a checkpoint covers, except for entries that other members may need. `None` if the range has
 /// stopped.
 async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog) -> Option<()> {

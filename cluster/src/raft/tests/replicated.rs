@@ -110,6 +110,18 @@ async fn a_follower_further_behind_than_the_log_begins_from_a_snapshot() {
     cluster.agree().await;
 }
 
+/// Regression test: the log was sent instead, and the move rate did not limit that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_copy_of_a_young_range_begins_from_a_snapshot() {
+    let mut cluster = RaftCluster::new(2, HostConfig::default(), None).await;
+    cluster.start(1, Start::Bootstrap).await;
+    cluster.write(3, 500_000).await;
+    cluster.start(2, Start::Join).await;
+    cluster.host(1).add_learner(RANGE, NodeId(2)).await.unwrap();
+    cluster.agree().await;
+    assert!(cluster.history(2).saved.lock().installed > 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit() {
     let config = HostConfig {
