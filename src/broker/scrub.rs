@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A step counts as at least this many bytes, because it opens files.
-const MIN_STEP_BYTES: usize = 64 << 10;
+/// A step counts as at least this many bytes: opening its files costs as much CPU time as verifying these.
+const MIN_STEP_BYTES: usize = 256 << 10;
 
 /// Steps are taken together until they count as this many bytes. A pause after each small one would cost more than it.
 const BYTES_BETWEEN_PAUSES: usize = 2 << 20;
