@@ -24,6 +24,7 @@ mod work;
 pub use check::{HistoryViolation, check};
 pub use faults::{Fault, Schedule, Step, Tools};
 pub use history::{Event, Recorder};
+pub use member::free_port;
 pub use net::possible as namespaces_are_possible;
 pub use run::{Outcome, Plan, judge, run};
 pub use table::Table;

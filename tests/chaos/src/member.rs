@@ -2,12 +2,14 @@
 
 use anyhow::{Context, bail, ensure};
 use rand::Rng;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpStream};
 #[cfg(target_os = "linux")]
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Deadline for a process to become ready.
@@ -276,12 +278,16 @@ impl Drop for Member {
     }
 }
 
-/// A free port outside the range for outgoing connections: one of those could take it while the member is down.
-fn free_port() -> u16 {
+/// A free port that this process has not handed out before. It is outside the range for outgoing connections: one of
+/// those could take it before the member does, or while the member is down.
+pub fn free_port() -> u16 {
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut random = rand::rng();
     loop {
         let port = random.random_range(10_000..32_000);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // Not tested by listening: a child that another thread starts meanwhile would hold the port until its `exec`.
+        let is_free = TcpStream::connect(("127.0.0.1", port)).is_err();
+        if is_free && GIVEN.lock().expect("no thread panicked").insert(port) {
             return port;
         }
     }

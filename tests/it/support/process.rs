@@ -3,19 +3,19 @@
 use crate::support::paths;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rand::Rng;
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+
+pub use chaos::free_port;
 
 /// Deadline for events that must happen, far above any normal duration.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -411,20 +411,6 @@ fn issue(dir: &Path, node: &str) {
     let folder = dir.to_str().expect("UTF-8");
     let (status, _, error) = run(&["certs", folder, "--renew", "--node", node], dir);
     assert_eq!(status, Some(0), "{error}");
-}
-
-/// A free port that no other test has. It is outside the range for outgoing connections: one of those might take it
-/// before the node does, or while the node is down.
-pub fn free_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut random = rand::rng();
-    loop {
-        let port = random.random_range(10_000..32_000);
-        let free = TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if free && GIVEN.lock().expect("no thread panicked").insert(port) {
-            return port;
-        }
-    }
 }
 
 /// Runs the binary until it exits. Returns status, standard output and standard error.
