@@ -9,14 +9,15 @@ pub fn root() -> &'static Path {
     package.ancestors().nth(2).expect("tests/it")
 }
 
-/// The program `tessaridb`, with `tessaridb-connect` beside it.
+/// The program `tessaridb`, with `tessaridb-connect` beside it. `TESSARIDB_UNDER_TEST` names another build of it.
 ///
 /// Cargo builds a program with the integration tests of its own package. So select tests with `--test it`, which
 /// names those, too. `-p it` would leave the programs as they are.
 pub fn broker() -> &'static Path {
     static BROKER: LazyLock<PathBuf> = LazyLock::new(|| {
         let tests = std::env::current_exe().expect("this binary");
-        let broker = tests.parent().expect("deps/").with_file_name("tessaridb");
+        let beside_tests = tests.parent().expect("deps/").with_file_name("tessaridb");
+        let broker = std::env::var_os("TESSARIDB_UNDER_TEST").map_or(beside_tests, PathBuf::from);
         assert!(
             broker.is_file(),
             "{} is missing: run `cargo test --test it`",
