@@ -195,6 +195,14 @@ pub fn own_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// The next time at which the system clock shows a multiple of `period`. Periodic work that starts there wakes a member
+/// when the messages of other members do, and waking up is most of what an idle member costs.
+pub fn next_tick(period: Duration) -> Instant {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let passed = since.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    Instant::now() + period - Duration::from_nanos(passed as u64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

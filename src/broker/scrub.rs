@@ -11,11 +11,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A step counts as at least this many bytes: opening its files costs as much CPU time as verifying these.
-const MIN_STEP_BYTES: usize = 256 << 10;
+/// A step counts as at least this many bytes. Else many small partitions would cost an idle member much CPU time.
+const MIN_STEP_BYTES: usize = 1 << 20;
 
 /// Steps are taken together until they count as this many bytes. A pause after each small one would cost more than it.
-const BYTES_BETWEEN_PAUSES: usize = 2 << 20;
+const BYTES_BETWEEN_PAUSES: usize = 8 << 20;
 
 /// The pause after a round is this many times its duration, up to [`MAX_PAUSE_FACTOR`] times the least pause.
 const PAUSE_FACTOR: u32 = 10;

@@ -17,7 +17,7 @@ const CLUSTER: Table = &[
     ("catalog", "forward ids machine meta peer planted raft"),
     ("forward", "ids machine peer raft routes threads"),
     ("routes", "ids raft"),
-    ("raft", "fs ids machine peer planted threads wal"),
+    ("raft", "clock fs ids machine peer planted threads wal"),
     ("wal", "anchor fs histogram ids machine planted threads"),
     ("planted", "ids machine"),
     // A machine reports its usage in the form in which members exchange it.

@@ -263,8 +263,8 @@ impl Membership {
     /// their goal.
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
-        let mut tick = tokio::time::interval(REPORT_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = tokio::time::interval_at(clock::next_tick(REPORT_INTERVAL), REPORT_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut work = Work {
             started,
             changes: Changes::default(),

@@ -17,8 +17,12 @@ use tonic::{Code, Status};
 
 /// Time limit for a TCP connection and for a TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval of keep-alive pings, and the time after which an unanswered one closes the connection.
-const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
+/// Time without a message after which a connection sends a ping. Most connections of an idle member carry nothing else.
+const PING_INTERVAL: Duration = Duration::from_secs(4);
+/// The same for the urgent connection, which has heartbeats unless it is dead.
+const URGENT_PING_INTERVAL: Duration = Duration::from_secs(1);
+/// An unanswered ping closes its connection after this time.
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pauses between checks whether a process has ended.
 const END_CHECK_DELAYS: [Duration; 4] = [
     Duration::ZERO,
@@ -249,8 +253,11 @@ impl Peers {
             .map_err(|error| bad(error.to_string()))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEP_ALIVE.0)
-            .keep_alive_timeout(KEEP_ALIVE.1)
+            .http2_keep_alive_interval(match class {
+                Class::Urgent => URGENT_PING_INTERVAL,
+                _ => PING_INTERVAL,
+            })
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOWS.0)
             .initial_connection_window_size(WINDOWS.1)

@@ -1,10 +1,11 @@
 //! The ranges of a node: opens the log, starts ranges, stops them.
 
 use super::checkpoint::{self, NodeLog, ReplicaState};
-use super::net::{FetchPace, Fetcher, Network};
+use super::net::{FetchPace, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, heartbeats, leadership, range::Range};
+use crate::clock::next_tick;
 use crate::fs::{FileSystem, WriteTimer};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::{BulkSource, Machine};
@@ -79,12 +80,13 @@ pub(super) struct Inner {
     pub node: NodeId,
     pub log: Arc<NodeLog>,
     raft: Arc<Config>,
-    peers: Option<Peers>,
+    pub peers: Option<Peers>,
+    heartbeat_streams: HeartbeatStreams,
     feed: LeadershipFeed,
     fetch_pace: Arc<FetchPace>,
     /// All ranges count their heartbeat intervals from here.
-    opened: Instant,
-    stop: CancellationToken,
+    first_tick: Instant,
+    pub stop: CancellationToken,
     /// Ranges that are starting. A shutdown waits for them, because no range may write after it.
     starting: TaskTracker,
     fatal: watch::Sender<Option<Arc<str>>>,
@@ -147,6 +149,7 @@ impl RangeHost {
                 checkpoint::fail(&reported, &error.to_string());
             }
         });
+        let stop = CancellationToken::new();
         Ok(Self {
             inner: Arc::new(Inner {
                 node,
@@ -154,8 +157,9 @@ impl RangeHost {
                 peers,
                 feed: LeadershipFeed::default(),
                 fetch_pace: Arc::new(FetchPace::new(config.fetch_rate)),
-                opened: Instant::now(),
-                stop: CancellationToken::new(),
+                first_tick: next_tick(config.heartbeat),
+                heartbeat_streams: HeartbeatStreams::new(stop.clone()),
+                stop,
                 starting: TaskTracker::new(),
                 log: Arc::new(NodeLog {
                     wal: Arc::new(wal),
@@ -284,6 +288,7 @@ impl RangeHost {
         let network = Network {
             range: id,
             peers: inner.peers.clone(),
+            heartbeats: inner.heartbeat_streams.clone(),
             floor: state.floor.subscribe(),
         };
         let store = LogStore::new(group.clone(), state.sole_voter.clone());
@@ -298,7 +303,7 @@ impl RangeHost {
         let mut tasks = JoinSet::new();
         tasks.spawn(leadership::follow(range.clone(), inner.feed.clone(), state.clone()));
         let interval = inner.log.config.heartbeat;
-        tasks.spawn(heartbeats::run(raft.clone(), state.clone(), inner.opened, interval));
+        tasks.spawn(heartbeats::run(raft.clone(), state.clone(), inner.first_tick, interval));
         tasks.spawn(checkpoint::run(raft, group, state.clone(), inner.log.clone()));
         let running = Running {
             range: range.clone(),

@@ -3,7 +3,8 @@
 //! ```text
 //!   openraft, per range and member:
 //!     replication ---> session: one gRPC stream per range on the replication connection, requests pipelined
-//!     heartbeat, vote, leader transfer --> calls on the urgent connection
+//!     heartbeat -----> one gRPC stream per member on the urgent connection, for all ranges
+//!     vote, leader transfer --> calls on the urgent connection
 //!     snapshot ------> one call on the bulk connection; the receiver then fetches the record data in chunks
 //! ```
 //!
@@ -11,11 +12,13 @@
 
 mod convert;
 mod fetch;
+mod heartbeat_streams;
 mod pace;
 mod service;
 mod session;
 
 pub(super) use fetch::Fetcher;
+pub(super) use heartbeat_streams::HeartbeatStreams;
 pub(super) use pace::FetchPace;
 
 use super::{MAX_COMMAND, Types};
@@ -44,6 +47,7 @@ const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
 pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
+    pub heartbeats: HeartbeatStreams,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Receiver<u64>,
 }
@@ -85,9 +89,13 @@ fn invalid_message(error: impl Error + 'static) -> RPCError<Types> {
 }
 
 impl RangeClient {
+    fn peers(&self) -> Result<&Peers, RPCError<Types>> {
+        let peers = self.network.peers.as_ref();
+        peers.ok_or_else(|| unreachable(PeerError::NoAddress(self.target)))
+    }
+
     fn grpc(&self, class: Class) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
-        let peers = self.network.peers.as_ref().ok_or(PeerError::NoAddress(self.target));
-        let channel = peers.and_then(|peers| peers.channel(self.target, class));
+        let channel = self.peers()?.channel(self.target, class);
         let client = RaftClient::new(channel.map_err(unreachable)?);
         Ok(client.max_encoding_message_size(MAX_MESSAGE))
     }
@@ -102,9 +110,9 @@ impl RaftNetworkV2<Types> for RangeClient {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let mut client = self.grpc(Class::Urgent)?;
         let request = convert::append_to(self.network.range, rpc).map_err(invalid_message)?;
-        let answer = within(option, client.heartbeat(request)).await?;
+        let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
+        let answer = within(option, sent).await?;
         Ok(convert::appended_from(answer).map_err(invalid_message)?.into())
     }
 
@@ -131,7 +139,7 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.grpc(Class::Urgent)?;
         let call = client.vote(convert::vote_request_to(self.network.range, &rpc));
-        convert::vote_response_from(within(option, call).await?).map_err(invalid_message)
+        convert::vote_response_from(within(option, call).await?.into_inner()).map_err(invalid_message)
     }
 
     async fn pre_vote(
@@ -141,7 +149,7 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.grpc(Class::Urgent)?;
         let call = client.pre_vote(convert::vote_request_to(self.network.range, &rpc));
-        convert::vote_response_from(within(option, call).await?).map_err(invalid_message)
+        convert::vote_response_from(within(option, call).await?.into_inner()).map_err(invalid_message)
     }
 
     async fn full_snapshot(
@@ -173,7 +181,7 @@ impl RaftNetworkV2<Types> for RangeClient {
             to: proto::node_bytes(*req.to_node_id()),
             last: convert::log_id_to(req.last_log_id().copied()),
         };
-        let answer = within(option, client.transfer_leader(request)).await?;
+        let answer = within(option, client.transfer_leader(request)).await?.into_inner();
         if !answer.refused.is_empty() {
             return Err(unreachable(PeerError::Refused(answer.refused)));
         }
@@ -184,11 +192,11 @@ impl RaftNetworkV2<Types> for RangeClient {
 /// Waits for an answer for the time that openraft allows.
 async fn within<T>(
     option: RPCOption,
-    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    call: impl Future<Output = Result<T, impl Into<PeerError>>>,
 ) -> Result<T, RPCError<Types>> {
     let ttl = option.hard_ttl();
     match tokio::time::timeout(ttl, call).await {
-        Ok(answer) => Ok(answer.map_err(unreachable)?.into_inner()),
+        Ok(answer) => answer.map_err(unreachable),
         Err(_) => Err(unreachable(PeerError::Unreachable(format!("no answer in {ttl:?}")))),
     }
 }

@@ -3,6 +3,7 @@
 use super::super::host::RangeHost;
 use super::super::synthetic::{install_snapshot_from, learn_commit};
 use super::super::{Entry, Raft, Range, Types};
+use super::heartbeat_streams::MAX_HEARTBEATS;
 use super::{MAX_MESSAGE, convert};
 use crate::ids::RangeId;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
@@ -96,6 +97,17 @@ fn requests(
         })
 }
 
+async fn heartbeat(host: &RangeHost, request: proto::AppendRequest) -> Result<proto::AppendResponse, Status> {
+    let range = running(host, request.range)?;
+    let request = convert::append_from(request)?;
+    let prev = request.prev_log_id;
+    let answer = range.raft().append_entries(request).await.map_err(stopped)?;
+    if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        range.state().has_heartbeat.store(true, Relaxed);
+    }
+    Ok(convert::appended_to(answer.into_stream_result(prev, prev)))
+}
+
 #[tonic::async_trait]
 impl RaftRpc for Service {
     type AppendStreamStream = BoxStream<'static, Result<proto::AppendResponse, Status>>;
@@ -123,17 +135,29 @@ impl RaftRpc for Service {
         &self,
         request: Request<proto::AppendRequest>,
     ) -> Result<Response<proto::AppendResponse>, Status> {
-        let request = request.into_inner();
-        let range = running(&self.host, request.range)?;
-        let request = convert::append_from(request)?;
-        let prev = request.prev_log_id;
-        let answer = range.raft().append_entries(request).await.map_err(stopped)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            range.state().has_heartbeat.store(true, Relaxed);
-        }
-        Ok(Response::new(convert::appended_to(
-            answer.into_stream_result(prev, prev),
-        )))
+        heartbeat(&self.host, request.into_inner()).await.map(Response::new)
+    }
+
+    type HeartbeatStreamStream = BoxStream<'static, Result<proto::HeartbeatAnswer, Status>>;
+
+    async fn heartbeat_stream(
+        &self,
+        request: Request<Streaming<proto::NumberedHeartbeat>>,
+    ) -> Result<Response<Self::HeartbeatStreamStream>, Status> {
+        let (host, stopped) = (self.host.clone(), self.host.inner.stop.clone().cancelled_owned());
+        let answers = request.into_inner().map_ok(move |numbered| {
+            let host = host.clone();
+            async move {
+                let response = heartbeat(&host, numbered.request.unwrap_or_default()).await;
+                Ok(proto::HeartbeatAnswer {
+                    number: numbered.number,
+                    error: response.as_ref().err().map_or("", Status::message).to_owned(),
+                    response: response.ok(),
+                })
+            }
+        });
+        let answers = answers.try_buffer_unordered(MAX_HEARTBEATS);
+        Ok(Response::new(answers.take_until(stopped).boxed()))
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteResponse>, Status> {

@@ -1,0 +1,156 @@
+//! One stream to each member carries the heartbeats of all ranges. A call for each would cost several times the CPU
+//! time.
+//!
+//! Answers come in any order, so a busy range delays no other. A heartbeat is a call of its own while the stream opens,
+//! and if the member's build has no such stream.
+
+use crate::ids::NodeId;
+use crate::peer::proto::raft_client::RaftClient;
+use crate::peer::proto::{AppendRequest, AppendResponse, NumberedHeartbeat};
+use crate::peer::{Class, PeerError, Peers};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+
+/// Most heartbeats that wait to be sent to a member, and most that the member handles at once.
+pub(super) const MAX_HEARTBEATS: usize = 4096;
+/// A stream ends after this time without an answer: it is unused, or its connection is dead.
+const SILENCE: Duration = Duration::from_secs(2);
+/// Pause after a stream has ended, before the next one opens.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+type Answer = oneshot::Sender<Result<AppendResponse, PeerError>>;
+type Queue = mpsc::Sender<(AppendRequest, Answer)>;
+
+/// The heartbeat streams of a node. Cheap to clone.
+#[derive(Clone)]
+pub(in crate::raft) struct HeartbeatStreams {
+    /// `None` while the stream opens or pauses.
+    queues: Arc<Mutex<BTreeMap<NodeId, Option<Queue>>>>,
+    stop: CancellationToken,
+}
+
+impl HeartbeatStreams {
+    /// All streams end when `stop` is cancelled.
+    pub fn new(stop: CancellationToken) -> Self {
+        let queues = Arc::default();
+        Self { queues, stop }
+    }
+
+    /// Sends a heartbeat, and waits for its answer without a time limit.
+    pub async fn send(&self, peers: &Peers, to: NodeId, request: AppendRequest) -> Result<AppendResponse, PeerError> {
+        let Some(queue) = self.queue(peers, to) else {
+            let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
+            return Ok(client.heartbeat(request).await?.into_inner());
+        };
+        let (answer, answered) = oneshot::channel();
+        let sent = queue.try_send((request, answer));
+        sent.map_err(|_| unreachable("the heartbeat stream is full or has ended"))?;
+        answered
+            .await
+            .map_err(|_| unreachable("the heartbeat stream has ended"))?
+    }
+
+    /// The queue of a member's stream, if that is open. Opens a missing stream.
+    fn queue(&self, peers: &Peers, to: NodeId) -> Option<Queue> {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(to).or_insert_with(|| {
+            let stream = self.clone().run(peers.clone(), to);
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(stream));
+            None
+        });
+        queue.clone()
+    }
+
+    async fn run(self, peers: Peers, to: NodeId) {
+        let ended = self.carry(&peers, to).await;
+        tracing::debug!(%to, ?ended, "a heartbeat stream has ended");
+        self.queues.lock().insert(to, None);
+        sleep(REOPEN_DELAY).await;
+        self.queues.lock().remove(&to);
+    }
+
+    /// Opens a stream, and hands out its answers until it ends.
+    async fn carry(&self, peers: &Peers, to: NodeId) -> Result<(), PeerError> {
+        let unanswered = Arc::new(Mutex::new(BTreeMap::<u64, Answer>::new()));
+        let (queue, queued) = mpsc::channel(MAX_HEARTBEATS);
+        let (sent, mut number) = (Arc::downgrade(&unanswered), 0);
+        let heartbeats = ReceiverStream::new(queued).map(move |(request, answer)| {
+            number += 1;
+            if let Some(unanswered) = sent.upgrade() {
+                let mut unanswered = unanswered.lock();
+                // Forgets those whose sender has given up.
+                while let Some(oldest) = unanswered.first_entry().filter(|oldest| oldest.get().is_closed()) {
+                    oldest.remove();
+                }
+                unanswered.insert(number, answer);
+            }
+            let request = Some(request);
+            NumberedHeartbeat { number, request }
+        });
+
+        let silent = |_| unreachable("no answer");
+        let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
+        let opened = timeout(SILENCE, client.heartbeat_stream(heartbeats)).await;
+        let mut answers = opened.map_err(silent)??.into_inner();
+        self.queues.lock().insert(to, Some(queue));
+        while let Some(answer) = timeout(SILENCE, answers.message()).await.map_err(silent)?? {
+            if let Some(waiter) = unanswered.lock().remove(&answer.number) {
+                // Its sender may have given up.
+                let _ = waiter.send(answer.response.ok_or(PeerError::Unreachable(answer.error)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unreachable(why: &str) -> PeerError {
+    PeerError::Unreachable(why.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::tests::cluster::{RANGE, RaftCluster, config, until};
+    use super::*;
+    use crate::peer::proto::Ballot;
+    use crate::peer::proto::append_response::Outcome;
+
+    /// A heartbeat of an earlier term, which changes nothing.
+    fn outdated(range: u32) -> AppendRequest {
+        let vote = Ballot {
+            term: 0,
+            node: crate::peer::proto::node_bytes(NodeId(1)),
+            committed: true,
+        };
+        AppendRequest {
+            range,
+            vote: Some(vote),
+            ..AppendRequest::default()
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn each_heartbeat_gets_its_own_answer_and_the_stream_returns_after_a_restart() {
+        let mut cluster = RaftCluster::formed(3, config(), None).await;
+        let peers = cluster.host(1).inner.peers.clone().unwrap();
+        let (streams, to) = (HeartbeatStreams::new(CancellationToken::new()), NodeId(2));
+        for _ in 0..2 {
+            until("the stream is open", || streams.queue(&peers, to).is_some()).await;
+            let send = |range| streams.send(&peers, to, outdated(range));
+            let (running, missing) = tokio::join!(send(RANGE.0), send(77));
+            assert!(matches!(running.unwrap().outcome, Some(Outcome::Higher(_))));
+            assert!(missing.unwrap_err().to_string().contains("range 77"));
+
+            cluster.kill(2).await;
+            until("the stream has ended", || streams.queue(&peers, to).is_none()).await;
+            assert!(send(RANGE.0).await.is_err());
+            cluster.start(2, crate::raft::Start::Restart).await;
+        }
+    }
+}
