@@ -17,6 +17,7 @@ mod machine;
 mod model;
 mod moves;
 mod names;
+mod quotas;
 mod replica;
 mod sign_ins;
 mod state;
@@ -35,6 +36,7 @@ pub use model::{
 };
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_NAME, MAX_TOPIC_NAME, check_name};
+pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
 pub use replica::{
     KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles, check_rack,
 };

@@ -1,4 +1,4 @@
-//! Authentication, sessions and access control for every port.
+//! Authentication, sessions, access control and quotas for every port.
 //!
 //! ```text
 //!   name, password --> Auth::sign_in --> Principal      once per connection (or per request, over HTTP)
@@ -16,6 +16,7 @@ mod hasher;
 mod password;
 mod principal;
 mod queue;
+mod quotas;
 mod recent_clients;
 mod sessions;
 mod sign_in;
@@ -27,6 +28,7 @@ pub use access::{AccessRights, AccessTarget, Action, NotAuthenticated, access_ri
 pub use audit::Audit;
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
+pub use quotas::{QuotaClient, Quotas};
 pub use sessions::{LoginSession, SESSION_TIME};
 pub use sign_in::{Auth, AuthConfig, FirstUserError, SignInError, WallClock};
 

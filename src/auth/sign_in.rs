@@ -6,6 +6,7 @@ use super::hasher::Hasher;
 use super::password::{self, Cost, HashError, MAX_PASSWORD, burn, cost, verify};
 use super::principal::{Caller, Origin, Principal, Subject, Surface};
 use super::queue::{ClientClass, SignInClient};
+use super::quotas::Quotas;
 use super::sessions::Sessions;
 use super::verified::VerifiedPasswords;
 use cluster::catalog::identifier::Identifier;
@@ -98,6 +99,8 @@ pub struct Auth {
     pub(super) sessions: Mutex<Sessions>,
     /// Its metrics.
     pub metrics: AuthMetrics,
+    /// Limits the bytes that clients write and read.
+    pub quotas: Quotas,
     audit: Audit,
 }
 
@@ -136,14 +139,16 @@ fn verify_evenly<'u>(view: &CatalogState, user: Option<&'u User>, password: &[u8
 impl Auth {
     /// Uses the catalog of a node.
     pub fn new(catalog: Catalog, config: AuthConfig) -> Self {
+        let metrics = AuthMetrics::default();
         Self {
             attempts: Attempts::new(catalog.clone(), config.clock.clone()),
+            quotas: Quotas::new(catalog.clone(), metrics.clone()),
             catalog,
             hasher: Hasher::new(&config),
             clock: config.clock,
             verified: Mutex::default(),
             sessions: Mutex::default(),
-            metrics: AuthMetrics::default(),
+            metrics,
             audit: Audit::default(),
         }
     }

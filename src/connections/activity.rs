@@ -149,6 +149,14 @@ impl ConnectionActivity {
         self.request.store(self.now(), Relaxed);
     }
 
+    /// Waits while the node serves nothing to the client, which is above its quota. No timeout runs meanwhile.
+    pub async fn throttle(&self, time: Duration) {
+        self.frame_paused();
+        self.opened();
+        tokio::time::sleep(time).await;
+        self.closed();
+    }
+
     /// Number of unanswered requests.
     pub fn open(&self) -> usize {
         self.open.load(Relaxed)

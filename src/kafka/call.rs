@@ -12,6 +12,7 @@ use super::response::{RequestError, encode};
 use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
+use super::throttle::FetchThrottle;
 use super::watch::CatalogWatch;
 use auth::topic_names::TopicNames;
 use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
@@ -72,6 +73,7 @@ impl KafkaPeer {
             refusals: DenialLog::default(),
             refused_batches: RefusedBatches::default(),
             subscribed: SubscribedNames::default(),
+            fetch_throttle: FetchThrottle::default(),
             library: OnceLock::new(),
         }
     }
@@ -118,6 +120,7 @@ pub(crate) struct KafkaPeer {
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
     pub subscribed: SubscribedNames,
+    pub fetch_throttle: FetchThrottle,
     /// The library that its first ApiVersions has named.
     pub library: OnceLock<ClientLibrary>,
 }
@@ -133,6 +136,8 @@ pub(crate) struct KafkaCall {
     pub version: i16,
     pub correlation: i32,
     pub client_id: Option<StrBytes>,
+    /// How long the connection reads nothing after this request, because of a quota.
+    pub throttle: Duration,
     /// Another member has forwarded the request. It must not be forwarded again.
     pub is_forwarded: bool,
     /// The error for the groups in the request, if their coordinator can't be reached.

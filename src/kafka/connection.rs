@@ -34,6 +34,7 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -161,6 +162,11 @@ async fn read<R: AsyncRead + Unpin>(
         let mut arrival = open(frame.bytes, hold, shared, peer)
             .unwrap_or_else(|refusal| Arrival::Answered(KafkaResponse::Close(refusal), None));
         let last = matches!(arrival, Arrival::Answered(KafkaResponse::Close(_), _));
+        let mut throttle = Duration::ZERO;
+        if let Arrival::Request(request) = &mut arrival {
+            request.call.charge_arrival(request.body.len());
+            throttle = request.call.throttle;
+        }
         let done = match &mut arrival {
             // Their result determines how the next frame is read and how large it may be.
             Arrival::Request(request)
@@ -180,6 +186,9 @@ async fn read<R: AsyncRead + Unpin>(
         if let Some(done) = done {
             // Nothing is ever sent on the channel; it only closes.
             let _ = done.await;
+        }
+        if !throttle.is_zero() {
+            activity.throttle(throttle).await;
         }
     }
 }
@@ -201,6 +210,7 @@ fn open(
             version,
             correlation,
             client_id,
+            throttle: Duration::ZERO,
             is_forwarded: false,
             refused: None,
         };
@@ -354,6 +364,7 @@ async fn start(request: Box<Request>) -> Pending {
         bare_token,
         running: _running,
     } = *request;
+    call.wait_for_quota().await;
     if let Err(lags) = call.shared.auth.wait_for_rights().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }

@@ -45,6 +45,7 @@ pub(crate) struct FetchHead<'a> {
     pub committed: bool,
     pub error: Option<ResponseError>,
     pub session: i32,
+    pub throttle_ms: i32,
     /// The brokers named as leaders.
     pub endpoints: &'a [Endpoint],
 }
@@ -62,7 +63,7 @@ pub(crate) fn write(
         cuts: Vec::new(),
         stored: 0,
     };
-    out.buffer.put_i32(0); // throttle_time_ms
+    out.buffer.put_i32(head.throttle_ms);
     if head.version >= 7 {
         out.buffer.put_i16(code(head.error));
         out.buffer.put_i32(head.session);

@@ -268,6 +268,7 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
             .filter(|version| api.decodes(*version))?,
         correlation: request.correlation_id,
         client_id: request.client_id.map(StrBytes::from_string),
+        throttle: Duration::ZERO,
         is_forwarded: true,
         refused: None,
     };

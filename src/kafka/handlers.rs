@@ -12,4 +12,5 @@ pub(super) mod list_offsets;
 pub(super) mod metadata;
 pub(super) mod produce;
 pub(super) mod producer_ids;
+pub(super) mod quotas;
 pub(super) mod sasl;

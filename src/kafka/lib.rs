@@ -36,6 +36,7 @@ mod server;
 mod sign_in;
 mod subscribed;
 mod table;
+mod throttle;
 mod topic_configs;
 mod watch;
 mod write;

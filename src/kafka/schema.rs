@@ -63,6 +63,7 @@ impl Field {
 pub(super) const I8: Field = Field::new(Shape::Fixed(1));
 pub(super) const I16: Field = Field::new(Shape::Fixed(2));
 pub(super) const I32: Field = Field::new(Shape::Fixed(4));
+/// Also a float.
 pub(super) const I64: Field = Field::new(Shape::Fixed(8));
 pub(super) const UUID: Field = Field::new(Shape::Fixed(16));
 pub(super) const TEXT: Field = Field::new(Shape::Text);

@@ -171,10 +171,12 @@ metrics! {
         groups_left_out: Gauge,
     }
 
-    /// Metrics of authentication.
+    /// Metrics of authentication and quotas.
     AuthMetrics {
         /// Sign-ins with a password, by outcome.
         sign_ins: ByLabel<Counter> = counters("outcome", &["good", "refused", "throttled", "busy"]),
+        /// Requests after which a client had to wait, by the quota that it exceeded.
+        throttled_requests: ByLabel<Counter> = counters("quota", &["write", "read"]),
     }
 
     /// Connections of a client port. The prefix is `kafka`, `resp` or `http`.

@@ -4,7 +4,8 @@ use super::error::Span;
 use super::value::{Object, Value};
 use crate::MessagePosition;
 use cluster::catalog::{
-    Acknowledge, MoveChange, Privileges, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
+    Acknowledge, MoveChange, Privileges, QuotaEntity, QuotaKind, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName,
+    TopicChange, TopicSpec,
 };
 use jiff::Timestamp;
 use std::time::Duration;
@@ -179,6 +180,7 @@ pub enum Info {
     Topic(TopicName),
     Node,
     Health,
+    Quotas,
     Users,
     User(String),
     Groups,
@@ -227,7 +229,7 @@ pub struct NamespaceSettings {
     pub acknowledge: Option<Acknowledge>,
 }
 
-/// A change of members, users or grants.
+/// A change of members, users, quotas or grants.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)]
 pub enum Administration {
@@ -256,6 +258,11 @@ pub enum Administration {
         change: AlterUserClause,
     },
     DropUser(String),
+    /// `None` removes a quota.
+    AlterQuota {
+        entity: QuotaEntity,
+        changes: Vec<(QuotaKind, Option<u64>)>,
+    },
     Grant(Grant),
     Revoke(Grant),
 }

@@ -17,6 +17,7 @@ mod message;
 mod outcome;
 mod placement;
 mod produce;
+mod quotas;
 mod read;
 mod readers;
 mod reset;
@@ -90,6 +91,7 @@ impl Scripts for Engine {
         let view = self.broker.catalog().view();
         let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
         let statements = parse_bytes(&script, &parameters)?;
+        quotas::admit(self, &caller.subject, &statements).boxed().await;
         let mut run = ScriptRun {
             engine: self,
             caller: &caller,
@@ -230,7 +232,9 @@ impl ScriptRun<'_> {
                 if self.answer.left == 0 {
                     return Err(ErrorKind::AnswerTooLarge(engine.answer_bytes));
                 }
+                let before = self.answer.left;
                 let outcome = self.read(read).boxed().await?;
+                quotas::charge_read(engine, &self.caller.subject, before - self.answer.left);
                 if let Outcome::Records { next, .. } = &outcome {
                     // A topic may have many partitions, and a script many statements.
                     self.answer.left = self.answer.left.saturating_sub(size_of_val(&next[..]));

@@ -5,6 +5,7 @@ mod data;
 mod declare;
 mod literal;
 mod member;
+mod quota;
 mod tokens;
 mod topic;
 mod user;
@@ -244,11 +245,12 @@ impl<'s> Parser<'s> {
     }
 
     fn alter(&mut self) -> Result<Statement, Error> {
-        match self.one_of(&["NAMESPACE", "TOPIC", "REPLICA", "STORE", "USER"])? {
+        match self.one_of(&["NAMESPACE", "TOPIC", "REPLICA", "STORE", "USER", "QUOTA"])? {
             "NAMESPACE" => self.alter_namespace().map(Statement::Declare),
             "TOPIC" => self.alter_topic().map(Statement::Declare),
             "REPLICA" => self.alter_replica().map(Statement::Administer),
             "STORE" => self.alter_store().map(Statement::Administer),
+            "QUOTA" => self.alter_quota().map(Statement::Administer),
             _ => self.alter_user().map(Statement::Administer),
         }
     }
@@ -278,6 +280,7 @@ impl<'s> Parser<'s> {
             "USER",
             "GROUPS",
             "GROUP",
+            "QUOTAS",
         ];
         Ok(match self.one_of(&kinds)? {
             "STORE" => Info::Store,
@@ -287,6 +290,7 @@ impl<'s> Parser<'s> {
             "TOPIC" => Info::Topic(self.topic()?),
             "NODE" => Info::Node,
             "HEALTH" => Info::Health,
+            "QUOTAS" => Info::Quotas,
             "USERS" => Info::Users,
             "USER" => Info::User(self.name(ObjectKind::User)?),
             "GROUPS" => Info::Groups,

@@ -5,7 +5,8 @@ use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, MoveChange, Privileges, ReplicaChange, Roles, ScopeName, TopicChange,
+    Acknowledge, Cleanup, CleanupChange, MoveChange, Privileges, QuotaEntity, QuotaKind, QuotaName, ReplicaChange,
+    Roles, ScopeName, TopicChange,
 };
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -89,6 +90,7 @@ impl Display for Statement {
                 Info::Topic(topic) => write!(f, "INFO FOR TOPIC {topic}"),
                 Info::Node => f.write_str("INFO FOR NODE"),
                 Info::Health => f.write_str("INFO FOR HEALTH"),
+                Info::Quotas => f.write_str("INFO FOR QUOTAS"),
                 Info::Users => f.write_str("INFO FOR USERS"),
                 Info::User(user) => write!(f, "INFO FOR USER {}", Identifier(user)),
                 Info::Groups => f.write_str("INFO FOR GROUPS"),
@@ -264,6 +266,13 @@ impl Display for Administration {
                 }
             }
             Self::DropUser(name) => write!(f, "DROP USER {}", Identifier(name)),
+            Self::AlterQuota { entity, changes } => {
+                write!(f, "ALTER QUOTA FOR {}", quota_entity(entity))?;
+                changes.iter().try_for_each(|(kind, rate)| match kind {
+                    QuotaKind::Write => clause_or_none(f, "WRITE", *rate),
+                    QuotaKind::Read => clause_or_none(f, "READ", *rate),
+                })
+            }
             Self::Grant(grant) => grant.print(f, "GRANT", "TO"),
             Self::Revoke(grant) => grant.print(f, "REVOKE", "FROM"),
         }
@@ -328,6 +337,19 @@ fn time(ms: u64) -> String {
 /// ` KEYWORD value`, if there is a value.
 fn clause(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Display>) -> fmt::Result {
     value.map_or(Ok(()), |value| write!(f, " {keyword} {value}"))
+}
+
+/// An entity as it stands after `ALTER QUOTA FOR`.
+pub(crate) fn quota_entity(entity: &QuotaEntity) -> String {
+    let user = entity.user.iter().map(|user| match user {
+        QuotaName::Default => "DEFAULT USER".to_owned(),
+        QuotaName::Named(name) => format!("USER {}", Identifier(name)),
+    });
+    let client = entity.client.iter().map(|client| match client {
+        QuotaName::Default => "DEFAULT CLIENT".to_owned(),
+        QuotaName::Named(id) => format!("CLIENT {}", Quoted(id)),
+    });
+    user.chain(client).collect::<Vec<_>>().join(" ")
 }
 
 /// ` KEYWORD value` or ` KEYWORD NONE`.

@@ -14,7 +14,9 @@ use super::dispatch::{self, CommandDuration, KnownCommand};
 use super::errors::RespError;
 use super::reply::{Reply, RespVersion};
 use super::transaction::Transaction;
+use auth::QuotaClient;
 use bytes::{BufMut, BytesMut};
+use cluster::catalog::QuotaKind;
 use connections::{BytePermit, ConnectionActivity, ResponsePermit, TrackedStream, send_last};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -25,7 +27,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tls::ClientStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -86,6 +88,7 @@ pub(crate) async fn serve(
         pending: VecDeque::new(),
         out: Vec::new(),
         answer: ResponsePermit::default(),
+        throttle: Duration::ZERO,
         shared: shared.clone(),
         peer: peer.clone(),
     };
@@ -113,6 +116,8 @@ struct RespConnection<'s> {
     out: Vec<u8>,
     /// The memory of these responses.
     answer: ResponsePermit,
+    /// How long the next command must wait, because the last one has exceeded a quota.
+    throttle: Duration,
 }
 
 impl RespConnection<'_> {
@@ -127,6 +132,7 @@ impl RespConnection<'_> {
                         if let Some(ended) = self.take(command).await? {
                             return Ok(ended);
                         }
+                        self.wait_for_quota().await?;
                     }
                     Ok(None) => break,
                     Err(malformed) => {
@@ -236,6 +242,9 @@ impl RespConnection<'_> {
             since: Instant::now(),
         };
         self.activity.opened();
+        if known.is_append() && shared.is_authenticated(&peer) {
+            self.charge(QuotaKind::Write, command.from(1).map(<[u8]>::len).sum());
+        }
         if self.session.transaction.is_some() && known.waits_for_exec() {
             return self.queue(&timed, known, command).await;
         }
@@ -273,7 +282,11 @@ impl RespConnection<'_> {
                 None => return Ok(Some(RespEnd::Closed)),
             },
         };
+        let before = self.out.len();
         self.done(&timed, reply);
+        if known.is_read() && shared.is_authenticated(&peer) {
+            self.charge(QuotaKind::Read, self.out.len() - before);
+        }
         // A refused MULTI, EXEC or DISCARD leaves the transaction as it was.
         if let Some(kept) = self.session.transaction.as_ref().filter(|kept| kept.holds_memory()) {
             self.activity.set_frame_length(kept.bytes());
@@ -287,6 +300,24 @@ impl RespConnection<'_> {
             self.activity.admit();
         }
         Ok(self.session.is_closing.then_some(RespEnd::Closed))
+    }
+
+    fn charge(&mut self, kind: QuotaKind, bytes: usize) {
+        let subject = &self.peer.subject();
+        let client = QuotaClient { subject, id: None };
+        self.throttle = self.shared.auth.quotas.charge(client, kind, bytes);
+    }
+
+    /// If the client has exceeded a quota, answers its commands and then waits.
+    async fn wait_for_quota(&mut self) -> io::Result<()> {
+        let delay = std::mem::take(&mut self.throttle);
+        if !delay.is_zero() {
+            self.answer_all().await?;
+            self.flush().await?;
+            let waited = self.activity.throttle(delay);
+            self.shared.stopping.run_until_cancelled(waited).await;
+        }
+        Ok(())
     }
 
     /// Queues a command for EXEC. Nothing is pending, as MULTI waited for that.

@@ -44,6 +44,13 @@ impl KnownCommand {
         self.row.is_some_and(|row| row.kind == CommandKind::Xadd)
     }
 
+    /// True if the reply may hold entries.
+    pub(crate) fn is_read(&self) -> bool {
+        use CommandKind::{Exec, Xinfo, Xrange, Xread, Xrevrange};
+        self.row
+            .is_some_and(|row| matches!(row.kind, Exec | Xinfo | Xrange | Xread | Xrevrange))
+    }
+
     pub(crate) fn is_exec(&self) -> bool {
         self.row.is_some_and(|row| row.kind == CommandKind::Exec)
     }

@@ -2,6 +2,7 @@
 
 mod abuse;
 mod authorization;
+mod quotas;
 mod sasl;
 mod tls;
 mod users;

@@ -7,6 +7,7 @@
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
 use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
+use super::quotas::{QuotaEntity, QuotaKind};
 use super::replica::MemberCommand;
 use super::state::GroupSetting;
 use super::version::check_supported;
@@ -246,6 +247,11 @@ pub enum CatalogCommand {
         user: UserRef,
         topic: TopicId,
         privileges: Privileges,
+    },
+    /// Sets or removes quotas, in bytes per second. Needs store version 4.
+    AlterQuota {
+        entity: QuotaEntity,
+        changes: Vec<(QuotaKind, Option<u64>)>,
     },
     /// Counts a wrong password for a name, whether or not such a user exists.
     CountWrongPassword {

@@ -5,6 +5,7 @@ use super::error::{CatalogError, ObjectKind};
 use super::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
 use super::moves::MoveSettings;
 use super::names::check_name;
+use super::quotas::{QuotaEntity, QuotaRates};
 use super::replica::Member;
 use super::sign_ins::SignIns;
 use crate::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
@@ -49,6 +50,7 @@ pub struct CatalogState {
     group_settings: OrdMap<(Option<NamespaceId>, String), GroupSettings>,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
+    pub(super) quotas: OrdMap<QuotaEntity, QuotaRates>,
     pub(super) sign_ins: SignIns,
     pub(super) next: NextIds,
     first_producer_id: i64,
@@ -104,6 +106,8 @@ pub(super) struct Rows {
     group_settings: Vec<((Option<NamespaceId>, String), GroupSettings)>,
     dropped: Dropped,
     users: Vec<Arc<User>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    quotas: Vec<(QuotaEntity, QuotaRates)>,
     sign_ins: SignIns,
     next: NextIds,
     first_producer_id: i64,
@@ -128,6 +132,7 @@ impl From<&CatalogState> for Rows {
             group_settings: s.group_settings.clone().into_iter().collect(),
             dropped: s.dropped.clone(),
             users: s.users.values().cloned().collect(),
+            quotas: s.quotas.clone().into_iter().collect(),
             sign_ins: s.sign_ins.clone(),
             next: s.next,
             first_producer_id: s.first_producer_id,
@@ -164,6 +169,7 @@ impl From<Rows> for CatalogState {
             group_settings: r.group_settings.into_iter().collect(),
             dropped: r.dropped,
             users: r.users.into_iter().map(|u| (u.name.clone(), u)).collect(),
+            quotas: r.quotas.into_iter().collect(),
             sign_ins: r.sign_ins,
             next: r.next,
             first_producer_id: r.first_producer_id,
@@ -450,6 +456,7 @@ impl CatalogState {
                 topic,
                 privileges,
             } => self.revoke(&user, topic, privileges)?,
+            CatalogCommand::AlterQuota { entity, changes } => self.alter_quota(entity, changes)?,
             CatalogCommand::CountWrongPassword { name, now_ms } => self.sign_ins.count(&name, now_ms),
             CatalogCommand::ForgetWrongPasswords { name } => self.sign_ins.forget(&name),
             CatalogCommand::RecordSignIn { name, address, now_ms } => self.sign_ins.record(&name, address, now_ms),

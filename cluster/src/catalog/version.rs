@@ -40,6 +40,15 @@ impl CatalogState {
         self.store_version >= 3
     }
 
+    /// Checks that all members know quotas: since store version 4.
+    pub fn check_knows_quotas(&self) -> Result<(), CatalogError> {
+        if self.store_version < 4 {
+            let why = "quotas need store version 4: upgrade all members first";
+            return Err(CatalogError::InvalidValue(why.to_owned()));
+        }
+        Ok(())
+    }
+
     /// The store version. It is 0 until the first member of a new store has raised it.
     pub fn store_version(&self) -> u32 {
         self.store_version

@@ -48,6 +48,7 @@ fn written(version: i16, committed: bool) -> (FetchResponse, Bytes) {
         committed,
         error: None,
         session: if version >= 7 { 1234 } else { 0 },
+        throttle_ms: 0,
         endpoints: &endpoints,
     };
     let pieces = write(&head, &topics, partitions).unwrap();

@@ -35,7 +35,7 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-fn invalid_request(message: String) -> AdminError {
+pub(super) fn invalid_request(message: String) -> AdminError {
     AdminError::new(ResponseError::InvalidRequest, message)
 }
 

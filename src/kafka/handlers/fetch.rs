@@ -17,6 +17,7 @@ use crate::fetch_response::{FetchHead, PartitionAnswer, write};
 use crate::fetch_sessions::{FetchContext, RequestedPartition, RequestedPartitions, TopicKey};
 use crate::partitions::{self, LeaderLookup};
 use crate::response::{KafkaResponse, RequestError};
+use crate::throttle;
 use auth::Action;
 use broker::{AccessError, ColdRead, DiskAccess, Fetched, MAX_WARM_PASSES, ReadLimit};
 use cluster::catalog::Topic;
@@ -70,7 +71,8 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes)
             .unwrap_or(0)
-            .min(call.shared.config.max_fetch),
+            .min(call.shared.config.max_fetch)
+            .min(call.fetch_quota()),
         first_whole: request.max_bytes >= 0,
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
     };
@@ -81,6 +83,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         committed: request.isolation_level == 1,
         error: None,
         session: 0,
+        throttle_ms: 0,
         endpoints: &[],
     };
     let context = call.shared.sessions.begin(
@@ -128,6 +131,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         Vec::new()
     };
     head.endpoints = &endpoints;
+    head.throttle_ms = throttle::millis(call.charge_fetch(answers.iter().map(|answer| answer.bytes).sum()));
     head.session = session.as_ref().map_or(0, |s| s.number);
     let pieces = write(&head, &wants.topics, answers)?;
     if let Some(session) = session {

@@ -15,6 +15,7 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::partitions;
 use crate::response::{KafkaResponse, RequestError};
+use crate::throttle;
 use admit::admit;
 use answers::fill;
 use auth::Action;
@@ -63,7 +64,7 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
     let acks = request.acks;
     let wait = Duration::from_millis(request.timeout_ms.max(0) as u64).max(MIN_WAIT);
     let state = call.view();
-    let mut response = ProduceResponse::default();
+    let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
     let received = resolve(&call, &state, request, &mut response);
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, validated, &mut response).await;

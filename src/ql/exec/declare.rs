@@ -208,6 +208,11 @@ impl Rights<'_> {
             Administration::DropUser(name) => CatalogCommand::DropUser {
                 user: reference(self.user(&name)?),
             },
+            Administration::AlterQuota { entity, changes } => {
+                self.may(Action::Administer, AccessTarget::Store, "the store")?;
+                self.state.check_knows_quotas()?;
+                CatalogCommand::AlterQuota { entity, changes }
+            }
             Administration::Grant(grant) => {
                 let (topic, user) = self.grant(&grant)?;
                 let privileges = grant.privileges;

@@ -6,6 +6,7 @@ use super::super::print_statement::privilege_names;
 use super::super::value::Value;
 use super::Engine;
 use super::health::info_health;
+use super::quotas::info_quotas;
 use super::rights::Rights;
 use super::topics::{info_topic, info_topics};
 use auth::{AccessTarget, Action};
@@ -71,6 +72,10 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             members.info_node(rights.state, broker.routes(), &settings.kafka_names)
         }
         Info::Health => info_health(broker, members, groups, rights).await,
+        Info::Quotas => {
+            rights.may(Action::Describe, AccessTarget::Store, "the store")?;
+            info_quotas(rights.state)
+        }
         Info::Users => {
             rights.administers_users("users")?;
             let users = rights.state.users().filter(|user| rights.administers(user));

@@ -213,6 +213,19 @@ fn read() -> impl Strategy<Value = Statement> {
     })
 }
 
+fn quota() -> impl Strategy<Value = Administration> {
+    use cluster::catalog::{QuotaEntity, QuotaKind, QuotaName};
+    let name = |name: Option<String>| name.map_or(QuotaName::Default, QuotaName::Named);
+    let entity = (of(of(user()).prop_map(name)), of(of(text()).prop_map(name)))
+        .prop_map(|(user, client)| QuotaEntity { user, client })
+        .prop_filter("has a part", |entity| *entity != QuotaEntity::default());
+    let rate = || of(1..=i64::MAX as u64);
+    (entity, rate(), rate(), 0..2usize).prop_map(|(entity, write, read, skipped)| Administration::AlterQuota {
+        entity,
+        changes: [(QuotaKind::Write, write), (QuotaKind::Read, read)][skipped..].to_vec(),
+    })
+}
+
 fn reset() -> impl Strategy<Value = Statement> {
     let to = prop_oneof![
         Just(ResetTarget::Earliest),
@@ -257,7 +270,7 @@ fn data() -> impl Strategy<Value = Statement> {
             topic().prop_map(Info::Topic),
             Just(Info::Node),
             Just(Info::Health),
-            Just(Info::Users),
+            prop_oneof![Just(Info::Users), Just(Info::Quotas)],
             user().prop_map(Info::User),
             Just(Info::Groups),
             text().prop_map(Info::Group),
@@ -326,6 +339,7 @@ fn administration() -> impl Strategy<Value = Statement> {
         )
             .prop_map(|(name, change)| Administration::AlterUser { name, change }),
         user().prop_map(Administration::DropUser),
+        quota(),
         grant.clone().prop_map(Administration::Grant),
         grant.prop_map(Administration::Revoke),
     ]

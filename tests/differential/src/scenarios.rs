@@ -18,6 +18,7 @@ mod positions;
 mod produce;
 mod producers;
 mod protocol;
+mod quotas;
 pub mod requests;
 mod topic_settings;
 mod topics;
@@ -75,6 +76,7 @@ pub fn all() -> Vec<Scenario> {
         topics::SCENARIOS,
         configs::SCENARIOS,
         topic_settings::SCENARIOS,
+        quotas::SCENARIOS,
         groups::SCENARIOS,
         consumer_groups::SCENARIOS,
         offsets::SCENARIOS,

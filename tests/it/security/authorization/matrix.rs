@@ -377,6 +377,32 @@ const MATRIX: &[Row] = &[
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
     (
+        ApiKey::DescribeClientQuotas,
+        "",
+        |wire, _, _| {
+            let request = DescribeClientQuotasRequest::default();
+            let answer: Option<DescribeClientQuotasResponse> = wire.ask(ApiKey::DescribeClientQuotas, 1, &request);
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 31, 31, 0, 31, 31, 31, 31],
+    ),
+    (
+        ApiKey::AlterClientQuotas,
+        "",
+        |wire, _, _| {
+            use alter_client_quotas_request::{EntityData, EntryData};
+            let entry = EntryData::default().with_entity(vec![
+                EntityData::default()
+                    .with_entity_type(text("user"))
+                    .with_entity_name(None),
+            ]);
+            let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+            let answer: Option<AlterClientQuotasResponse> = wire.ask(ApiKey::AlterClientQuotas, 1, &request);
+            answer.map_or(CLOSED, |a| a.entries[0].error_code)
+        },
+        [X, 31, 31, 0, 31, 31, 31, 31],
+    ),
+    (
         ApiKey::DescribeCluster,
         "",
         |wire, _, _| {

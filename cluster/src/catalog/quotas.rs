@@ -1,0 +1,179 @@
+//! Byte-rate quotas for users and client ids (KIP-13, KIP-55).
+
+use super::error::{CatalogError, ObjectKind};
+use super::names::check_name;
+use super::state::CatalogState;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Most entities with quotas.
+const MAX_ENTITIES: usize = 10_000;
+/// Most bytes of a client id in a quota.
+const MAX_CLIENT_ID: usize = 255;
+
+/// What a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QuotaKind {
+    /// Kafka's `producer_byte_rate`.
+    Write,
+    /// Kafka's `consumer_byte_rate`.
+    Read,
+}
+
+/// The users or client ids that a quota is for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QuotaName {
+    /// Each one that has no quota of its own. They do not share the rate.
+    Default,
+    /// The one with this name. It need not exist.
+    Named(String),
+}
+
+/// The clients that a quota is for. They share the rate across a part that is `None`. At least one part is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct QuotaEntity {
+    /// Their user.
+    pub user: Option<QuotaName>,
+    /// Their client id.
+    pub client: Option<QuotaName>,
+}
+
+/// The quotas of an entity, in bytes per second on each member. Each is at least 1.
+pub type QuotaRates = BTreeMap<QuotaKind, u64>;
+
+impl QuotaEntity {
+    fn check(&self) -> Result<(), CatalogError> {
+        let invalid = |why: String| Err(CatalogError::InvalidValue(why));
+        match (&self.user, &self.client) {
+            (None, None) => invalid("a quota needs a user or a client id".to_owned()),
+            (_, Some(QuotaName::Named(id))) if id.is_empty() || id.len() > MAX_CLIENT_ID => {
+                invalid(format!("a client id in a quota has 1 to {MAX_CLIENT_ID} bytes"))
+            }
+            (Some(QuotaName::Named(user)), _) => check_name(ObjectKind::User, user),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl CatalogState {
+    /// All entities with quotas.
+    pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &QuotaRates)> {
+        self.quotas.iter()
+    }
+
+    /// Whether any entity has a quota.
+    pub fn has_quotas(&self) -> bool {
+        !self.quotas.is_empty()
+    }
+
+    /// The most specific quota of a client, and its entity. The user decides before the client id, and a name before
+    /// the default (KIP-55). `client`: `None` if the protocol has no client ids.
+    pub fn quota(&self, kind: QuotaKind, user: &str, client: Option<&str>) -> Option<(QuotaEntity, u64)> {
+        fn candidates(name: Option<&str>) -> impl Iterator<Item = Option<QuotaName>> {
+            let names = name.map(|name| [QuotaName::Named(name.to_owned()), QuotaName::Default]);
+            names.into_iter().flatten().map(Some).chain([None])
+        }
+        candidates(Some(user)).find_map(|user| {
+            candidates(client).find_map(|client| {
+                let user = user.clone();
+                let entity = QuotaEntity { user, client };
+                let rate = *self.quotas.get(&entity)?.get(&kind)?;
+                Some((entity, rate))
+            })
+        })
+    }
+
+    pub(super) fn alter_quota(
+        &mut self,
+        entity: QuotaEntity,
+        changes: Vec<(QuotaKind, Option<u64>)>,
+    ) -> Result<(), CatalogError> {
+        entity.check()?;
+        let mut rates = self.quotas.remove(&entity).unwrap_or_default();
+        for (kind, rate) in changes {
+            match rate {
+                Some(0) => return Err(CatalogError::InvalidValue("a quota must be above 0".to_owned())),
+                Some(rate) => rates.insert(kind, rate),
+                None => rates.remove(&kind),
+            };
+        }
+        if !rates.is_empty() {
+            self.quotas.insert(entity, rates);
+        }
+        if self.quotas.len() > MAX_ENTITIES {
+            return Err(CatalogError::InvalidValue(format!(
+                "{MAX_ENTITIES} users and client ids have quotas, which is the limit; use default quotas instead"
+            )));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::CatalogCommand;
+    use crate::catalog::state::Rows;
+
+    fn entity(user: Option<&str>, client: Option<&str>) -> QuotaEntity {
+        let [user, client] = [user, client].map(|name| match name? {
+            "*" => Some(QuotaName::Default),
+            name => Some(QuotaName::Named(name.to_owned())),
+        });
+        QuotaEntity { user, client }
+    }
+
+    fn set(state: &mut CatalogState, entity: QuotaEntity, rate: Option<u64>) -> Result<(), CatalogError> {
+        let changes = vec![(QuotaKind::Write, rate)];
+        state.apply(CatalogCommand::AlterQuota { entity, changes }).map(drop)
+    }
+
+    #[test]
+    fn the_most_specific_quota_applies() {
+        let in_order = [
+            entity(Some("ada"), Some("app")),
+            entity(Some("ada"), Some("*")),
+            entity(Some("ada"), None),
+            entity(Some("*"), Some("app")),
+            entity(Some("*"), Some("*")),
+            entity(Some("*"), None),
+            entity(None, Some("app")),
+            entity(None, Some("*")),
+        ];
+        let mut state = CatalogState::default();
+        for entity in &in_order {
+            set(&mut state, entity.clone(), Some(7)).unwrap();
+        }
+        let saved = serde_json::to_vec(&Rows::from(&state)).unwrap();
+        assert_eq!(
+            CatalogState::from(serde_json::from_slice::<Rows>(&saved).unwrap()),
+            state
+        );
+        assert_eq!(state.quota(QuotaKind::Read, "ada", Some("app")), None);
+        assert_eq!(state.quota(QuotaKind::Write, "bob", None).unwrap().0, in_order[5]);
+        for entity in in_order {
+            let found = state.quota(QuotaKind::Write, "ada", Some("app"));
+            assert_eq!(found, Some((entity.clone(), 7)));
+            set(&mut state, entity, None).unwrap();
+        }
+        assert!(!state.has_quotas());
+    }
+
+    #[test]
+    fn invalid_quotas_are_refused() {
+        let mut state = CatalogState::default();
+        let long = "x".repeat(MAX_CLIENT_ID + 1);
+        for (entity, rate) in [
+            (entity(None, None), 1),
+            (entity(Some(""), None), 1),
+            (entity(None, Some("")), 1),
+            (entity(None, Some(&long)), 1),
+            (entity(Some("ada"), None), 0),
+        ] {
+            assert!(set(&mut state, entity.clone(), Some(rate)).is_err(), "{entity:?}");
+        }
+        assert!(!state.has_quotas());
+    }
+}

@@ -1,0 +1,185 @@
+//! Enforces the byte-rate quotas of the catalog on one member, for all of its ports together.
+//!
+//! Each quota is a token bucket that may go into debt: a request is never refused. Its connection then waits until the
+//! debt is repaid (KIP-219).
+
+use super::Subject;
+use cluster::catalog::{Catalog, QuotaKind};
+use metrics::AuthMetrics;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A client that was quiet may send the bytes of this time at once.
+const BURST: Duration = Duration::from_secs(1);
+/// Shorter delays add up first, so that small requests still come in batches.
+const MIN_DELAY: Duration = Duration::from_millis(10);
+/// A larger debt is forgiven. librdkafka gives up on a request after 60 s.
+const MAX_DELAY: Duration = Duration::from_secs(50);
+/// Most buckets in use. Further clients of a default quota share one.
+const MAX_BUCKETS: usize = 100_000;
+/// Kafka's name for the user of clients that have not signed in.
+const ANONYMOUS: &str = "ANONYMOUS";
+
+/// A client, as quotas tell it from others.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaClient<'a> {
+    /// Its user.
+    pub subject: &'a Subject,
+    /// Its client id; `None` if the protocol has none.
+    pub id: Option<&'a str>,
+}
+
+/// The quotas of a node.
+pub struct Quotas {
+    catalog: Catalog,
+    metrics: AuthMetrics,
+    /// Buckets are found by a hash, because a client chooses the length of its id.
+    hasher: RandomState,
+    buckets: Mutex<Buckets>,
+}
+
+/// The quota of a client.
+#[derive(Clone, Copy)]
+struct Limit {
+    /// Bytes per second.
+    rate: u64,
+    bucket: u64,
+    /// The bucket for all clients of the quota.
+    shared_bucket: u64,
+}
+
+impl Quotas {
+    pub(super) fn new(catalog: Catalog, metrics: AuthMetrics) -> Self {
+        Self {
+            catalog,
+            metrics,
+            hasher: RandomState::new(),
+            buckets: Mutex::new(Buckets::new()),
+        }
+    }
+
+    /// The bytes per second that a client may write or read; `None` if it has no quota.
+    pub fn rate(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Option<u64> {
+        self.limit(client, kind).map(|limit| limit.rate)
+    }
+
+    /// Counts bytes that a client has written or read. Returns how long its connection must wait, at most 50 s.
+    pub fn charge(&self, client: QuotaClient<'_>, kind: QuotaKind, bytes: usize) -> Duration {
+        let Some(limit) = self.limit(client, kind) else {
+            return Duration::ZERO;
+        };
+        let delay = self.buckets.lock().charge(limit, bytes);
+        if delay < MIN_DELAY {
+            return Duration::ZERO;
+        }
+        let label = match kind {
+            QuotaKind::Write => [("quota", "write")],
+            QuotaKind::Read => [("quota", "read")],
+        };
+        self.metrics.throttled_requests.get_or_create(&label).inc();
+        delay
+    }
+
+    fn limit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Option<Limit> {
+        let view = self.catalog.view();
+        let user = match client.subject {
+            _ if !view.has_quotas() => return None,
+            Subject::LocalShell => return None,
+            Subject::Anonymous => ANONYMOUS,
+            Subject::User(user) => &user.name,
+        };
+        let (entity, rate) = view.quota(kind, user, client.id)?;
+        let names = (
+            entity.user.as_ref().and(Some(user)),
+            entity.client.as_ref().and(client.id),
+        );
+        Some(Limit {
+            rate,
+            // With the rate in the key, a changed quota starts without the debt of the old one.
+            bucket: self.hasher.hash_one((kind, rate, names)),
+            shared_bucket: self.hasher.hash_one((kind, rate, &entity, "shared")),
+        })
+    }
+}
+
+struct Buckets {
+    /// When the debt of each is repaid. A bucket is full [`BURST`] after that, and so is a missing one.
+    repaid: HashMap<u64, Instant>,
+    swept: Instant,
+}
+
+impl Buckets {
+    fn new() -> Self {
+        Self {
+            repaid: HashMap::new(),
+            swept: Instant::now(),
+        }
+    }
+
+    /// Returns the time until the bucket has no debt.
+    fn charge(&mut self, limit: Limit, bytes: usize) -> Duration {
+        let now = Instant::now();
+        let full = now.checked_sub(BURST).unwrap_or(now);
+        if self.swept < full {
+            self.repaid.retain(|_, repaid| *repaid > full);
+            self.swept = now;
+        }
+        let has_room = self.repaid.len() < MAX_BUCKETS || self.repaid.contains_key(&limit.bucket);
+        let bucket = if has_room { limit.bucket } else { limit.shared_bucket };
+        let seconds = (bytes as f64 / limit.rate as f64).min((BURST + MAX_DELAY).as_secs_f64());
+        let repaid = self.repaid.entry(bucket).or_insert(full);
+        *repaid = ((*repaid).max(full) + Duration::from_secs_f64(seconds)).min(now + MAX_DELAY);
+        repaid.saturating_duration_since(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::sleep;
+
+    fn limit(bucket: u64) -> Limit {
+        Limit {
+            rate: 1000,
+            bucket,
+            shared_bucket: u64::MAX,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_that_wait_share_the_rate() {
+        let (buckets, start) = (Mutex::new(Buckets::new()), Instant::now());
+        let connection = async |bytes: usize| {
+            for _ in 0..50_000 / bytes {
+                let delay = buckets.lock().charge(limit(1), bytes);
+                sleep(delay).await;
+            }
+        };
+        tokio::join!(connection(100), connection(5000));
+        assert_eq!(start.elapsed().as_secs_f64().round(), 99.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_client_saves_one_second_and_a_debt_is_bounded() {
+        let mut buckets = Buckets::new();
+        assert_eq!(buckets.charge(limit(1), 1000), Duration::ZERO);
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(buckets.charge(limit(1), 3000), Duration::from_secs(2));
+        assert_eq!(buckets.charge(limit(2), 1000), Duration::ZERO);
+        assert_eq!(buckets.charge(limit(1), usize::MAX), MAX_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_client_ids_do_not_grow_the_table_for_ever() {
+        let mut buckets = Buckets::new();
+        let delays = (0..MAX_BUCKETS as u64 + 3).map(|id| buckets.charge(limit(id), 1000));
+        assert_eq!(delays.last(), Some(Duration::from_secs(2)));
+        assert_eq!(buckets.repaid.len(), MAX_BUCKETS + 1);
+        sleep(Duration::from_secs(4)).await;
+        buckets.charge(limit(0), 0);
+        assert_eq!(buckets.repaid.len(), 1);
+    }
+}
