@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn help_finds_forms_by_their_keywords() {
-        assert_eq!(forms("alter user").count(), 2);
+        assert_eq!(forms("alter user").count(), 4);
         assert_eq!(forms("topic").next(), Some("INFO FOR TOPIC <topic>"));
         assert_eq!(forms("nonsense").count(), 0);
         assert!(is_keyword("read") && is_keyword("COORDINATING") && !is_keyword("payments"));

@@ -48,7 +48,8 @@ pub(crate) async fn describe_client_quotas(
     let (code, message) = AdminError::fields(checked);
     DescribeClientQuotasResponse::default()
         .with_error_code(code)
-        .with_error_message(message)
+        // Kafka's is empty without an error, not null.
+        .with_error_message(Some(message.unwrap_or_default()))
         .with_entries(entries)
 }
 
