@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// Clocks agree if they differ by less than this. Milliseconds.
 const FAR_MS: i64 = 60_000;
@@ -201,6 +201,13 @@ pub fn next_tick(period: Duration) -> Instant {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let passed = since.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     Instant::now() + period - Duration::from_nanos(passed as u64)
+}
+
+/// Ticks from [`next_tick`] on. Missed ticks are skipped. Panics if `period` is zero.
+pub fn ticks(period: Duration) -> Interval {
+    let mut ticks = interval_at(next_tick(period), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
 }
 
 #[cfg(test)]

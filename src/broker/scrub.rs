@@ -11,8 +11,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A step counts as at least this many bytes. Else many small partitions would cost an idle member much CPU time.
-const MIN_STEP_BYTES: usize = 1 << 20;
+/// A step counts as at least this many bytes: opening its files costs as much CPU time as verifying these.
+const MIN_STEP_BYTES: usize = 256 << 10;
+
+/// With many partitions, a step counts as this many bytes for each, up to [`SLOWEST_STEP_BYTES`]. Their round is long,
+/// and must not cost an idle member much CPU time meanwhile.
+const STEP_BYTES_PER_PARTITION: usize = 256;
+const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
 /// Steps are taken together until they count as this many bytes. A pause after each small one would cost more than it.
 const BYTES_BETWEEN_PAUSES: usize = 8 << 20;
@@ -102,6 +107,7 @@ impl Scrubber {
 
     async fn scrub(&self, logs: Vec<Arc<PartitionLog>>) {
         let mut round = Round {
+            min_step_bytes: (logs.len() * STEP_BYTES_PER_PARTITION).clamp(MIN_STEP_BYTES, SLOWEST_STEP_BYTES),
             logs,
             offsets: Offset(0)..Offset(0),
             current: None,
@@ -121,6 +127,7 @@ impl Scrubber {
 
 /// What is left of a round.
 struct Round {
+    min_step_bytes: usize,
     logs: Vec<Arc<PartitionLog>>,
     current: Option<Arc<PartitionLog>>,
     /// Those of `current`.
@@ -136,7 +143,7 @@ impl Round {
                 let step = log.scrub(self.offsets.start);
                 self.offsets.start = step.next;
                 bytes += step.bytes;
-                cost += step.bytes.max(MIN_STEP_BYTES);
+                cost += step.bytes.max(self.min_step_bytes);
                 continue;
             }
             self.current = self.logs.pop();

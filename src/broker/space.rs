@@ -6,9 +6,11 @@
 
 use super::{OffsetQuery, PartitionQuery, Queries, Ranges};
 use cluster::catalog::Catalog;
+use cluster::clock::next_tick;
 use partition_log::{Logs, Offset};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout_at;
 
 /// Longest pause between two looks at the disk.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -38,7 +40,7 @@ impl SpaceWatch {
             if self.ranges.is_disk_full() {
                 self.delete_ahead().await;
             }
-            if let Ok(Err(_)) = tokio::time::timeout(interval.min(INTERVAL), changed.changed()).await {
+            if let Ok(Err(_)) = timeout_at(next_tick(interval.min(INTERVAL)), changed.changed()).await {
                 return;
             }
         }

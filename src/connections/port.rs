@@ -155,8 +155,7 @@ impl Drop for Port {
 
 impl<P: Protocol> Listener<P> {
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
-        let mut round = tokio::time::interval(CHECK_INTERVAL);
-        round.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut round = cluster::clock::ticks(CHECK_INTERVAL);
         loop {
             tokio::select! {
                 accepted = listener.accept() => match accepted {

@@ -11,7 +11,8 @@ use connections::TrafficMeter;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::Logs;
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -177,7 +178,9 @@ impl LoadMeter {
 
 /// The memory of this process, where Linux tells it.
 fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+    // The file reports no size. An empty buffer would grow over seven reads.
+    let mut status = String::with_capacity(4096);
+    File::open("/proc/self/status").ok()?.read_to_string(&mut status).ok()?;
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes * 1024)

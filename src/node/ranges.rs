@@ -14,7 +14,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// Starts the data ranges that this node has or should have, except running ones and those in `leaving`.
 pub async fn start_all(
@@ -80,13 +80,14 @@ pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, 
 async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, membership: Option<Membership>) {
     let (mut changed, mut passed) = (broker.catalog().changed(), broker.hosting.splits_passed());
     let mut leaving = MovedRanges::default();
+    let mut removals = cluster::clock::ticks(REMOVAL_INTERVAL);
     // Both may have changed since the node's first start of its ranges.
     changed.mark_changed();
     loop {
         tokio::select! {
             changed = changed.changed() => if changed.is_err() { return },
             Ok(()) = passed.changed() => {}
-            () = sleep(REMOVAL_INTERVAL), if membership.is_some() => {}
+            _ = removals.tick(), if membership.is_some() => {}
         }
         if let Some(membership) = &membership
             && let Err(e) = leaving.look(host, broker, membership).await

@@ -136,8 +136,7 @@ async fn watch(certificates: Arc<Certificates<impl FromFiles>>) {
             |error| tracing::warn!(%error, "can't listen for SIGHUP; changed certificates are still found by polling"),
         )
         .ok();
-    let mut round = tokio::time::interval(POLL_INTERVAL);
-    round.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut round = cluster::clock::ticks(POLL_INTERVAL);
     loop {
         let requested = tokio::select! {
             _ = round.tick() => false,

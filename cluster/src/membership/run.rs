@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 /// How long a stopping node waits for a successor that is close to the end of the log.
@@ -263,8 +263,7 @@ impl Membership {
     /// their goal.
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
-        let mut tick = tokio::time::interval_at(clock::next_tick(REPORT_INTERVAL), REPORT_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut tick = clock::ticks(REPORT_INTERVAL);
         let mut work = Work {
             started,
             changes: Changes::default(),

@@ -19,8 +19,6 @@ use tonic::{Code, Status};
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a message after which a connection sends a ping. Most connections of an idle member carry nothing else.
 const PING_INTERVAL: Duration = Duration::from_secs(4);
-/// The same for the urgent connection, which has heartbeats unless it is dead.
-const URGENT_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// An unanswered ping closes its connection after this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pauses between checks whether a process has ended.
@@ -253,10 +251,7 @@ impl Peers {
             .map_err(|error| bad(error.to_string()))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(match class {
-                Class::Urgent => URGENT_PING_INTERVAL,
-                _ => PING_INTERVAL,
-            })
+            .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOWS.0)
