@@ -28,7 +28,7 @@ pub use access::{AccessRights, AccessTarget, Action, NotAuthenticated, access_ri
 pub use audit::Audit;
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
-pub use quotas::{QuotaClient, Quotas};
+pub use quotas::{AboveQuota, QuotaClient, Quotas};
 pub use sessions::{LoginSession, SESSION_TIME};
 pub use sign_in::{Auth, AuthConfig, FirstUserError, SignInError, WallClock};
 

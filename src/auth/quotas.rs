@@ -1,7 +1,8 @@
 //! Enforces the byte-rate quotas of the catalog on one member, for all of its ports together.
 //!
-//! Each quota is a token bucket that may go into debt: a request is never refused. Its connection then waits until the
-//! debt is repaid (KIP-219).
+//! Each quota is a token bucket that may go into debt. The connection of a request then waits until the debt is repaid
+//! (KIP-219). A debt is never forgiven. It stays bounded, because requests are refused while it is too large: else each
+//! new connection would add to it.
 
 use super::Subject;
 use cluster::catalog::{Catalog, QuotaKind};
@@ -16,8 +17,10 @@ use tokio::time::Instant;
 const BURST: Duration = Duration::from_secs(1);
 /// Shorter delays add up first, so that small requests still come in batches.
 const MIN_DELAY: Duration = Duration::from_millis(10);
-/// A larger debt is forgiven. librdkafka gives up on a request after 60 s.
+/// The longest wait, and the largest debt at which a request is served. librdkafka gives up on one after 60 s.
 const MAX_DELAY: Duration = Duration::from_secs(50);
+/// Keeps the times in range.
+const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
 /// Most buckets in use. Further clients of a default quota share one.
 const MAX_BUCKETS: usize = 100_000;
 /// Kafka's name for the user of clients that have not signed in.
@@ -31,6 +34,11 @@ pub struct QuotaClient<'a> {
     /// Its client id; `None` if the protocol has none.
     pub id: Option<&'a str>,
 }
+
+/// A request was not served, because the client and those who share its quota have not waited, or are too many.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the client is too far above its quota; try again later")]
+pub struct AboveQuota;
 
 /// The quotas of a node.
 pub struct Quotas {
@@ -66,6 +74,18 @@ impl Quotas {
         self.limit(client, kind).map(|limit| limit.rate)
     }
 
+    /// The time until a client's debt is repaid, at most 50 s. Call it before a request is served.
+    pub fn admit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Result<Duration, AboveQuota> {
+        let debt = self
+            .limit(client, kind)
+            .map(|limit| self.buckets.lock().charge(limit, 0));
+        match debt.unwrap_or_default() {
+            debt if debt > MAX_DELAY => Err(AboveQuota),
+            debt if debt < MIN_DELAY => Ok(Duration::ZERO),
+            debt => Ok(debt),
+        }
+    }
+
     /// Counts bytes that a client has written or read. Returns how long its connection must wait, at most 50 s.
     pub fn charge(&self, client: QuotaClient<'_>, kind: QuotaKind, bytes: usize) -> Duration {
         let Some(limit) = self.limit(client, kind) else {
@@ -80,7 +100,7 @@ impl Quotas {
             QuotaKind::Read => [("quota", "read")],
         };
         self.metrics.throttled_requests.get_or_create(&label).inc();
-        delay
+        delay.min(MAX_DELAY)
     }
 
     fn limit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Option<Limit> {
@@ -129,9 +149,9 @@ impl Buckets {
         }
         let has_room = self.repaid.len() < MAX_BUCKETS || self.repaid.contains_key(&limit.bucket);
         let bucket = if has_room { limit.bucket } else { limit.shared_bucket };
-        let seconds = (bytes as f64 / limit.rate as f64).min((BURST + MAX_DELAY).as_secs_f64());
+        let seconds = (bytes as f64 / limit.rate as f64).min(MAX_CHARGE.as_secs_f64());
         let repaid = self.repaid.entry(bucket).or_insert(full);
-        *repaid = ((*repaid).max(full) + Duration::from_secs_f64(seconds)).min(now + MAX_DELAY);
+        *repaid = (*repaid).max(full) + Duration::from_secs_f64(seconds);
         repaid.saturating_duration_since(now)
     }
 }
@@ -163,13 +183,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_quiet_client_saves_one_second_and_a_debt_is_bounded() {
+    async fn a_quiet_client_saves_one_second_and_no_debt_is_forgiven() {
         let mut buckets = Buckets::new();
         assert_eq!(buckets.charge(limit(1), 1000), Duration::ZERO);
         sleep(Duration::from_secs(100)).await;
         assert_eq!(buckets.charge(limit(1), 3000), Duration::from_secs(2));
         assert_eq!(buckets.charge(limit(2), 1000), Duration::ZERO);
-        assert_eq!(buckets.charge(limit(1), usize::MAX), MAX_DELAY);
+        assert_eq!(buckets.charge(limit(1), 100_000), Duration::from_secs(102));
+        assert_eq!(buckets.charge(limit(2), usize::MAX), MAX_CHARGE);
     }
 
     #[tokio::test(start_paused = true)]

@@ -75,17 +75,20 @@ pub(super) async fn receive(
     read.map(|(bytes, held)| (caller, bytes, held))
 }
 
+/// Bytes that hold a permit for their memory until they are dropped.
+struct ChargedBytes<P> {
+    bytes: Bytes,
+    _held: P,
+}
+
+impl<P> AsRef<[u8]> for ChargedBytes<P> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 /// Reserves memory for a response until it is written. Waits while too much is in use.
 pub(super) async fn charge(client: &HttpClient, response: Response) -> Response {
-    struct ChargedBytes {
-        bytes: Bytes,
-        _held: ResponsePermit,
-    }
-    impl AsRef<[u8]> for ChargedBytes {
-        fn as_ref(&self) -> &[u8] {
-            &self.bytes
-        }
-    }
     let (parts, body) = response.into_parts();
     // The body is in memory already, so this never waits for the network.
     let bytes = body.collect().await.map(|whole| whole.to_bytes()).unwrap_or_default();
@@ -174,10 +177,11 @@ async fn run(
     // If the client disconnects, the server drops this future.
     let _connected = caller.disconnected.clone().drop_guard();
     // A separate task: the script runs to its end even if the client disconnects, and holds its memory until then.
-    let running = tokio::spawn(async move {
-        let _held = held;
-        scripts.execute(caller, script, parameters).await
+    let script = Bytes::from_owner(ChargedBytes {
+        bytes: script,
+        _held: held,
     });
+    let running = tokio::spawn(async move { scripts.execute(caller, script, parameters).await });
     let result = running.await.unwrap_or_else(|error| {
         tracing::error!(%error, "a script ended early");
         Err(ErrorKind::Internal("the script ended early".to_owned()).into())

@@ -12,7 +12,6 @@ use super::response::{RequestError, encode};
 use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
-use super::throttle::FetchThrottle;
 use super::watch::CatalogWatch;
 use auth::topic_names::TopicNames;
 use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
@@ -73,7 +72,6 @@ impl KafkaPeer {
             refusals: DenialLog::default(),
             refused_batches: RefusedBatches::default(),
             subscribed: SubscribedNames::default(),
-            fetch_throttle: FetchThrottle::default(),
             library: OnceLock::new(),
         }
     }
@@ -120,7 +118,6 @@ pub(crate) struct KafkaPeer {
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
     pub subscribed: SubscribedNames,
-    pub fetch_throttle: FetchThrottle,
     /// The library that its first ApiVersions has named.
     pub library: OnceLock<ClientLibrary>,
 }

@@ -159,14 +159,16 @@ async fn read<R: AsyncRead + Unpin>(
             timed: None,
             _ahead: ahead.clone().acquire_many_owned(size).await.ok(),
         };
-        let mut arrival = open(frame.bytes, hold, shared, peer)
-            .unwrap_or_else(|refusal| Arrival::Answered(KafkaResponse::Close(refusal), None));
-        let last = matches!(arrival, Arrival::Answered(KafkaResponse::Close(_), _));
         let mut throttle = Duration::ZERO;
-        if let Arrival::Request(request) = &mut arrival {
-            request.call.charge_arrival(request.body.len());
-            throttle = request.call.throttle;
-        }
+        let opened = open(frame.bytes, hold, shared, peer).and_then(|mut arrival| {
+            if let Arrival::Request(request) = &mut arrival {
+                request.call.charge_arrival(request.body.len())?;
+                throttle = request.call.throttle;
+            }
+            Ok(arrival)
+        });
+        let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Answered(KafkaResponse::Close(refusal), None));
+        let last = matches!(arrival, Arrival::Answered(KafkaResponse::Close(_), _));
         let done = match &mut arrival {
             // Their result determines how the next frame is read and how large it may be.
             Arrival::Request(request)
@@ -364,7 +366,6 @@ async fn start(request: Box<Request>) -> Pending {
         bare_token,
         running: _running,
     } = *request;
-    call.wait_for_quota().await;
     if let Err(lags) = call.shared.auth.wait_for_rights().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }

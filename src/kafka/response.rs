@@ -48,6 +48,8 @@ pub(crate) enum RequestError {
     UserChanged,
     #[error(transparent)]
     CatalogLags(#[from] cluster::catalog::CatalogLags),
+    #[error(transparent)]
+    AboveQuota(#[from] auth::AboveQuota),
     /// The sign-in has expired (KIP-368).
     #[error("the sign-in has expired")]
     SessionExpired,

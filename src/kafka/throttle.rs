@@ -1,19 +1,19 @@
-//! Applies quotas to a connection. A request is answered at once, with the time that the client should wait. The
-//! connection waits as long, in case the client does not (KIP-219).
+//! Applies quotas to a connection (KIP-219).
+//!
+//! A produce is answered at once, with the time that the client should wait. The connection then reads nothing for as
+//! long, in case the client does not. A fetch gets no records while its quota is in debt.
 //!
 //! Only the member with the client's connection counts the bytes: not the leader that it forwards to.
 
 use super::call::KafkaCall;
-use auth::{QuotaClient, Subject};
+use auth::{AboveQuota, QuotaClient, Subject};
 use cluster::catalog::QuotaKind;
 use kafka_protocol::messages::ApiKey;
-use parking_lot::Mutex;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
 
-/// When a connection may go on after a fetch above its quota.
-#[derive(Debug, Default)]
-pub(crate) struct FetchThrottle(Mutex<Option<Instant>>);
+/// The longest delay of a fetch, and of the client's next one. It then asks again: so none times out, and all consumers
+/// of a quota get their turn.
+const MAX_FETCH_DELAY: Duration = Duration::from_millis(500);
 
 /// The value of `throttle_time_ms`.
 pub(crate) fn millis(delay: Duration) -> i32 {
@@ -28,37 +28,42 @@ impl KafkaCall {
 
     /// Counts a request of this size when it arrives, if it is a produce. The connection must then read nothing for
     /// [`Self::throttle`], so that the client's next requests take no memory here.
-    pub fn charge_arrival(&mut self, bytes: usize) {
+    ///
+    /// # Errors
+    /// The connection must close. Every client then sends its unanswered requests again, in their order.
+    pub fn charge_arrival(&mut self, bytes: usize) -> Result<(), AboveQuota> {
         if self.api.key == ApiKey::Produce && self.shared.is_authenticated(&self.peer) {
-            let subject = self.peer.sign_in.subject();
-            let quotas = &self.shared.auth.quotas;
-            self.throttle = quotas.charge(self.quota_client(&subject), QuotaKind::Write, bytes);
+            let (quotas, subject) = (&self.shared.auth.quotas, self.peer.sign_in.subject());
+            let client = self.quota_client(&subject);
+            quotas.admit(client, QuotaKind::Write)?;
+            self.throttle = quotas.charge(client, QuotaKind::Write, bytes);
         }
+        Ok(())
     }
 
-    /// Most bytes of records in a fetch response: those of one second. So the delays stay short.
-    pub fn fetch_quota(&self) -> usize {
-        let quotas = &self.shared.auth.quotas;
-        let rate = quotas.rate(self.quota_client(&self.subject), QuotaKind::Read);
-        rate.and_then(|rate| rate.try_into().ok()).unwrap_or(usize::MAX)
+    /// Waits briefly if the read quota is in debt. Returns the most bytes of records for the response: those of one
+    /// second, or `None` while the debt lasts.
+    pub async fn fetch_quota(&self) -> Option<usize> {
+        let (quotas, client) = (&self.shared.auth.quotas, self.quota_client(&self.subject));
+        let Some(rate) = quotas.rate(client, QuotaKind::Read) else {
+            return Some(usize::MAX);
+        };
+        let debt = || quotas.admit(client, QuotaKind::Read).unwrap_or(Duration::MAX);
+        let delay = debt();
+        if !delay.is_zero() {
+            tokio::time::sleep(delay.min(MAX_FETCH_DELAY)).await;
+        }
+        // Others may have added to the debt meanwhile. If that counted, the fastest would always win.
+        (delay <= MAX_FETCH_DELAY).then(|| rate.try_into().unwrap_or(usize::MAX))
     }
 
-    /// Counts the records of a fetch response. Returns how long the next request will wait.
+    /// Counts the records of a fetch response. Returns how long the client should wait.
     pub fn charge_fetch(&self, bytes: usize) -> Duration {
         if bytes == 0 {
             return Duration::ZERO;
         }
         let quotas = &self.shared.auth.quotas;
         let delay = quotas.charge(self.quota_client(&self.subject), QuotaKind::Read, bytes);
-        *self.peer.fetch_throttle.0.lock() = (!delay.is_zero()).then(|| Instant::now() + delay);
-        delay
-    }
-
-    /// Waits for the delay of the connection's last fetch, unless the node stops.
-    pub async fn wait_for_quota(&self) {
-        let until = self.peer.fetch_throttle.0.lock().take();
-        if let Some(until) = until {
-            Box::pin(self.shared.stopping.run_until_cancelled(sleep_until(until))).await;
-        }
+        delay.min(MAX_FETCH_DELAY)
     }
 }

@@ -91,7 +91,7 @@ impl Scripts for Engine {
         let view = self.broker.catalog().view();
         let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
         let statements = parse_bytes(&script, &parameters)?;
-        quotas::admit(self, &caller.subject, &statements).boxed().await;
+        let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
         let mut run = ScriptRun {
             engine: self,
             caller: &caller,
@@ -117,6 +117,9 @@ impl Scripts for Engine {
                 }
             }
         }
+        // The caller's memory is freed with the script.
+        drop((script, parameters));
+        quotas::wait(self, &caller, throttle).await;
         Ok(outcomes)
     }
 }

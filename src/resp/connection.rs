@@ -14,7 +14,7 @@ use super::dispatch::{self, CommandDuration, KnownCommand};
 use super::errors::RespError;
 use super::reply::{Reply, RespVersion};
 use super::transaction::Transaction;
-use auth::QuotaClient;
+use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
 use connections::{BytePermit, ConnectionActivity, ResponsePermit, TrackedStream, send_last};
@@ -242,8 +242,13 @@ impl RespConnection<'_> {
             since: Instant::now(),
         };
         self.activity.opened();
-        if known.is_append() && shared.is_authenticated(&peer) {
-            self.charge(QuotaKind::Write, command.from(1).map(<[u8]>::len).sum());
+        if let Err(above) = self.admit(&known, &command) {
+            self.answer_all().await?;
+            if let Some(transaction) = &mut self.session.transaction {
+                transaction.refuse();
+            }
+            self.done(&timed, RespError::try_again(above).into());
+            return Ok(None);
         }
         if self.session.transaction.is_some() && known.waits_for_exec() {
             return self.queue(&timed, known, command).await;
@@ -302,16 +307,34 @@ impl RespConnection<'_> {
         Ok(self.session.is_closing.then_some(RespEnd::Closed))
     }
 
+    /// Checks the quota of a command that writes or reads entries, and counts what it writes.
+    fn admit(&mut self, known: &KnownCommand, command: &Command) -> Result<(), AboveQuota> {
+        let kind = match known {
+            _ if known.is_append() => QuotaKind::Write,
+            // The commands of a transaction were checked when they were queued.
+            _ if known.is_read() && !known.is_exec() => QuotaKind::Read,
+            _ => return Ok(()),
+        };
+        if self.shared.is_authenticated(&self.peer) {
+            let subject = &self.peer.subject();
+            self.shared.auth.quotas.admit(QuotaClient { subject, id: None }, kind)?;
+            if kind == QuotaKind::Write {
+                self.charge(kind, command.from(1).map(<[u8]>::len).sum());
+            }
+        }
+        Ok(())
+    }
+
     fn charge(&mut self, kind: QuotaKind, bytes: usize) {
         let subject = &self.peer.subject();
         let client = QuotaClient { subject, id: None };
-        self.throttle = self.shared.auth.quotas.charge(client, kind, bytes);
+        self.throttle = self.shared.auth.quotas.charge(client, kind, bytes).max(self.throttle);
     }
 
-    /// If the client has exceeded a quota, answers its commands and then waits.
+    /// If the client has exceeded a quota, answers its commands and then waits. Not within a transaction, which holds memory.
     async fn wait_for_quota(&mut self) -> io::Result<()> {
-        let delay = std::mem::take(&mut self.throttle);
-        if !delay.is_zero() {
+        if !self.throttle.is_zero() && self.session.transaction.is_none() {
+            let delay = std::mem::take(&mut self.throttle);
             self.answer_all().await?;
             self.flush().await?;
             let waited = self.activity.throttle(delay);

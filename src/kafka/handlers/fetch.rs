@@ -67,13 +67,14 @@ impl FetchPass {
 /// Answers a fetch, or returns why the connection must close.
 pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<KafkaResponse, RequestError> {
     let by_id = call.version >= 13;
+    let quota = call.fetch_quota().await;
     let mut bounds = FetchLimits {
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(call.shared.config.max_fetch)
-            .min(call.fetch_quota()),
-        first_whole: request.max_bytes >= 0,
+            .min(quota.unwrap_or(0)),
+        first_whole: request.max_bytes >= 0 && quota.is_some(),
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
     };
     let mut head = FetchHead {

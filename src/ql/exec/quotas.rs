@@ -1,33 +1,65 @@
 //! Quotas: how they apply to scripts, and INFO FOR QUOTAS.
 //!
-//! A script waits before it runs, because its client may use a new connection for each. Scripts that neither write nor
-//! read messages never wait.
+//! A script waits for earlier reads before it runs, and for its own writes before it answers. So it holds neither its
+//! messages nor its result meanwhile. Scripts that neither write nor read messages never wait.
 
 use super::super::ast::{LocatedStatement, Statement};
+use super::super::error::ErrorKind;
 use super::super::print_statement::quota_entity;
-use super::super::value::Value;
+use super::super::value::{Object, Value};
 use super::Engine;
-use auth::{QuotaClient, Subject};
+use auth::{AboveQuota, Caller, QuotaClient, Subject};
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
-/// Counts what a script writes, and waits for that and for the earlier reads of its user.
-pub(super) async fn admit(engine: &Engine, subject: &Subject, script: &[LocatedStatement]) {
-    let (quotas, client) = (&engine.auth.quotas, QuotaClient { subject, id: None });
+/// Waits for the earlier reads of a script's user, and counts what it writes. Returns how long its answer must wait.
+pub(super) async fn admit(
+    engine: &Engine,
+    caller: &Caller,
+    script: &[LocatedStatement],
+) -> Result<Duration, ErrorKind> {
+    let (quotas, subject) = (&engine.auth.quotas, &caller.subject);
+    let client = QuotaClient { subject, id: None };
+    let refused = |above: AboveQuota| ErrorKind::Unavailable(above.to_string());
     let statements = || script.iter().map(|located| &located.statement);
-    let mut delay = Duration::ZERO;
-    if quotas.rate(client, QuotaKind::Write).is_some() {
-        let writes = statements().filter(|one| matches!(one, Statement::Append { .. } | Statement::Produce(_)));
-        // Printed, so that parameters count at each use.
-        if let bytes @ 1.. = writes.map(|write| write.to_string().len()).sum() {
-            delay = quotas.charge(client, QuotaKind::Write, bytes);
+    if statements().any(|one| matches!(one, Statement::Read(_))) {
+        wait(engine, caller, quotas.admit(client, QuotaKind::Read).map_err(refused)?).await;
+    }
+    if quotas.rate(client, QuotaKind::Write).is_some()
+        && let bytes @ 1.. = statements().map(written_bytes).sum()
+    {
+        quotas.admit(client, QuotaKind::Write).map_err(refused)?;
+        return Ok(quotas.charge(client, QuotaKind::Write, bytes));
+    }
+    Ok(Duration::ZERO)
+}
+
+/// Waits, unless the client disconnects or the node stops.
+pub(super) async fn wait(engine: &Engine, caller: &Caller, delay: Duration) {
+    if !delay.is_zero() {
+        let waited = caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
+        engine.stopping.run_until_cancelled(waited).await;
+    }
+}
+
+/// About the size of the messages that a statement writes.
+fn written_bytes(statement: &Statement) -> usize {
+    fn of_fields(fields: &Object) -> usize {
+        1 + fields.iter().map(|(name, value)| name.len() + of(value)).sum::<usize>()
+    }
+    fn of(value: &Value) -> usize {
+        match value {
+            Value::String(text) => 1 + text.len(),
+            Value::Bytes(bytes) => 1 + bytes.len(),
+            Value::Array(items) => 1 + items.iter().map(of).sum::<usize>(),
+            Value::Object(fields) => of_fields(fields),
+            _ => size_of::<i64>(),
         }
     }
-    if statements().any(|one| matches!(one, Statement::Read(_))) {
-        delay = delay.max(quotas.charge(client, QuotaKind::Read, 0));
-    }
-    if !delay.is_zero() {
-        engine.stopping.run_until_cancelled(tokio::time::sleep(delay)).await;
+    match statement {
+        Statement::Append { messages, .. } => messages.iter().map(of_fields).sum(),
+        Statement::Produce(record) => of(&record.key) + of(&record.value) + of_fields(&record.headers),
+        _ => 0,
     }
 }
 

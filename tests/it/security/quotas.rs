@@ -1,5 +1,6 @@
 //! Quotas on each port. Times are checked only from below: a slow machine makes them longer.
 
+use crate::resp::wait;
 use crate::resp::wire::Wire as RespWire;
 use crate::support::process::Process;
 use crate::support::requests::*;
@@ -54,14 +55,56 @@ fn a_producer_that_ignores_its_throttle_time_waits_all_the_same() {
 }
 
 #[test]
-fn a_consumer_gets_at_least_one_batch_and_then_waits() {
-    let (_node, mut wire) = with_quota(&format!("DEFAULT CLIENT READ {RATE}"));
+fn a_consumer_gets_one_batch_and_then_none_until_its_debt_is_repaid() {
+    let (node, mut wire) = with_quota(&format!("DEFAULT CLIENT READ {RATE}"));
     assert_eq!((write(&mut wire), write(&mut wire)), (0, 0));
     let start = Instant::now();
-    let (batches, throttle) = read(&mut wire);
-    assert!(batches == 1 && (2000..2100).contains(&throttle), "{batches} {throttle}");
-    assert_eq!(read(&mut wire).0, 1);
+    assert_eq!(read(&mut wire), (1, 500));
+    // A new connection does not help.
+    wait("the next batch", || read(&mut Wire::connect(node.kafka)).0 == 1);
     assert!(start.elapsed() >= DEBT);
+}
+
+/// Regression test: each new connection got one request past the quota.
+#[test]
+fn nothing_is_served_to_a_user_that_is_far_above_its_quota() {
+    let (node, mut wire) = with_quota("DEFAULT USER WRITE 10 READ 10");
+    assert_eq!(write(&mut wire), 50_000);
+    assert_eq!(read(&mut Wire::connect(node.kafka)).0, 1);
+
+    let request = produce_request(-1, "t", &[(0, batch(1))]);
+    let answer: Option<ProduceResponse> = Wire::connect(node.kafka).ask(ApiKey::Produce, 9, &request);
+    assert_eq!(answer, None);
+    assert_eq!(read(&mut Wire::connect(node.kafka)).0, 0);
+    let mut redis = RespWire::connect(node.resp);
+    for command in [&["XADD", "t", "*", "v", "1"][..], &["XRANGE", "t", "-", "+"]] {
+        assert!(redis.ask(command).contains("above its quota"), "{command:?}");
+    }
+    for script in [
+        format!("INSERT INTO {DATABASE}.t (v) VALUES (1)"),
+        format!("READ FROM {DATABASE}.t"),
+    ] {
+        let (status, body) = node.try_script(&script);
+        assert!(status == 503 && body.contains("above its quota"), "{status} {body}");
+    }
+    node.script("ALTER QUOTA FOR DEFAULT USER WRITE NONE READ NONE");
+    assert_eq!(redis.ask(&["XLEN", "t"]), ":1");
+}
+
+/// Regression test: waiting scripts filled the memory for requests, and blocked all other clients.
+#[test]
+fn a_script_that_waits_holds_no_memory() {
+    let (mut node, mut wire) = with_quota("DEFAULT USER WRITE 10");
+    let script = format!("INSERT INTO {DATABASE}.t (v) VALUES ('{}')", "x".repeat(RATE));
+    std::thread::scope(|threads| {
+        threads.spawn(|| node.ask(&script));
+        wait("the script has written", || read(&mut wire).0 == 1);
+        let held = || node.metric("tessaridb_memory_used_bytes{budget=\"requests\"}");
+        wait("its memory is free", || held() == 0);
+        assert_eq!(node.metric("tessaridb_http_scripts_running"), 1);
+        node.signal(libc::SIGTERM);
+    });
+    assert!(node.ended().success());
 }
 
 #[test]
