@@ -432,7 +432,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 15 + 10 + 14 + 5 + 2 + 1 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 15 + 10 + 14 + 5 + 2 + 2 + 3 * 6 + 1 + 2 + 3);
     }
 
     #[test]

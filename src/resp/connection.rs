@@ -331,7 +331,8 @@ impl RespConnection<'_> {
         self.throttle = self.shared.auth.quotas.charge(client, kind, bytes).max(self.throttle);
     }
 
-    /// If the client has exceeded a quota, answers its commands and then waits. Not within a transaction, which holds memory.
+    /// If the client has exceeded a quota, answers its commands and then waits. Not within a transaction, which holds
+    /// memory.
     async fn wait_for_quota(&mut self) -> io::Result<()> {
         if !self.throttle.is_zero() && self.session.transaction.is_none() {
             let delay = std::mem::take(&mut self.throttle);
