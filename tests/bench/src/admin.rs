@@ -33,13 +33,14 @@ pub fn leader_once_in_sync(bootstrap: &str, topic: &str) -> Result<String> {
 }
 
 /// Deletes all records of a topic.
-pub fn delete_records(bootstrap: &str, topic: &str, partitions: u32) -> Result<()> {
-    let mut ends = TopicPartitionList::new();
-    for partition in 0..partitions as i32 {
-        ends.add_partition_offset(topic, partition, Offset::End)?;
+pub fn delete_records(bootstrap: &str, topic: &str) -> Result<()> {
+    let (admin, mut ends) = (connect(bootstrap)?, TopicPartitionList::new());
+    let metadata = admin.inner().fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
+    for partition in metadata.topics().iter().flat_map(|topic| topic.partitions()) {
+        ends.add_partition_offset(topic, partition.id(), Offset::End)?;
     }
     let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
-    block_on(connect(bootstrap)?.delete_records(&ends, &options))?;
+    block_on(admin.delete_records(&ends, &options))?;
     Ok(())
 }
 

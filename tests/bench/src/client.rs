@@ -8,20 +8,19 @@ use std::os::raw::{c_char, c_void};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-static ACKED: AtomicU64 = AtomicU64::new(0);
-static FAILED: AtomicU64 = AtomicU64::new(0);
-
-/// Records acknowledged and failed so far, over all producers of the process.
-pub fn delivered() -> (u64, u64) {
-    (ACKED.load(Relaxed), FAILED.load(Relaxed))
+/// The delivery reports of one producer.
+#[derive(Default)]
+struct Deliveries {
+    acked: AtomicU64,
+    failed: AtomicU64,
 }
 
-unsafe extern "C" fn on_delivery(_: *mut rk::rd_kafka_t, m: *const rk::rd_kafka_message_t, _: *mut c_void) {
-    // SAFETY: librdkafka hands a valid message to its delivery callback.
-    let error = unsafe { (*m).err };
+unsafe extern "C" fn on_delivery(_: *mut rk::rd_kafka_t, m: *const rk::rd_kafka_message_t, opaque: *mut c_void) {
+    // SAFETY: librdkafka hands a valid message to its delivery callback, and the pointer that `Client::open` has set.
+    let (error, deliveries) = unsafe { ((*m).err, &*opaque.cast::<Deliveries>()) };
     if error as i32 == 0 {
-        ACKED.fetch_add(1, Relaxed);
-    } else if FAILED.fetch_add(1, Relaxed) < 3 {
+        deliveries.acked.fetch_add(1, Relaxed);
+    } else if deliveries.failed.fetch_add(1, Relaxed) < 3 {
         eprintln!("delivery failed: {}", text(error));
     }
 }
@@ -37,7 +36,7 @@ fn text(e: rk::rd_kafka_resp_err_t) -> String {
 
 /// A producer or consumer handle; leaked on purpose, since a run is a process.
 #[derive(Clone, Copy)]
-pub struct Client(*mut rk::rd_kafka_t);
+pub struct Client(*mut rk::rd_kafka_t, &'static Deliveries);
 
 // SAFETY: librdkafka handles may be used from any thread.
 unsafe impl Send for Client {}
@@ -45,6 +44,20 @@ unsafe impl Send for Client {}
 /// A topic of a producer.
 #[derive(Clone, Copy)]
 pub struct TopicHandle(*mut rk::rd_kafka_topic_t);
+
+// SAFETY: as for `Client`.
+unsafe impl Send for TopicHandle {}
+
+/// How a record finds its partition.
+#[derive(Clone, Copy)]
+pub enum Route<'a> {
+    /// By its number.
+    Partition(u32),
+    /// By the hash of this key.
+    Key(&'a [u8]),
+    /// As librdkafka likes.
+    Any,
+}
 
 /// What a producer starts from; the caller's own properties come last.
 pub fn producer(bootstrap: &str, linger_ms: &str, own: &[String]) -> Result<Client> {
@@ -103,6 +116,8 @@ impl Client {
                     bail!("{key}={value}: {}", CStr::from_ptr(reason.as_ptr()).to_string_lossy());
                 }
             }
+            let deliveries: &Deliveries = Box::leak(Box::default());
+            rk::rd_kafka_conf_set_opaque(conf, std::ptr::from_ref(deliveries).cast_mut().cast());
             let kind = if is_producer {
                 rk::rd_kafka_conf_set_dr_msg_cb(conf, Some(on_delivery));
                 rk::rd_kafka_type_t::RD_KAFKA_PRODUCER
@@ -114,8 +129,23 @@ impl Client {
             if handle.is_null() {
                 bail!("{}", CStr::from_ptr(reason.as_ptr()).to_string_lossy());
             }
-            Ok(Self(handle))
+            Ok(Self(handle, deliveries))
         }
+    }
+
+    /// Records that were acknowledged so far.
+    pub fn acked(self) -> u64 {
+        self.1.acked.load(Relaxed)
+    }
+
+    /// Records that have failed so far.
+    pub fn failed(self) -> u64 {
+        self.1.failed.load(Relaxed)
+    }
+
+    /// Both together.
+    pub fn answered(self) -> u64 {
+        self.acked() + self.failed()
     }
 
     /// Makes a topic, replicated as the broker likes; one that is there is fine.
@@ -169,9 +199,14 @@ impl Client {
 
     /// Queues a record; `Ok(false)` when the client's queue is full. With `copy` unset, `value` must live until the
     /// record is delivered.
-    pub fn send(self, topic: TopicHandle, partition: i32, value: &[u8], copy: bool) -> Result<bool> {
+    pub fn send(self, topic: TopicHandle, to: Route<'_>, value: &[u8], copy: bool) -> Result<bool> {
         let flags = if copy { 2 } else { 0 };
-        // SAFETY: librdkafka only reads `value`, and the caller keeps it alive unless it is copied.
+        let (partition, key, key_len) = match to {
+            Route::Partition(partition) => (partition as i32, std::ptr::null(), 0),
+            Route::Key(key) => (-1, key.as_ptr(), key.len()),
+            Route::Any => (-1, std::ptr::null(), 0),
+        };
+        // SAFETY: librdkafka copies the key. It only reads `value`, and the caller keeps that alive unless it is copied.
         let refused = unsafe {
             rk::rd_kafka_produce(
                 topic.0,
@@ -179,8 +214,8 @@ impl Client {
                 flags,
                 value.as_ptr().cast_mut().cast(),
                 value.len(),
-                std::ptr::null(),
-                0,
+                key.cast(),
+                key_len,
                 std::ptr::null_mut(),
             )
         } != 0;

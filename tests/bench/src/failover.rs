@@ -1,7 +1,7 @@
 //! From `kill -9` of a partition's leader to the acknowledgement of the next record.
 
 use crate::admin::leader_once_in_sync;
-use crate::client::{delivered, producer};
+use crate::client::{Route, producer};
 use crate::meter::round;
 use crate::workload::Load;
 use anyhow::{Context, Result, ensure};
@@ -27,8 +27,11 @@ pub fn run(load: &Load) -> Result<Value> {
     let value = vec![b'x'; load.size];
     let send = |number: u64| -> Result<()> {
         let deadline = Instant::now() + Duration::from_secs(load.seconds);
-        ensure!(client.send(topic, 0, &value, true)?, "the queue is full");
-        while delivered().0 + delivered().1 <= number {
+        ensure!(
+            client.send(topic, Route::Partition(0), &value, true)?,
+            "the queue is full"
+        );
+        while client.answered() <= number {
             ensure!(Instant::now() < deadline, "no answer after {} s", load.seconds);
             client.poll(100);
         }
@@ -48,5 +51,5 @@ pub fn run(load: &Load) -> Result<Value> {
     std::thread::sleep(Duration::from_millis(10));
     send(load.records)?;
     let ms = round(start.elapsed().as_secs_f64() * 1e3, 1);
-    Ok(json!({ "mode": "failover", "failed": delivered().1, "next_ack_ms": ms }))
+    Ok(json!({ "mode": "failover", "failed": client.failed(), "next_ack_ms": ms }))
 }

@@ -1,45 +1,72 @@
-//! One record in flight at a time.
+//! Producers that each have one record in flight at a time.
 
-use crate::client::{delivered, now_ns, producer};
-use crate::meter::{Meter, percentiles};
+use crate::client::{Client, Route, TopicHandle, now_ns, producer};
+use crate::meter::{Meter, percentiles, round};
 use crate::workload::Load;
+use anyhow::{Result, anyhow, ensure};
 use serde_json::{Map, Value, json};
+use std::time::Instant;
 
-pub fn run(load: &Load) -> anyhow::Result<Value> {
-    let client = producer(&load.bootstrap, "0", &load.properties)?;
-    if load.create {
-        client.create_topic(&load.topic, load.partitions)?;
-    }
-    let topic = client.topic(&load.topic)?;
-    let pool = load.payloads();
-    let warm = (load.records / 10).min(200);
-    let mut times = Vec::with_capacity(load.records as usize);
-    let mut meter = Meter::start(&load.pid);
-    let deadline = now_ns() + load.seconds * 1_000_000_000;
-    for i in 0..load.records + warm {
-        if i == warm {
-            meter = Meter::start(&load.pid);
-        }
-        let start = now_ns();
-        let partition = (i % u64::from(load.partitions)) as i32;
-        anyhow::ensure!(
-            client.send(topic, partition, &pool[i as usize % pool.len()], true)?,
-            "the queue is full"
-        );
-        while delivered().0 + delivered().1 <= i {
-            anyhow::ensure!(now_ns() < deadline, "not finished after {} s", load.seconds);
-            client.poll(1000);
-        }
-        if i >= warm {
-            times.push(now_ns() - start);
-        }
-    }
+pub fn run(load: &Load) -> Result<Value> {
+    let connect = |_| {
+        let client = producer(&load.bootstrap, "0", &load.properties)?;
+        Ok((client, load.open_topics(client)?[0]))
+    };
+    let producers = (0..load.producers).map(connect).collect::<Result<Vec<_>>>()?;
+    let (pool, each) = (load.payloads(), load.records / u64::from(load.producers));
+    let send_all = |records| {
+        std::thread::scope(|scope| {
+            let (mut threads, pool) = (Vec::new(), &pool);
+            for (number, &(client, topic)) in (0..).zip(&producers) {
+                let partition = number % load.partitions;
+                threads.push(scope.spawn(move || send(load, client, topic, partition, pool, records)));
+            }
+            let mut times = Vec::new();
+            for thread in threads {
+                times.extend(thread.join().map_err(|_| anyhow!("a producer panicked"))??);
+            }
+            anyhow::Ok(times)
+        })
+    };
+    send_all((each / 10).min(200))?;
+    let (meter, start) = (Meter::start(&load.pid), Instant::now());
+    let times = send_all(each)?;
+    let (records, seconds) = (times.len() as f64, start.elapsed().as_secs_f64());
+    let failed: u64 = producers.iter().map(|(client, _)| client.failed()).sum();
     let mut out = Map::new();
     out.insert("mode".into(), json!("latency"));
-    out.insert("records".into(), json!(load.records));
-    out.insert("failed".into(), json!(delivered().1));
+    out.insert("records".into(), json!(times.len()));
+    out.insert("failed".into(), json!(failed));
     out.insert("size".into(), json!(load.size));
+    out.insert("records_s".into(), json!((records / seconds).round()));
     percentiles(times, &mut out);
     meter.report(0.0, &mut out);
+    if let Some(cpu) = out.get("broker_cpu_s").and_then(Value::as_f64) {
+        out.insert("broker_cpu_us_per_record".into(), json!(round(cpu * 1e6 / records, 1)));
+    }
     Ok(Value::Object(out))
+}
+
+/// Sends records to a partition, each after the answer to the one before. Returns their times in nanoseconds.
+fn send(
+    load: &Load,
+    client: Client,
+    topic: TopicHandle,
+    partition: u32,
+    pool: &[Vec<u8>],
+    records: u64,
+) -> Result<Vec<u64>> {
+    let deadline = now_ns() + load.seconds * 1_000_000_000;
+    let mut times = Vec::with_capacity(records as usize);
+    for value in pool.iter().cycle().take(records as usize) {
+        let (start, before) = (now_ns(), client.answered());
+        let is_queued = client.send(topic, Route::Partition(partition), value, true)?;
+        ensure!(is_queued, "the queue is full");
+        while client.answered() == before {
+            ensure!(now_ns() < deadline, "not finished after {} s", load.seconds);
+            client.poll(1000);
+        }
+        times.push(now_ns() - start);
+    }
+    Ok(times)
 }

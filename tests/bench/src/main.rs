@@ -21,6 +21,7 @@ mod growth;
 mod hop;
 mod latency;
 mod meter;
+mod neighbour;
 mod partitions;
 mod peer;
 mod produce;

@@ -10,6 +10,8 @@ pub struct Usage {
     pub peak_mb: f64,
     /// Bytes that it caused to be written to disks.
     pub written: f64,
+    /// Bytes that it caused to be read from disks.
+    pub read: f64,
 }
 
 /// CPU seconds of a process, from its clock: the ticks in /proc are too coarse for short intervals.
@@ -37,6 +39,7 @@ pub fn usage(pid: u32) -> Option<Usage> {
         rss_mb: number("VmRSS:") / 1024.0,
         peak_mb: number("VmHWM:") / 1024.0,
         written: number("write_bytes:"),
+        read: number("read_bytes:"),
     })
 }
 
@@ -49,6 +52,7 @@ pub fn usage_of(pids: &[u32]) -> Option<Usage> {
             rss_mb: a.rss_mb + b.rss_mb,
             peak_mb: a.peak_mb + b.peak_mb,
             written: a.written + b.written,
+            read: a.read + b.read,
         })
     })?
 }
@@ -74,10 +78,9 @@ impl Meter {
         into.insert("broker_cpu_s".into(), json!(round(cpu, 3)));
         if bytes > 0.0 {
             into.insert("broker_cpu_s_per_gb".into(), json!(round(cpu / (bytes / 1e9), 2)));
-            into.insert(
-                "written_per_byte".into(),
-                json!(round((after.written - before.written) / bytes, 3)),
-            );
+            let per_byte = |total: f64| json!(round(total / bytes, 3));
+            into.insert("written_per_byte".into(), per_byte(after.written - before.written));
+            into.insert("read_per_byte".into(), per_byte(after.read - before.read));
         }
         into.insert("rss_mb".into(), json!(after.rss_mb.round()));
         into.insert("peak_rss_mb".into(), json!(after.peak_mb.round()));

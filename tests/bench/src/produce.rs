@@ -1,51 +1,79 @@
 //! As fast as the broker takes records.
 
-use crate::client::{delivered, producer};
+use crate::client::{Client, Route, TopicHandle, producer};
 use crate::meter::{Meter, round};
-use crate::workload::Load;
+use crate::workload::{Load, Spread};
+use anyhow::Result;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
 
-pub fn run(load: &Load) -> anyhow::Result<Value> {
-    let client = producer(&load.bootstrap, "5", &load.properties)?;
-    if load.create {
-        client.create_topic(&load.topic, load.partitions)?;
+/// A producer that keeps its queue full.
+pub struct BulkProducer<'a> {
+    /// Its client.
+    pub client: Client,
+    load: &'a Load,
+    topics: Vec<TopicHandle>,
+    /// Never freed: queued records point into it.
+    pool: &'static [Vec<u8>],
+}
+
+impl<'a> BulkProducer<'a> {
+    /// Connects, and prepares the topics.
+    pub fn new(load: &'a Load) -> Result<Self> {
+        let client = producer(&load.bootstrap, "5", &load.properties)?;
+        Ok(Self {
+            client,
+            load,
+            topics: load.open_topics(client)?,
+            pool: load.payloads().leak(),
+        })
     }
-    let topic = client.topic(&load.topic)?;
-    // Never freed: queued records point into it.
-    let pool: &'static [Vec<u8>] = load.payloads().leak();
-    let meter = Meter::start(&load.pid);
-    let start = Instant::now();
-    let limit = Duration::from_secs(load.seconds);
-    let mut sent = 0;
-    'send: while sent < load.records {
-        let value = &pool[sent as usize % pool.len()];
-        let partition = if load.round_robin {
-            (sent % u64::from(load.partitions)) as i32
-        } else {
-            -1
-        };
-        while !client.send(topic, partition, value, false)? {
-            client.poll(5);
-            if start.elapsed() > limit {
-                break 'send;
+
+    /// Sends `records` to each topic, or fewer if it must give up. Returns their total number.
+    pub fn send(&self, records: u64, must_give_up: impl Fn() -> bool) -> Result<u64> {
+        let mut sent = 0;
+        for number in 0..records {
+            let (value, key) = (&self.pool[number as usize % self.pool.len()], number.to_le_bytes());
+            let route = match self.load.spread {
+                Spread::RoundRobin => Route::Partition((number % u64::from(self.load.partitions)) as u32),
+                Spread::Keyed => Route::Key(&key),
+                Spread::Any => Route::Any,
+            };
+            for topic in &self.topics {
+                while !self.client.send(*topic, route, value, false)? {
+                    self.client.poll(5);
+                    if must_give_up() {
+                        return Ok(sent);
+                    }
+                }
+                sent += 1;
+            }
+            if number % 1024 == 0 {
+                self.client.poll(0);
+                if must_give_up() {
+                    break;
+                }
             }
         }
-        sent += 1;
-        if sent % 1024 == 0 {
-            client.poll(0);
-        }
+        Ok(sent)
     }
-    while delivered().0 + delivered().1 < sent && start.elapsed() < limit {
+}
+
+pub fn run(load: &Load) -> Result<Value> {
+    let bulk = BulkProducer::new(load)?;
+    let (client, meter, start) = (bulk.client, Meter::start(&load.pid), Instant::now());
+    let is_late = || start.elapsed() > Duration::from_secs(load.seconds);
+    let sent = bulk.send(load.records, is_late)?;
+    while client.answered() < sent && !is_late() {
         client.poll(10);
     }
     let seconds = start.elapsed().as_secs_f64();
-    let (acked, failed) = delivered();
+    let acked = client.acked();
     let bytes = acked as f64 * load.size as f64;
     let mut out = Map::new();
     out.insert("mode".into(), json!("produce"));
     out.insert("records".into(), json!(acked));
-    out.insert("failed".into(), json!(failed + (sent - acked - failed)));
+    out.insert("failed".into(), json!(sent - acked));
     out.insert("size".into(), json!(load.size));
     out.insert("partitions".into(), json!(load.partitions));
     out.insert("seconds".into(), json!(round(seconds, 3)));

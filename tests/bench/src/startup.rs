@@ -1,6 +1,6 @@
 //! From process start to the first acknowledged record.
 
-use crate::client::{delivered, producer};
+use crate::client::{Route, producer};
 use crate::meter::{round, usage};
 use crate::workload::Load;
 use serde_json::{Value, json};
@@ -31,13 +31,13 @@ pub fn run(load: &Load) -> anyhow::Result<Value> {
         client.create_topic(&load.topic, load.partitions)?;
     }
     let topic = client.topic(&load.topic)?;
-    client.send(topic, 0, b"hello", true)?;
-    while delivered().0 + delivered().1 < 1 && start.elapsed() < limit {
+    client.send(topic, Route::Partition(0), b"hello", true)?;
+    while client.answered() < 1 && start.elapsed() < limit {
         client.poll(10);
     }
     let first = start.elapsed().as_secs_f64();
     let used = usage(broker.id());
-    let acked = delivered().0;
+    let acked = client.acked();
     broker.kill()?;
     broker.wait()?;
     Ok(json!({

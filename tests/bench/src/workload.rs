@@ -1,6 +1,7 @@
 //! What to do to a broker.
 
-use crate::{consume, e2e, failover, latency, produce, startup};
+use crate::client::{Client, TopicHandle};
+use crate::{consume, e2e, failover, latency, neighbour, produce, startup};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
@@ -11,14 +12,35 @@ pub enum Mode {
     Produce,
     /// As fast as it gives them.
     Consume,
-    /// One record in flight at a time.
+    /// Each producer has one record in flight at a time.
     Latency,
     /// From produce to consume at a steady rate.
     E2e,
+    /// The same, while a second topic is written at full speed.
+    Neighbour,
     /// From process start to the first acknowledged record.
     Startup,
     /// From `kill -9` of a leader to the next acknowledged record. Needs a `--pid` for each address of `--bootstrap`.
     Failover,
+}
+
+/// How a producer at full speed spreads its records over the partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Spread {
+    /// As librdkafka likes.
+    Any,
+    /// Each record to the next partition.
+    RoundRobin,
+    /// By a key of its own for each record.
+    Keyed,
+}
+
+/// The name of a workload's topic with this number.
+pub fn topic_name(first: &str, number: u32) -> String {
+    match number {
+        0 => first.to_owned(),
+        _ => format!("{first}-{number}"),
+    }
 }
 
 /// One workload.
@@ -33,6 +55,12 @@ pub struct Load {
     /// Topic.
     #[arg(long, default_value = "load")]
     pub topic: String,
+    /// So many topics are written together (produce). The others have a number after the name.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub topics: u32,
+    /// Number of producers, which share the records (latency).
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub producers: u32,
     /// Partitions of the topic.
     #[arg(long, default_value_t = 1)]
     pub partitions: u32,
@@ -45,9 +73,9 @@ pub struct Load {
     /// Bytes of a record's value.
     #[arg(long, default_value_t = 100)]
     pub size: usize,
-    /// Spread records round robin over the partitions, each record; otherwise as librdkafka likes.
-    #[arg(long)]
-    pub round_robin: bool,
+    /// How records find their partitions (produce).
+    #[arg(long, value_enum, default_value_t = Spread::Any)]
+    pub spread: Spread,
     /// Records a second (e2e).
     #[arg(long, default_value_t = 1000)]
     pub rate: u64,
@@ -73,9 +101,22 @@ impl Load {
             Mode::Consume => consume::run(self),
             Mode::Latency => latency::run(self),
             Mode::E2e => e2e::run(self),
+            Mode::Neighbour => neighbour::run(self),
             Mode::Startup => startup::run(self),
             Mode::Failover => failover::run(self),
         }
+    }
+
+    /// The producer's handles to the topics. Creates them if it is asked to.
+    pub fn open_topics(&self, producer: Client) -> anyhow::Result<Vec<TopicHandle>> {
+        let open = |number| {
+            let name = topic_name(&self.topic, number);
+            if self.create {
+                producer.create_topic(&name, self.partitions)?;
+            }
+            producer.topic(&name)
+        };
+        (0..self.topics).map(open).collect()
     }
 
     /// A pool of distinct JSON payloads, to be cycled.

@@ -13,8 +13,6 @@ const IDLE_CORES: f64 = 0.2;
 const SAMPLE: Duration = Duration::from_millis(100);
 /// The longest wait for idle brokers. The report shows what the other subjects used during the rounds.
 const SETTLE_LIMIT: Duration = Duration::from_secs(2);
-/// Smaller files are indexes and metadata, which a running broker would have in memory.
-const LARGE_FILE: u64 = 8 << 20;
 
 /// CPU seconds of the processes that still exist.
 pub fn total_cpu(pids: &[u32]) -> f64 {
@@ -35,10 +33,10 @@ pub fn settle(pids: &[u32]) {
     }
 }
 
-/// Drops the clean pages of large files from the page cache, so that no later round has to reclaim them.
-pub fn evict(dir: &Path) {
+/// Drops the clean pages of the files with at least `min_bytes` from the page cache.
+pub fn evict(dir: &Path, min_bytes: u64) {
     for (path, bytes) in files(dir) {
-        if bytes >= LARGE_FILE
+        if bytes >= min_bytes
             && let Ok(file) = File::open(path)
         {
             // SAFETY: the descriptor is open, and the call only gives advice.

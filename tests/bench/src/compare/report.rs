@@ -57,7 +57,7 @@ pub fn print_medians(kinds: &[Kind], outcomes: &[Outcome]) {
     print_header(&header);
     for (workload, all) in outcomes {
         let series = |kind: &Kind| all.iter().find(|series| series.kind == *kind);
-        for (n, figure) in workload.figures().iter().enumerate() {
+        for (n, figure) in workload.figures.iter().enumerate() {
             let value = |kind: &Kind| series(kind)?.median(figure);
             let title = if n == 0 { workload.title } else { "" };
             let mut row = vec![title.to_owned(), figure.label.to_owned()];
@@ -85,7 +85,7 @@ pub fn print_rounds(outcomes: &[Outcome]) {
     ];
     print_header(&header.map(String::from));
     for (workload, all) in outcomes {
-        let figure = &workload.figures()[0];
+        let figure = &workload.figures[0];
         let show = |rounds: &[Value]| -> Vec<String> {
             figure
                 .values(rounds)

@@ -18,6 +18,8 @@ const DISK_LIMIT_GB: f64 = 28.0;
 const WARM_UP_LIMIT_GB: f64 = 6.0;
 /// tessaridb has no JIT compiler. These rounds create the topic, and fill buffers and the first log files.
 const TESSARIDB_WARM_UP_ROUNDS: usize = 2;
+/// Smaller files are indexes and metadata, which a running broker would have in memory.
+const LARGE_FILE: u64 = 8 << 20;
 /// Each round of Kafka takes a session timeout and the start of a JVM.
 const FAILOVER_ROUNDS: usize = 3;
 
@@ -60,7 +62,7 @@ impl Rounds<'_> {
                 }
             }
         }
-        for (index, series) in &all {
+        for (index, series) in all.iter().filter(|_| self.workload.mode != Mode::Neighbour) {
             if let Err(error) = self.subjects[*index].delete(self.workload) {
                 eprintln!("{}: the topic was not deleted: {error:#}", series.kind.title());
             }
@@ -92,7 +94,7 @@ impl Rounds<'_> {
         loop {
             series.warm_up.push(self.round(index, "warm-up")?);
             let warm = if series.kind.is_kafka() {
-                is_warm(&self.workload.figures()[0], &series.warm_up)
+                is_warm(&self.workload.figures[0], &series.warm_up)
             } else {
                 series.warm_up.len() == TESSARIDB_WARM_UP_ROUNDS
             };
@@ -117,6 +119,10 @@ impl Rounds<'_> {
         );
         let (workload, subject) = (self.workload, &self.subjects[index]);
         let others = self.pids(|other| other.kind != subject.kind);
+        if workload.is_cold {
+            settle(&self.pids(|_| true));
+            evict(&subject.dir, 0);
+        }
         touch(self.options.touch_mib << 20);
         let (start, cpu_before) = (Instant::now(), total_cpu(&others));
         let result = subject.load(workload, workload.mode, self.records());
@@ -124,10 +130,15 @@ impl Rounds<'_> {
         if workload.mode == Mode::Failover {
             self.subjects[index].recover(workload)?;
         }
+        if workload.mode == Mode::Neighbour {
+            // The busy topics of all rounds would not fit on the disk.
+            self.subjects[index].delete(workload)?;
+        }
         settle(&self.pids(|_| true));
         let subject = &self.subjects[index];
-        if workload.mode == Mode::Produce {
-            evict(&subject.dir);
+        if matches!(workload.mode, Mode::Produce | Mode::Neighbour) {
+            // No later round must have to reclaim these pages.
+            evict(&subject.dir, LARGE_FILE);
         }
         let mut result = result?;
         result[OTHERS] = json!(round(cores.abs(), 3));

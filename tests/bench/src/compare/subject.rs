@@ -59,12 +59,14 @@ impl Subject {
     /// Runs `bench load` on the workload's topic.
     pub fn load(&self, workload: &Workload, mode: Mode, records: u64) -> Result<Value> {
         let pids: Vec<String> = self.brokers.pids().iter().map(u32::to_string).collect();
+        let topics = if mode == Mode::Produce { workload.topics } else { 1 };
         let mode = mode.to_possible_value().context("the mode has no name")?;
         let args = [
             format!("--mode={}", mode.get_name()),
             format!("--bootstrap={}", self.brokers.bootstrap()),
             format!("--pid={}", pids.join(",")),
             format!("--topic={}", workload.topic()),
+            format!("--topics={topics}"),
             format!("--partitions={}", workload.partitions),
             format!("--size={}", workload.size),
             format!("--records={records}"),
@@ -79,15 +81,19 @@ impl Subject {
         leader_once_in_sync(&self.brokers.bootstrap(), &workload.topic()).map(drop)
     }
 
-    /// Deletes the workload's topic.
+    /// Deletes the workload's topics.
     pub fn delete(&self, workload: &Workload) -> Result<()> {
-        let (bootstrap, topic) = (self.brokers.bootstrap(), workload.topic());
+        let bootstrap = self.brokers.bootstrap();
         if !self.kind.is_kafka() {
             // The space of deleted records is back in a second, that of a dropped topic only after a checkpoint.
-            delete_records(&bootstrap, &topic, workload.partitions)?;
+            for topic in workload.topic_names() {
+                delete_records(&bootstrap, &topic)?;
+            }
             std::thread::sleep(std::time::Duration::from_millis(1500));
         }
-        delete_topic(&bootstrap, &topic)
+        workload
+            .topic_names()
+            .try_for_each(|topic| delete_topic(&bootstrap, &topic))
     }
 }
 

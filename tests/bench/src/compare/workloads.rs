@@ -1,6 +1,6 @@
 //! The workloads of a comparison. To add one, add an entry to [`WORKLOADS`].
 
-use crate::workload::Mode;
+use crate::workload::{Mode, topic_name};
 use serde_json::Value;
 
 /// A number that `bench load` reports.
@@ -22,7 +22,7 @@ impl Figure {
 
     /// Whether a higher value is better: true for rates, false for costs and times.
     pub fn higher_is_better(&self) -> bool {
-        self.key == THROUGHPUT.key
+        [THROUGHPUT.key, RATE.key, BUSY.key].contains(&self.key)
     }
 }
 
@@ -35,6 +35,10 @@ pub const THROUGHPUT: Figure = figure("mb_s", "MB/s", 0);
 /// CPU time of the brokers in one round.
 pub const CPU: Figure = figure("broker_cpu_s", "CPU s", 2);
 const CPU_PER_GB: Figure = figure("broker_cpu_s_per_gb", "CPU s/GB", 2);
+const RATE: Figure = figure("records_s", "records/s", 0);
+const CPU_PER_RECORD: Figure = figure("broker_cpu_us_per_record", "CPU us/record", 0);
+const BUSY: Figure = figure("busy_mb_s", "busy topic, MB/s", 0);
+const READ_PER_BYTE: Figure = figure("read_per_byte", "bytes read per byte", 2);
 const MEMORY: Figure = figure("peak_rss_mb", "memory, MB", 0);
 const P50: Figure = figure("p50_us", "p50, us", 0);
 const P99: Figure = figure("p99_us", "p99, us", 0);
@@ -50,7 +54,13 @@ pub struct Workload {
     pub mode: Mode,
     /// Bytes of a record's value.
     pub size: u32,
-    /// Partitions of the topic.
+    /// What the report shows. The first figure is the main one.
+    pub figures: &'static [Figure],
+    /// Number of topics. They are written together, and the first one is read.
+    pub topics: u32,
+    /// Whether each round begins with an empty page cache.
+    pub is_cold: bool,
+    /// Partitions of each topic.
     pub partitions: u32,
     /// Records of a round with one node, and with several. A round should take one to two seconds.
     pub records: (u64, u64),
@@ -63,19 +73,14 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// What the report shows. The first figure is the main one.
-    pub fn figures(&self) -> &'static [Figure] {
-        match self.mode {
-            Mode::Produce | Mode::Consume => &[THROUGHPUT, CPU_PER_GB, MEMORY],
-            Mode::Latency | Mode::E2e => &[P50, P99, MEMORY],
-            Mode::Failover => &[NEXT_ACK],
-            Mode::Startup => &[],
-        }
-    }
-
-    /// The topic, which all rounds share.
+    /// The first topic.
     pub fn topic(&self) -> String {
         format!("bench.bench.{}", self.id)
+    }
+
+    /// All topics.
+    pub fn topic_names(&self) -> impl Iterator<Item = String> {
+        (0..self.topics).map(|number| topic_name(&self.topic(), number))
     }
 }
 
@@ -84,9 +89,12 @@ const BULK: Workload = Workload {
     title: "",
     mode: Mode::Produce,
     size: 1024,
+    figures: &[THROUGHPUT, CPU_PER_GB, MEMORY],
+    topics: 1,
+    is_cold: false,
     partitions: 1,
     records: (500_000, 200_000),
-    args: &["--round-robin"],
+    args: &["--spread=round-robin"],
     default_for: &[],
     with_kafka: true,
 };
@@ -94,6 +102,11 @@ const SMALL: Workload = Workload {
     size: 100,
     records: (2_500_000, 1_000_000),
     ..BULK
+};
+const END_TO_END: Workload = Workload {
+    mode: Mode::E2e,
+    figures: &[P50, P99],
+    ..SMALL
 };
 const CONSUME: Workload = Workload {
     mode: Mode::Consume,
@@ -108,16 +121,37 @@ pub const WORKLOADS: &[Workload] = &[
         id: "latency",
         title: "one in flight, 1 KiB",
         mode: Mode::Latency,
+        figures: &[P50, P99],
         records: (5000, 2000),
+        default_for: &[1, 3],
+        ..BULK
+    },
+    Workload {
+        id: "producers-32",
+        title: "32 producers that wait, 200 B",
+        mode: Mode::Latency,
+        figures: &[RATE, CPU_PER_RECORD],
+        size: 200,
+        partitions: 12,
+        records: (24_000, 8000),
+        args: &["--producers=32"],
         default_for: &[1, 3],
         ..BULK
     },
     Workload {
         id: "end-to-end",
         title: "end to end, 100 B at 1,000/s",
-        mode: Mode::E2e,
         records: (2000, 2000),
-        ..SMALL
+        ..END_TO_END
+    },
+    Workload {
+        id: "tail",
+        title: "end to end, 2,000/s over 200 partitions",
+        partitions: 200,
+        records: (3000, 3000),
+        args: &["--rate=2000"],
+        default_for: &[1, 3],
+        ..END_TO_END
     },
     Workload {
         id: "produce-1",
@@ -129,6 +163,26 @@ pub const WORKLOADS: &[Workload] = &[
         id: "produce-12",
         title: "produce 1 KiB, 12 partitions",
         partitions: 12,
+        default_for: &[1, 3],
+        ..BULK
+    },
+    Workload {
+        id: "neighbour",
+        title: "end to end beside a busy topic",
+        mode: Mode::Neighbour,
+        figures: &[P50, P99, BUSY],
+        topics: 2,
+        records: (400, 400),
+        args: &["--rate=200"],
+        default_for: &[1, 3],
+        ..END_TO_END
+    },
+    Workload {
+        id: "small-batches",
+        title: "batches of 16 KiB, keyed, idempotent, 100 partitions",
+        partitions: 100,
+        records: (150_000, 50_000),
+        args: &["--spread=keyed", "-Xbatch.size=16384", "-Xenable.idempotence=true"],
         default_for: &[1, 3],
         ..BULK
     },
@@ -162,6 +216,17 @@ pub const WORKLOADS: &[Workload] = &[
         mode: Mode::Consume,
         ..SMALL
     },
+    Workload {
+        id: "cold-read",
+        title: "cold read of one of 8 topics",
+        figures: &[THROUGHPUT, READ_PER_BYTE],
+        topics: 8,
+        is_cold: true,
+        records: (300_000, 100_000),
+        args: &["-Xbatch.size=65536"],
+        default_for: &[1, 3],
+        ..CONSUME
+    },
     // Late, because the memory that it needs would count for the workloads after it.
     Workload {
         id: "produce-1000",
@@ -176,6 +241,7 @@ pub const WORKLOADS: &[Workload] = &[
         id: "failover",
         title: "a leader is killed",
         mode: Mode::Failover,
+        figures: &[NEXT_ACK],
         records: (200, 200),
         default_for: &[3],
         ..SMALL
