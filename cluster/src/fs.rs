@@ -154,10 +154,25 @@ pub trait File: Debug + Send + Sync + 'static {
         true
     }
 
-    /// Reads bytes into the page cache, waiting for the disk. Guarantees nothing.
+    /// Fills `buf` from the page cache. Returns `false` if that would wait for the disk. `UnexpectedEof` if the file
+    /// ends before.
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<bool> {
+        self.read_exact_at(buf, offset).map(|()| true)
+    }
+
+    /// Starts reading bytes into the page cache. Does not wait for them, but may wait for the disk's queue. Guarantees
+    /// nothing.
+    fn prefetch(&self, offset: u64, len: u64) {
+        let _ = (offset, len);
+    }
+
+    /// Like [`Self::prefetch`], but waits for the bytes.
     fn preload(&self, offset: u64, len: u64) {
         let _ = (offset, len);
     }
+
+    /// Hints that the system should read only the bytes that this handle asks for.
+    fn disable_read_ahead(&self) {}
 
     /// The file descriptor of a real file, for example for `sendfile`.
     fn descriptor(&self) -> Option<std::os::fd::BorrowedFd<'_>> {

@@ -8,16 +8,25 @@
 //!     +---------------------+
 //! ```
 //!
-//! Consumers near the end of the log read from memory and stay on their worker.
+//! Consumers near the end of the log read from memory and stay on their worker. For one that meets cold data, the disk
+//! reads ahead while the answer is sent.
 
 use super::read::ServedPartition;
 use super::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
-use partition_log::{DiskAccess, Offset, ReadLimit, Slice};
+use partition_log::{DiskAccess, Offset, PartitionLog, ReadLimit, Slice};
+use std::sync::Arc;
 
 /// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
 pub(super) const MAX_COLD_READS: usize = 32;
+
+/// Maximal number of partitions that are read ahead at once. Others go without.
+pub(super) const MAX_READ_AHEADS: usize = 4;
+
+/// A partition is read ahead for this many fetches, up to [`MAX_READ_AHEAD_BYTES`].
+const READ_AHEAD_FETCHES: usize = 8;
+const MAX_READ_AHEAD_BYTES: usize = 16 << 20;
 
 /// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
 /// read.
@@ -98,11 +107,29 @@ impl LocalReader {
     ) -> Result<Option<Fetched>, AccessError> {
         limit.max_bytes = limit.max_bytes.min(from.max_bytes);
         let read = self.read_within(partition, from.offset, limit, disk)?;
+        let first_cold = match &read {
+            Some((_, slice)) => slice.is_next_cold.then_some(slice.next),
+            None => Some(from.offset),
+        };
+        if let (Some(offset), Some(log)) = (first_cold, &partition.log) {
+            self.read_ahead(log.clone(), offset, limit.max_bytes);
+        }
         Ok(read.map(|(marks, slice)| Fetched {
             marks,
             diverging: None,
             slice,
         }))
+    }
+
+    /// Prefetches what the next fetches of `max_bytes` will read. Returns at once.
+    fn read_ahead(&self, log: Arc<PartitionLog>, from: Offset, max_bytes: usize) {
+        let bytes = max_bytes.saturating_mul(READ_AHEAD_FETCHES).min(MAX_READ_AHEAD_BYTES);
+        if let Ok(turn) = self.read_aheads.clone().try_acquire_owned() {
+            cluster::threads::blocking(move || {
+                log.prefetch(from, bytes);
+                drop(turn);
+            });
+        }
     }
 
     /// Loads the data of these reads into the page cache, on a blocking thread.

@@ -1,6 +1,6 @@
 //! Reads stored bytes and a partition's offsets, and finds the ends of epochs.
 
-use super::fetch::MAX_COLD_READS;
+use super::fetch::{MAX_COLD_READS, MAX_READ_AHEADS};
 use super::machine::MachineParts;
 use super::ranges::Ranges;
 use super::wakeups::{Subscription, Wakeups};
@@ -60,6 +60,7 @@ pub struct LocalReader {
     metrics: Arc<BrokerMetrics>,
     wakeups: Arc<Wakeups>,
     pub(super) cold_reads: Semaphore,
+    pub(super) read_aheads: Arc<Semaphore>,
 }
 
 impl LocalReader {
@@ -70,6 +71,7 @@ impl LocalReader {
             metrics: machines.metrics.clone(),
             wakeups: machines.wakeups.clone(),
             cold_reads: Semaphore::new(MAX_COLD_READS),
+            read_aheads: Arc::new(Semaphore::new(MAX_READ_AHEADS)),
         }
     }
 

@@ -55,8 +55,9 @@ impl Reference {
         Some(Self { head, extent })
     }
 
-    pub fn is_cached(&self, file: &dyn File) -> bool {
-        file.is_cached(self.extent.position.into(), self.extent.len.into())
+    /// Starts reading the records from the disk.
+    pub fn prefetch(&self, file: &dyn File) {
+        file.prefetch(self.extent.position.into(), self.extent.len.into());
     }
 
     /// The batch as readers get it.
@@ -78,19 +79,34 @@ impl PartitionLog {
         file.map_err(|error| self.damaged_extent(extent, &error))
     }
 
-    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Blocks.
-    pub(super) fn verify_extent(&self, reference: &Reference, file: &dyn File) -> Result<(), ReadError> {
+    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns `false` if that needs
+    /// the disk, and the caller must avoid it.
+    pub(super) fn verify_extent(
+        &self,
+        reference: &Reference,
+        file: &dyn File,
+        disk: DiskAccess,
+    ) -> Result<bool, ReadError> {
         let Extent { position, len, .. } = reference.extent;
+        if disk == DiskAccess::Wait && len as usize > VERIFY_STEP {
+            reference.prefetch(file);
+        }
         let verify = || {
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);
             let mut buffer = vec![0; VERIFY_STEP.min(len as usize)];
             for done in (0..len as usize).step_by(VERIFY_STEP) {
                 let step = &mut buffer[..VERIFY_STEP.min(len as usize - done)];
-                file.read_exact_at(step, u64::from(position) + done as u64)?;
+                let at = u64::from(position) + done as u64;
+                match disk {
+                    DiskAccess::Wait => file.read_exact_at(step, at)?,
+                    DiskAccess::Avoid if file.read_cached_at(step, at)? => {}
+                    DiskAccess::Avoid => return Ok(false),
+                }
                 digest.update(step);
             }
-            compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)
+            compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)?;
+            Ok(true)
         };
         verify().map_err(|error| self.damaged_extent(reference.extent, &error))
     }

@@ -24,6 +24,7 @@ mod index;
 mod logs;
 mod partition;
 mod piece;
+mod prefetch;
 mod reader;
 mod recovery;
 mod relocation;

@@ -94,6 +94,8 @@ pub struct Slice {
     pub bytes: usize,
     /// Offset after the last batch returned, and after any removed offsets behind it.
     pub next: Offset,
+    /// Whether the read ended because the next batch must come from the disk.
+    pub is_next_cold: bool,
 }
 
 impl Slice {

@@ -15,9 +15,6 @@ use std::sync::Arc;
 /// Maximal number of batches that a read takes from a file, so that it ends soon even if they are tiny.
 const MAX_BATCHES: usize = 10_000;
 
-/// Bytes to load into the page cache at once: the system reads ahead by a limited number only.
-const PRELOAD: usize = 128 << 10;
-
 /// Snapshot of a segment's state.
 pub(super) struct SegmentView {
     /// The requested offset.
@@ -78,7 +75,7 @@ impl SegmentView {
 
     /// The part of the index file that is needed to find the requested offset: (from, to). `None` if its position is
     /// known.
-    fn index_range(&self) -> Option<(u64, u64)> {
+    pub fn index_range(&self) -> Option<(u64, u64)> {
         let end = FILE_HEADER + self.indexed * ENTRY_LEN as u64;
         (self.start.is_none() && self.indexed > 0).then_some((FILE_HEADER, end))
     }
@@ -90,35 +87,6 @@ impl PartitionLog {
     pub fn read(&self, from: Offset, max_bytes: usize) -> Result<Slice, ReadError> {
         let slice = self.read_within(from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         Ok(slice.unwrap_or_default())
-    }
-
-    /// Loads what a read with [`DiskAccess::Avoid`] then returns. Blocks on the disk.
-    pub fn warm(&self, from: Offset, max_bytes: usize) {
-        // On an error, the next read meets it again and reports it.
-        let _ = self.read(from, max_bytes);
-        let view = {
-            let state = self.state.lock();
-            let end = state.tail.first().unwrap_or(state.log_end);
-            if (state.log_start..end).contains(&from) {
-                state.view(from)
-            } else {
-                None
-            }
-        };
-        let Some(view) = view else { return };
-        let load = |kind, (from, to): (u64, u64)| {
-            if let Ok(file) = self.shared.files.open(self.file(view.id, kind)) {
-                for at in (from..to).step_by(PRELOAD) {
-                    file.preload(at, (to - at).min(PRELOAD as u64));
-                }
-            }
-        };
-        // The read may have skipped bytes that `is_warm` needs: those behind references, which take less space than
-        // `max_bytes`.
-        if let Some(range) = view.index_range() {
-            load(FileKind::Index, range);
-        }
-        load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
     /// Like [`Self::read`]. With [`DiskAccess::Avoid`] it returns what is in memory, or `None` if that is nothing.
@@ -179,7 +147,10 @@ impl PartitionLog {
             match stop {
                 Ok(Stop::End) => {}
                 Ok(Stop::Full) => return Ok(Some(slice)),
-                Ok(Stop::Cold) => return Ok((slice.bytes > 0).then_some(slice)),
+                Ok(Stop::Cold) => {
+                    slice.is_next_cold = true;
+                    return Ok((slice.bytes > 0).then_some(slice));
+                }
                 // Return the good data. The next read, from the damaged batch on, reports the error.
                 Err(_) if slice.bytes > 0 => return Ok(Some(slice)),
                 Err(error) => return Err((slice.next, error)),
@@ -257,10 +228,9 @@ impl PartitionLog {
             let Some(file) = self.open_extent(reference.extent, disk)? else {
                 return Ok(false);
             };
-            if disk == DiskAccess::Avoid && !reference.is_cached(&*file) {
+            if !self.verify_extent(reference, &*file, disk)? {
                 return Ok(false);
             }
-            self.verify_extent(reference, &*file)?;
             reference.pieces(file).into_iter().for_each(|piece| slice.push(piece));
             return Ok(true);
         }
@@ -289,7 +259,7 @@ impl PartitionLog {
     }
 
     /// The part of the segment file that a read of `bytes` from the requested offset on may touch: (from, to).
-    fn segment_range(&self, view: &SegmentView, bytes: usize) -> (u64, u64) {
+    pub(super) fn segment_range(&self, view: &SegmentView, bytes: usize) -> (u64, u64) {
         let (start, _) = self.seek(view);
         (start, view.reach(start, bytes))
     }

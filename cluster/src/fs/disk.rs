@@ -18,6 +18,10 @@ use std::sync::OnceLock;
 /// Most buffers per `pwritev` (`IOV_MAX` on Linux).
 const MAX_SLICES: usize = 1024;
 
+/// Bytes per call of a prefetch. Linux cuts a longer one down to the disk's read-ahead, which is this by default.
+#[cfg(target_os = "linux")]
+const PREFETCH_STEP: usize = 128 << 10;
+
 /// Files of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Disk;
@@ -271,13 +275,39 @@ impl File for DiskFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn preload(&self, offset: u64, len: u64) {
-        if let (Ok(at), Ok(size)) = (offset.try_into(), len.try_into()) {
-            // SAFETY: a plain call on an open descriptor; an error only means that the hint was not taken.
-            unsafe { libc::readahead(self.file.as_raw_fd(), at, size) };
+    fn read_cached_at(&self, mut buf: &mut [u8], mut offset: u64) -> io::Result<bool> {
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        while !buf.is_empty() {
+            let bufs = &mut [io::IoSliceMut::new(buf)];
+            match preadv2(&self.file, bufs, offset, ReadWriteFlags::NOWAIT) {
+                Err(Errno::AGAIN) => return Ok(false),
+                Ok(n @ 1..) => (buf, offset) = (&mut buf[n..], offset + n as u64),
+                // The file system may lack such reads. A plain read reports any real error.
+                Ok(0) | Err(_) => break,
+            }
         }
+        self.read_exact_at(buf, offset).map(|()| true)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, offset: u64, len: u64) {
+        let end = offset.saturating_add(len);
+        for at in (offset..end).step_by(PREFETCH_STEP) {
+            let step = std::num::NonZeroU64::new((end - at).min(PREFETCH_STEP as u64));
+            let _ = rustix::fs::fadvise(&self.file, at, step, rustix::fs::Advice::WillNeed);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn preload(&self, offset: u64, len: u64) {
+        self.prefetch(offset, len);
         // Reads are sequential: once the last byte is there, all are.
         let _ = self.read_at(&mut [0], offset.saturating_add(len.max(1)) - 1);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn disable_read_ahead(&self) {
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::Random);
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {

@@ -196,6 +196,8 @@ impl Extents {
 
     /// Reports a segment that the log takes into use.
     pub(super) fn add_segment(&self, seq: u64, segment: &WalSegment) {
+        // Behind an extent lie those of other partitions. Readers prefetch their own.
+        segment.file.disable_read_ahead();
         let file = ExtentFile {
             wal_name: Some(segment.name.clone()),
             sum: Some(ListSum::default()),
@@ -300,6 +302,7 @@ impl Extents {
             Err(e) if e.kind() == io::ErrorKind::NotFound => self.fs.open(&self.moved_path(segment))?,
             opened => opened?,
         };
+        opened.disable_read_ahead();
         let state = &mut *self.state.lock();
         let file = state.files.get_mut(&segment).ok_or(io::ErrorKind::NotFound)?;
         let handle = file.handle().unwrap_or(opened);

@@ -163,6 +163,7 @@ impl PartitionResult for Fetched {
                 pieces: Vec::new(),
                 bytes: size(answer.bytes),
                 next: Offset(answer.offset),
+                is_next_cold: false,
             },
         }
     }

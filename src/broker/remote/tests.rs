@@ -456,7 +456,7 @@ proptest! {
         let fetched = answered.map(|(marks, diverging, bytes)| Fetched {
             marks,
             diverging: diverging.map(|(epoch, end)| (epoch, Offset(end))),
-            slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: marks.log_end },
+            slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: marks.log_end, is_next_cold: false },
         });
         round_trip(fetched, |a, b| {
             (a.marks, a.diverging, a.slice.bytes, a.slice.next) == (b.marks, b.diverging, b.slice.bytes, b.slice.next)

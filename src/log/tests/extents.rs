@@ -177,6 +177,40 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
     }
 }
 
+/// A store whose extents are on the disk only, and the result of a read of partition 0 that avoids the disk.
+fn with_cold_extents() -> (cluster::fs::MemoryFs, Store, impl Fn(&Store) -> Option<(Offset, bool)>) {
+    let (memory, mut store) = Store::in_memory(6, 16 << 20);
+    fill(&mut store);
+    release(&store);
+    store.logs.close();
+    all(&store, 0);
+    memory.forget_pages(Path::new("/wal/extents"));
+    let read = |store: &Store| {
+        let limit = ReadLimit::at_least_one(usize::MAX);
+        let slice = store.log(0).read_within(Offset(0), limit, DiskAccess::Avoid).unwrap();
+        slice.map(|slice| (slice.next, slice.is_next_cold))
+    };
+    (memory, store, read)
+}
+
+#[test]
+fn an_extent_is_cold_although_it_shares_pages_with_cached_ones() {
+    let (_memory, store, read) = with_cold_extents();
+    all(&store, 1);
+    assert_eq!(read(&store), None);
+}
+
+#[test]
+fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
+    let (_memory, store, read) = with_cold_extents();
+    store.log(1).prefetch(Offset(0), usize::MAX);
+    assert_eq!(read(&store), None);
+    store.log(0).prefetch(Offset(0), 5 * SIZE);
+    assert_eq!(read(&store), Some((Offset(5), true)));
+    store.log(0).prefetch(Offset(5), usize::MAX);
+    assert_eq!(read(&store), Some((Offset(30), false)));
+}
+
 #[test]
 fn a_list_that_a_crash_left_empty_keeps_no_file() {
     let (memory, store) = Store::in_memory(7, 16 << 20);

@@ -124,6 +124,11 @@ impl MemoryFile {
     }
 }
 
+/// The numbers of the cached pages that these bytes lie in.
+fn pages_of(offset: u64, len: u64) -> std::ops::Range<usize> {
+    offset as usize / CACHED..((offset + len) as usize).div_ceil(CACHED)
+}
+
 impl File for MemoryFile {
     fn len(&self) -> io::Result<u64> {
         self.alive(&self.fs.state.lock())?;
@@ -135,6 +140,20 @@ impl File for MemoryFile {
         let content = self.content.lock();
         let is_cached = |pages: &BTreeSet<usize>| pages.contains(&(last as usize / CACHED));
         content.cached.as_ref().is_none_or(is_cached)
+    }
+
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<bool> {
+        let has_all = |pages: &BTreeSet<usize>| pages_of(offset, buf.len() as u64).all(|page| pages.contains(&page));
+        if !self.content.lock().cached.as_ref().is_none_or(has_all) {
+            return Ok(false);
+        }
+        self.read_exact_at(buf, offset).map(|()| true)
+    }
+
+    fn prefetch(&self, offset: u64, len: u64) {
+        if let Some(pages) = &mut self.content.lock().cached {
+            pages.extend(pages_of(offset, len));
+        }
     }
 
     fn preload(&self, offset: u64, len: u64) {
