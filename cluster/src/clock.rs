@@ -19,7 +19,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 /// Clocks agree if they differ by less than this. Milliseconds.
 const FAR_MS: i64 = 60_000;
 
-/// How long the first comparison after a start is waited for. Members report twice a second.
+/// How long the first comparison after a start is waited for. Members report at least once a second.
 const FIRST_COMPARISON: Duration = Duration::from_secs(2);
 
 /// The node's clock, regularly compared with those of the other members.

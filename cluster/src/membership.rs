@@ -14,6 +14,7 @@
 //! * [`placement`]: the desired voters and leader of each range.
 
 mod adoption;
+mod cadence;
 mod changes;
 mod controller;
 mod discovery;

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 /// Recent appends are those of at least this time.
 const RECENT: Duration = Duration::from_secs(10);
 
-/// Members of a store ask it twice a second.
+/// Members of a store ask it once or twice a second.
 pub struct LoadMeter {
     started: Instant,
     host: RangeHost,

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// A member silent for this long is hidden from clients. Longer than an election, so that a busy leader stays visible.
 pub(super) const HIDDEN_AFTER: Duration = Duration::from_secs(6);
-/// Interval between a member's reports.
+/// Interval between a member's reports. Twice as long while nothing changes.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replication status of a range's member, as the range's leader reports it.

@@ -1,6 +1,7 @@
 //! The control loop of membership on this node.
 
 use super::adoption::{Adoptions, is_replaceable};
+use super::cadence::Cadence;
 use super::changes::{CHANGE_TIMEOUT, Changes};
 use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
@@ -24,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, Interval, timeout};
 use uuid::Uuid;
 
 /// How long a stopping node waits for a successor that is close to the end of the log.
@@ -123,7 +124,7 @@ impl Membership {
         tasks
     }
 
-    /// This node's clock. It is compared with the other members' clocks twice a second.
+    /// This node's clock. It is compared with the other members' clocks at each report.
     pub fn clock(&self) -> Arc<Clock> {
         self.inner.clock.clone()
     }
@@ -259,13 +260,32 @@ impl Membership {
         state.members().all(|member| member.node == Some(self.me()))
     }
 
-    /// The control loop, twice a second and on catalog changes: publishes the status and moves the ranges led here to
-    /// their goal.
+    /// Waits for the next tick that needs a round.
+    async fn next_round(&self, store: &StoreHandles, tick: &mut Interval, cadence: &mut Cadence) {
+        loop {
+            tick.tick().await;
+            let (state, live) = (store.catalog.view(), self.live());
+            let all_run = state
+                .members()
+                .filter_map(|member| member.node)
+                .all(|node| live.contains(&node));
+            if !all_run || store.host.disk_state() != DiskState::Sound {
+                cadence.note_change();
+            }
+            if !cadence.skips_tick() {
+                return;
+            }
+        }
+    }
+
+    /// The control loop: publishes the status and moves the ranges led here to their goal. It runs on catalog changes
+    /// and twice a second, or once a second while nothing changes.
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
         let mut tick = clock::ticks(REPORT_INTERVAL);
         let mut work = Work {
             started,
+            cadence: Cadence::new(),
             changes: Changes::default(),
             controller: None,
             proposals: JoinSet::new(),
@@ -294,16 +314,18 @@ impl Membership {
             self.report_members(&store, started);
             tokio::select! {
                 // A lone member has nothing to report or to move until the catalog changes.
-                _ = tick.tick(), if !is_alone => {}
+                () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
                 Some(_) = work.proposals.join_next() => {}
                 changed = changed.changed() => if changed.is_err() { return },
             }
+            work.cadence.note_change();
         }
     }
 
     fn round(&self, store: &StoreHandles, work: &mut Work) {
         let Work {
             started,
+            cadence,
             changes,
             controller,
             proposals,
@@ -312,6 +334,9 @@ impl Membership {
         let me = self.me();
         let state = store.catalog.view();
         let led = led(store, me);
+        if !led.keys().eq(inner.status_report.borrow().led.keys()) {
+            cadence.note_change();
+        }
         self.publish_status(report_of(store, &led));
         store.host.set_move_rate(state.moves().rate());
         let mut seen = inner.gossip.seen();
@@ -351,6 +376,7 @@ impl Membership {
             let is_paused =
                 |step: &Step| matches!(step, Step::AddLearner(_)) && *range != SYSTEM_RANGE && state.moves().is_paused;
             if let Some(step) = step.filter(|step| !is_paused(step)) {
+                cadence.note_change();
                 changes.consider(&store.host, *range, step);
             }
         }
@@ -370,6 +396,7 @@ impl Membership {
 /// What the control loop keeps between its rounds.
 struct Work {
     started: Instant,
+    cadence: Cadence,
     changes: Changes,
     /// Set while this node leads the catalog.
     controller: Option<Controller>,

@@ -1,0 +1,49 @@
+//! Halves the rounds of the control loop while nothing changes. They are a large part of what an idle member costs.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A member is settled once nothing has changed for this long.
+const SETTLED_AFTER: Duration = Duration::from_secs(5);
+
+/// Decides at which ticks the control loop runs a round.
+pub(super) struct Cadence {
+    last_change: Instant,
+    has_skipped: bool,
+}
+
+impl Cadence {
+    pub fn new() -> Self {
+        Self {
+            last_change: Instant::now(),
+            has_skipped: false,
+        }
+    }
+
+    /// Reports that something has changed, is changing, or is wrong.
+    pub fn note_change(&mut self) {
+        self.last_change = Instant::now();
+    }
+
+    /// Whether this tick goes without a round. Never two in a row do.
+    pub fn skips_tick(&mut self) -> bool {
+        self.has_skipped = !self.has_skipped && self.last_change.elapsed() >= SETTLED_AFTER;
+        self.has_skipped
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn every_second_tick_is_skipped_until_something_changes() {
+        let mut cadence = Cadence::new();
+        let skips = |cadence: &mut Cadence| [(); 4].map(|()| cadence.skips_tick());
+        assert_eq!(skips(&mut cadence), [false; 4]);
+        tokio::time::sleep(SETTLED_AFTER).await;
+        assert_eq!(skips(&mut cadence), [true, false, true, false]);
+        cadence.note_change();
+        assert_eq!(skips(&mut cadence), [false; 4]);
+    }
+}
