@@ -4,7 +4,7 @@ use super::call::KafkaCall;
 use super::forwarding;
 use super::guard;
 use super::handlers::{acls, admin_topics, api_versions, cluster_info, configs, fetch, groups, list_offsets, metadata};
-use super::handlers::{produce, producer_ids, quotas, sasl};
+use super::handlers::{produce, producer_ids, quotas, sasl, scram};
 use super::response::{KafkaResponse, RequestError, encode};
 use super::sign_in::Admission;
 use super::table::Api;
@@ -137,6 +137,7 @@ async fn run(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
         ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments).await,
         ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas).await,
         ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas).await,
+        ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).await,
         ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster).await,
         _ => run_group_request(call, body).await,
     }

@@ -14,3 +14,4 @@ pub(super) mod produce;
 pub(super) mod producer_ids;
 pub(super) mod quotas;
 pub(super) mod sasl;
+pub(super) mod scram;

@@ -95,6 +95,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::OffsetDelete, 0, 0, NEVER, &[TEXT, array(&[TEXT, array(&[I32])])]),
     api(ApiKey::DescribeClientQuotas, 0, 1, 1, &[array(&[TEXT, I8, TEXT]), I8]),
     api(ApiKey::AlterClientQuotas, 0, 1, 1, &[array(&[array(&[TEXT, TEXT]), array(&[TEXT, I64, I8])]), I8]),
+    api(ApiKey::DescribeUserScramCredentials, 0, 0, 0, &[array(&[TEXT])]),
     api(ApiKey::DescribeCluster, 0, 2, 0, &[I8, I8.since(1), I8.since(2)]),
     api(ApiKey::ConsumerGroupHeartbeat, 0, 1, 0, &[
         TEXT, TEXT, I32, TEXT, TEXT, I32, TEXTS, TEXT.since(1), TEXT, array(&[UUID, I32S]),

@@ -5,7 +5,10 @@ use crate::resp::wire::Wire as RespWire;
 use crate::support::process::Process;
 use crate::support::requests::*;
 use crate::support::wire::Wire;
-use kafka_protocol::messages::{ApiKey, FetchResponse, ProduceResponse};
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kafka_protocol::messages::{
+    ApiKey, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, FetchResponse, ProduceResponse,
+};
 use std::time::{Duration, Instant};
 
 /// Bytes per second. A quiet client has those of one second at once.
@@ -130,4 +133,18 @@ fn the_quota_of_a_user_holds_for_redis_clients_and_scripts() {
         node.script(&format!("READ FROM {DATABASE}.t LIMIT 2"));
     }
     assert!(start.elapsed() >= DEBT);
+}
+
+/// `kafka-configs` asks for them when it describes the quotas of users, and fails without an answer.
+#[test]
+fn no_user_has_scram_credentials() {
+    let (_node, mut wire) = node();
+    for (names, expected) in [(&[][..], &[][..]), (&["b", "a", "b"], &[91, 92])] {
+        let users = names.iter().map(|name| UserName::default().with_name(text(name)));
+        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()));
+        let response: DescribeUserScramCredentialsResponse =
+            wire.call(ApiKey::DescribeUserScramCredentials, 0, &request);
+        let codes: Vec<i16> = response.results.iter().map(|result| result.error_code).collect();
+        assert_eq!((response.error_code, &codes[..]), (0, expected));
+    }
 }

@@ -403,6 +403,17 @@ const MATRIX: &[Row] = &[
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
     (
+        ApiKey::DescribeUserScramCredentials,
+        "",
+        |wire, _, _| {
+            let request = DescribeUserScramCredentialsRequest::default();
+            let answer: Option<DescribeUserScramCredentialsResponse> =
+                wire.ask(ApiKey::DescribeUserScramCredentials, 0, &request);
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 31, 31, 0, 31, 31, 31, 31],
+    ),
+    (
         ApiKey::DescribeCluster,
         "",
         |wire, _, _| {
