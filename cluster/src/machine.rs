@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// A command for the log: a small head in the machine's own encoding, and bulk parts by reference.
 ///
@@ -31,7 +32,32 @@ pub struct Payload {
     /// differs between replicas.
     #[serde(skip)]
     pub stored: Option<StoredParts>,
+    #[serde(skip)]
+    pub(crate) share: WindowShare,
 }
+
+/// What a large command holds of the write-ahead log's window, on its way from the leader's submission to its disk.
+/// Dropping it returns it. It is no part of the command's content, so all are equal.
+#[derive(Clone, Default)]
+pub(crate) struct WindowShare(Option<Arc<OwnedSemaphorePermit>>);
+
+impl WindowShare {
+    pub fn new(permit: OwnedSemaphorePermit) -> Self {
+        Self(Some(Arc::new(permit)))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+impl PartialEq for WindowShare {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for WindowShare {}
 
 /// The location of a command's parts in the write-ahead log. They follow each other without gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +80,7 @@ impl Payload {
             head: head.into(),
             parts: parts.into(),
             stored: None,
+            share: WindowShare::default(),
         }
     }
 

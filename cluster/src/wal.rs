@@ -19,6 +19,7 @@
 //! payloads may stay in their segment for good: see [`Extents`].
 //!
 //! * A lone small append may run on the caller's thread. This saves two wake-ups. See [`GroupLog::append_inline`].
+//! * Large commands wait for their turn, so that small ones find a short queue. See [`Wal::enter_window`].
 //! * If the disk becomes full, [`Wal::admits`] refuses new work while there is still [`WalConfig::headroom`] for work
 //!   that was admitted before. An append that meets a full disk nevertheless waits for space.
 //! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
@@ -36,6 +37,7 @@ mod segment;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod window;
 mod writer;
 
 pub use extents::{Claim, Extent, Extents, Pinned};
@@ -62,6 +64,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+use window::WriteWindow;
 use writer::Writer;
 
 /// The longest entry, in bytes.
@@ -243,6 +246,7 @@ struct WalShared {
     writer: Mutex<Option<Writer>>,
     /// Number of jobs in the last write, and its duration.
     last_write: Mutex<(usize, Duration)>,
+    window: WriteWindow,
     /// Notified after each sync.
     synced: Notify,
     times: WalTimes,
@@ -295,6 +299,7 @@ impl Wal {
             writer: Mutex::new(None),
             // The disk counts as slow until it was measured.
             last_write: Mutex::new((0, Duration::MAX)),
+            window: WriteWindow::new(),
             synced: Notify::new(),
             times: WalTimes::default(),
             timer: WriteTimer::default(),
@@ -329,6 +334,12 @@ impl Wal {
     pub fn admits_commands(&self) -> bool {
         let space = self.shared.segments.full_space();
         space.is_none_or(|space| space.free >= space.headroom / 4)
+    }
+
+    /// Waits until a leader may propose a command, at most half a second. Only a large command waits, and only while
+    /// small records are written, too. Cancel-safe.
+    pub async fn enter_window(&self, command: &mut Payload) {
+        self.shared.window.enter(command).await;
     }
 
     /// The free space of the disk.

@@ -201,7 +201,7 @@ impl Range {
     /// producers can't: the state machine checks their sequences.
     pub async fn submit(
         &self,
-        command: Payload,
+        mut command: Payload,
     ) -> Result<impl Future<Output = Result<Applied, ProposeError>> + Send + use<>, ProposeError> {
         let inner = &self.inner;
         let size = command.size();
@@ -214,6 +214,7 @@ impl Range {
             return Err(ProposeError::NoSpace);
         }
         let bytes = inner.acquire_capacity(size).await?;
+        inner.wal.enter_window(&mut command).await;
         let (to, answer) = oneshot::channel();
         let reply = ReplySender { to, _bytes: bytes };
         if let Err(fatal) = inner.raft.client_write_ff(command, Some(reply)).await {

@@ -263,6 +263,7 @@ impl Writer {
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
+            self.shared.window.note_write(duration);
             *self.shared.last_write.lock() = (self.done.len(), duration);
         }
         let cache_bytes = self.shared.config.cache_bytes;
