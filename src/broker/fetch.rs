@@ -24,10 +24,6 @@ pub(super) const MAX_COLD_READS: usize = 32;
 /// Maximal number of partitions that are read ahead at once. Others go without.
 pub(super) const MAX_READ_AHEADS: usize = 4;
 
-/// A partition is read ahead for this many fetches, up to [`MAX_READ_AHEAD_BYTES`].
-const READ_AHEAD_FETCHES: usize = 8;
-const MAX_READ_AHEAD_BYTES: usize = 16 << 20;
-
 /// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
 /// read.
 pub const MAX_WARM_PASSES: usize = 4;
@@ -123,10 +119,9 @@ impl LocalReader {
 
     /// Prefetches what the next fetches of `max_bytes` will read. Returns at once.
     fn read_ahead(&self, log: Arc<PartitionLog>, from: Offset, max_bytes: usize) {
-        let bytes = max_bytes.saturating_mul(READ_AHEAD_FETCHES).min(MAX_READ_AHEAD_BYTES);
         if let Ok(turn) = self.read_aheads.clone().try_acquire_owned() {
             cluster::threads::blocking(move || {
-                log.prefetch(from, bytes);
+                log.prefetch(from, max_bytes);
                 drop(turn);
             });
         }

@@ -55,11 +55,6 @@ impl Reference {
         Some(Self { head, extent })
     }
 
-    /// Starts reading the records from the disk.
-    pub fn prefetch(&self, file: &dyn File) {
-        file.prefetch(self.extent.position.into(), self.extent.len.into());
-    }
-
     /// The batch as readers get it.
     pub fn pieces(&self, file: Arc<dyn File>) -> [Piece; 2] {
         let (position, len) = (self.extent.position.into(), self.extent.len as usize);
@@ -88,9 +83,6 @@ impl PartitionLog {
         disk: DiskAccess,
     ) -> Result<bool, ReadError> {
         let Extent { position, len, .. } = reference.extent;
-        if disk == DiskAccess::Wait && len as usize > VERIFY_STEP {
-            reference.prefetch(file);
-        }
         let verify = || {
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);

@@ -9,13 +9,18 @@ use super::reader::SegmentView;
 use super::scan::BatchScanner;
 use super::{DiskAccess, Offset};
 
+/// For a sequential reader, a prefetch covers this many of its reads.
+const READS_AHEAD: usize = 8;
+
+/// Most bytes of batches in one prefetch.
+const MAX_BYTES: usize = 16 << 20;
+
 /// Most bytes of a segment file in which a prefetch looks for references. They hold 3,500.
 const MAX_SCAN: u64 = 256 << 10;
 
 impl PartitionLog {
     /// Loads what a read with [`DiskAccess::Avoid`] then returns. Blocks on the disk.
     pub fn warm(&self, from: Offset, max_bytes: usize) {
-        self.prefetch(from, max_bytes);
         // On an error, the next read meets it again and reports it.
         let _ = self.read(from, max_bytes);
         let Some(view) = self.file_view(from) else { return };
@@ -32,29 +37,38 @@ impl PartitionLog {
         load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
-    /// Starts reading the extents among the next `bytes` of batches from `from` on, all at once. Ends with the segment,
-    /// and at damage, which a read then reports. Blocks on the disk, but does not wait for the extents.
-    pub fn prefetch(&self, from: Offset, mut bytes: usize) {
-        let Some(view) = self.file_view(from) else { return };
+    /// Starts reading the extents that a read of `max_bytes` from `from` on needs, all at once. If an earlier read has
+    /// ended at `from`, also those of the next such reads. Ends with the segment, and at damage, which a read then
+    /// reports. Blocks on the disk, but does not wait for the extents.
+    pub fn prefetch(&self, from: Offset, max_bytes: usize) {
+        if let Some(view) = self.file_view(from) {
+            self.prefetch_from(&view, self.seek(&view), max_bytes);
+        }
+    }
+
+    /// The same, from the batch with this position and offset on. Returns the offset after the last batch that it met.
+    pub(super) fn prefetch_from(&self, view: &SegmentView, start: (u64, Offset), max_bytes: usize) -> Offset {
+        let reads = if view.continues_read { READS_AHEAD } else { 1 };
+        let (mut left, mut end) = (max_bytes.saturating_mul(reads).clamp(1, MAX_BYTES), start.1);
         let Ok(segment) = self.open_segment(view.id) else {
-            return;
+            return end;
         };
-        let start = self.seek(&view);
         let mut scanner = BatchScanner::new(&*segment, start, view.end);
-        while bytes > 0
+        while left > 0
             && let Ok(Some(batch)) = scanner.next()
             && batch.position < start.0 + MAX_SCAN
         {
-            if batch.last < from {
+            if batch.last < view.at {
                 continue;
             }
-            bytes = bytes.saturating_sub(batch.size);
+            (left, end) = (left.saturating_sub(batch.size), batch.last + 1);
             if let Some(reference) = batch.reference
                 && let Ok(Some(file)) = self.open_extent(reference.extent, DiskAccess::Wait)
             {
-                reference.prefetch(&*file);
+                file.prefetch(reference.extent.position.into(), reference.extent.len.into());
             }
         }
+        end
     }
 
     /// The segment with `at`. `None` if that offset is in no file.

@@ -22,6 +22,8 @@ pub(super) struct SegmentView {
     pub id: SegmentId,
     /// Position of the batch that begins with `at`, if known.
     start: Option<u64>,
+    /// Whether an earlier read has ended at `at`.
+    pub continues_read: bool,
     /// The end of the written batches: position, and the offset after them.
     pub end: (u64, Offset),
     /// Number of entries in the index file. `pending` has the rest.
@@ -49,14 +51,12 @@ impl PartitionLogState {
             Some(first) if segment.written < segment.len => first,
             _ => self.segment_end(number),
         };
+        let cursor = self.cursor(at, segment.id());
         Some(SegmentView {
             at,
             id: segment.id(),
-            start: if at == segment.base {
-                Some(FILE_HEADER)
-            } else {
-                self.cursor(at, segment.id())
-            },
+            start: if at == segment.base { Some(FILE_HEADER) } else { cursor },
+            continues_read: cursor.is_some(),
             end: (segment.written, end),
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
             pending: segment.pending.clone(),
@@ -170,7 +170,7 @@ impl PartitionLog {
         let start = self.seek(view);
         let mut scanner = BatchScanner::new(&*file, start, view.end);
         scanner.read_ahead_to(view.reach(start.0, limit.max_bytes.saturating_sub(slice.bytes)));
-        let (mut added, mut end) = (0, 0);
+        let (mut added, mut end, mut prefetched) = (0, 0, start.1);
         let stop = loop {
             // The next header may lie far behind the bytes that are known to be in memory.
             if slice.bytes > 0 && slice.bytes >= limit.max_bytes {
@@ -188,8 +188,14 @@ impl PartitionLog {
                 if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, limit) {
                     break Stop::Full;
                 }
-                if !self.add_batch(view, &file, &mut scanner, &batch, slice, disk)? {
-                    break Stop::Cold;
+                if !self.add_batch(view, &file, &mut scanner, &batch, slice, DiskAccess::Avoid)? {
+                    if disk == DiskAccess::Avoid {
+                        break Stop::Cold;
+                    }
+                    if batch.base >= prefetched {
+                        prefetched = self.prefetch_from(view, (batch.position, batch.base), limit.max_bytes);
+                    }
+                    self.add_batch(view, &file, &mut scanner, &batch, slice, disk)?;
                 }
             }
             slice.next = batch.last + 1;
@@ -206,8 +212,8 @@ impl PartitionLog {
         Ok(stop)
     }
 
-    /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if that needs the disk, and the caller
-    /// must avoid it.
+    /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if its extent needs the
+    /// disk, and the caller must avoid that.
     fn add_batch(
         &self,
         view: &SegmentView,

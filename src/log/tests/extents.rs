@@ -212,6 +212,23 @@ fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
 }
 
 #[test]
+fn only_a_read_that_continues_another_one_reads_ahead() {
+    let (_memory, store, read) = with_cold_extents();
+    let next = store.log(0).read(Offset(0), SIZE).unwrap().next;
+    store.log(0).read(next, SIZE).unwrap();
+    assert_eq!(read(&store), Some((Offset(9), true)));
+    store.log(0).read(Offset(20), SIZE).unwrap();
+    let limit = ReadLimit::at_least_one(SIZE);
+    assert!(
+        store
+            .log(0)
+            .read_within(Offset(21), limit, DiskAccess::Avoid)
+            .unwrap()
+            .is_none()
+    );
+}
+
+#[test]
 fn a_list_that_a_crash_left_empty_keeps_no_file() {
     let (memory, store) = Store::in_memory(7, 16 << 20);
     memory.create(Path::new("/wal/extents/000000000001.list")).unwrap();
