@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A member without a report for this long counts as silent.
@@ -133,6 +134,7 @@ pub struct Gossip {
     reported: Arc<Mutex<LastReports>>,
     /// Members whose process has ended since their last report.
     ended: Arc<Mutex<BTreeSet<NodeId>>>,
+    one_ended: Arc<Notify>,
 }
 
 /// A snapshot of the reports.
@@ -160,6 +162,12 @@ impl Gossip {
     /// Notes that the process of `node` has ended.
     pub fn set_ended(&self, node: NodeId) {
         self.ended.lock().insert(node);
+        self.one_ended.notify_one();
+    }
+
+    /// Resolves after a call of [`Self::set_ended`]. For one task only.
+    pub async fn until_one_ends(&self) {
+        self.one_ended.notified().await;
     }
 
     /// Whether the process of `node` is known to have ended since its last report.

@@ -315,6 +315,7 @@ impl Membership {
             tokio::select! {
                 // A lone member has nothing to report or to move until the catalog changes.
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
+                () = self.inner.gossip.until_one_ends() => {}
                 Some(_) = work.proposals.join_next() => {}
                 changed = changed.changed() => if changed.is_err() { return },
             }

@@ -113,7 +113,12 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         rack: ClientRack::new(call, &request.rack_id),
         ..Topics::default()
     };
-    let first = topics.read(call, &wants, &bounds, |_| true).await;
+    let mut first = topics.read(call, &wants, &bounds, |_| true).await;
+    if first.answers.iter().any(|answer| answer.preferred_replica.is_some()) {
+        drop(first);
+        topics.rack = ClientRack::confirmed(call, &request.rack_id, bounds.deadline).await;
+        first = topics.read(call, &wants, &bounds, |_| true).await;
+    }
     let is_done = first.failed
         || first.available >= bounds.min_bytes
         || first.answers.is_empty()

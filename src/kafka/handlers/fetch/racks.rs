@@ -8,6 +8,11 @@ use broker::{AccessError, DiskAccess, FetchFrom, Fetched, ReadLimit};
 use cluster::catalog::Topic;
 use cluster::ids::{PartitionId, RangeId};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// A member learns within this time that the process of another one has ended.
+const CONFIRM_AFTER: Duration = Duration::from_millis(300);
 
 /// Where this member is, as seen from a client.
 #[derive(Default)]
@@ -39,6 +44,13 @@ impl ClientRack {
             led.filter_map(|row| Some((row.id, leaders.replica_in(rack, row.id)?)))
                 .collect(),
         )
+    }
+
+    /// Like [`Self::new`], after a pause that ends by `deadline`. Use it before a client is sent to another member. The
+    /// client may come from there because that process has just ended. Sent back, librdkafka stays there for seconds.
+    pub async fn confirmed(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
+        sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)).await;
+        Self::new(call, rack)
     }
 
     /// Whether this member serves a fetch although another one leads the partition.
