@@ -115,7 +115,8 @@ mod tests {
         drop(share);
         assert_eq!(fill(&window, REQUEST).len(), 1);
         drop(entered);
-        assert_eq!((fill(&window, REQUEST).len(), fill(&window, 9 * REQUEST).len()), (2, 1));
+        assert_eq!(fill(&window, REQUEST).len(), 2);
+        assert_eq!(fill(&window, 9 * REQUEST).len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
