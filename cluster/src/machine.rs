@@ -36,8 +36,8 @@ pub struct Payload {
     pub(crate) share: WindowShare,
 }
 
-/// What a large command holds of the write-ahead log's window, on its way from the leader's submission to its disk.
-/// Dropping it returns it. It is no part of the command's content, so all are equal.
+/// A large command's share of the write-ahead log's window, held until the leader has the command on disk. Dropping the
+/// share frees it. All shares are equal, so that commands are compared by their content only.
 #[derive(Clone, Default)]
 pub(crate) struct WindowShare(Option<Arc<OwnedSemaphorePermit>>);
 

@@ -37,9 +37,9 @@ impl PartitionLog {
         load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
-    /// Starts reading the extents that a read of `max_bytes` from `from` on needs, all at once. If an earlier read has
-    /// ended at `from`, also those of the next such reads. Ends with the segment, and at damage, which a read then
-    /// reports. Blocks on the disk, but does not wait for the extents.
+    /// Requests the extents of the next `max_bytes` at `from`, all at once. If an earlier read has ended at `from`, it
+    /// requests eight times as much. It stops at the end of the segment, and at damage, which a read then reports.
+    /// Blocks on the disk, but does not wait for the extents.
     pub fn prefetch(&self, from: Offset, max_bytes: usize) {
         if let Some(view) = self.file_view(from) {
             self.prefetch_from(&view, self.seek(&view), max_bytes);

@@ -196,7 +196,7 @@ impl Extents {
 
     /// Reports a segment that the log takes into use.
     pub(super) fn add_segment(&self, seq: u64, segment: &WalSegment) {
-        // Behind an extent lie those of other partitions. Readers prefetch their own.
+        // The system would read ahead into other partitions' extents. Readers prefetch their own.
         segment.file.disable_read_ahead();
         let file = ExtentFile {
             wal_name: Some(segment.name.clone()),
