@@ -6,6 +6,7 @@ use super::{Types, from_raft};
 use crate::ids::NodeId;
 use crate::peer::{LeaderReport, LeadershipFeed};
 use crate::planted::{self, Bug};
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
 ///
 /// The metrics' vote is the last one on disk, while their leader belongs to the latest vote. While a vote is being
 /// written, the two are of different terms. A leader therefore leads in the vote's term only if the vote names it.
+///
+/// A leader that was removed from the range keeps the vote that names it, also after a restart. It leads no more.
 fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
     let vote = &metrics.vote;
     let leader = if planted::has(Bug::LeadsUnelected) {
@@ -54,6 +57,7 @@ fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
         metrics
             .current_leader
             .filter(|leader| vote.committed && vote.leader_id.voted_for == *leader)
+            .filter(|leader| *leader != metrics.id || metrics.state == ServerState::Leader)
     };
     (leader, vote.leader_id.term)
 }
@@ -61,7 +65,6 @@ fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::ServerState;
     use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftVote;
 
@@ -88,5 +91,16 @@ mod tests {
         assert_eq!(leader(&metrics((6, 2, false), Some(2))), (None, 6));
         assert_eq!(leader(&metrics((6, 2, true), Some(2))), (Some(NodeId(2)), 6));
         assert_eq!(leader(&metrics((6, 2, true), None)), (None, 6));
+    }
+
+    /// Regression test: after a restart, such a node served reads from its checkpoint, and a high watermark went back.
+    #[test]
+    fn a_node_does_not_lead_merely_because_its_vote_names_it() {
+        let demoted = |voted_for| RaftServerMetrics {
+            state: ServerState::Learner,
+            ..metrics((5, voted_for, true), Some(voted_for))
+        };
+        assert_eq!(leader(&demoted(2)), (None, 5));
+        assert_eq!(leader(&demoted(1)), (Some(NodeId(1)), 5));
     }
 }
