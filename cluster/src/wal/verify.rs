@@ -6,6 +6,9 @@ use super::recover::next_record;
 use super::segment::{Segments, WalSegment};
 use std::io;
 
+/// Bytes read at once. Fresh memory for a whole segment would cost more than its checksums.
+const CHUNK: usize = 256 << 10;
+
 impl Wal {
     /// The segments that a start would need, oldest first.
     pub fn segments(&self) -> Vec<u64> {
@@ -47,20 +50,34 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
     }
     // By its name, as a start would. The open file may have been removed or replaced.
     let file = segments.files.open(&segments.dir.join(&segment.name))?;
-    let mut bytes = vec![0; durable as usize];
+    let durable = durable as usize;
+    let mut bytes = vec![0; durable.min(CHUNK)];
     file.read_exact_at(&mut bytes, 0)?;
     let damaged = |at: usize| io::Error::new(io::ErrorKind::InvalidData, format!("a bad record at {at}"));
     let header = bytes
         .first_chunk::<{ PAGE as usize }>()
         .and_then(|page| SegmentHeader::decode(page).ok()?);
     let mut header = header.filter(|header| header.seq == seq).ok_or_else(|| damaged(0))?;
-    let mut end = PAGE as usize;
-    while let Some((at, record, _)) = next_record(&bytes, end, header) {
-        header.chain = record.crc;
-        end = at + RECORD_HEADER_LEN + record.len as usize;
+    // `bytes` begin at `start` in the file, always at a page boundary. The verified records end at `end` in `bytes`.
+    let (mut start, mut end) = (0, PAGE as usize);
+    loop {
+        while let Some((at, record, _)) = next_record(&bytes, end, header) {
+            header.chain = record.crc;
+            end = at + RECORD_HEADER_LEN + record.len as usize;
+        }
+        let read = start + bytes.len();
+        if read == durable {
+            break;
+        }
+        let verified = end - end % PAGE as usize;
+        bytes.drain(..verified);
+        (start, end) = (start + verified, end - verified);
+        let kept = bytes.len();
+        bytes.resize(kept + (durable - read).min(CHUNK.max(kept)), 0);
+        file.read_exact_at(&mut bytes[kept..], read as u64)?;
     }
-    if (end, header.chain) != (bytes.len(), last_checksum) {
-        return Err(damaged(end));
+    if (start + end, header.chain) != (durable, last_checksum) {
+        return Err(damaged(start + end));
     }
-    Ok(bytes.len())
+    Ok(durable)
 }

@@ -169,3 +169,27 @@ fn an_open_log_notices_damage_to_its_files_and_restores_its_anchor() {
     files.kill();
     Wal::open(files.for_process(), dir, without_spares()).unwrap();
 }
+
+#[test]
+fn a_segment_is_verified_to_its_end_whatever_the_size_of_its_records() {
+    let (files, dir) = (MemoryFs::new(3), Path::new("/wal"));
+    let config = WalConfig {
+        segment_bytes: 4 << 20,
+        ..without_spares()
+    };
+    let wal = Wal::open(files.for_process(), dir, config).unwrap();
+    for (index, size) in (2..).zip([1000, 300_000, 9, 1_200_000, 4096, 250_000, 70_001, 500]) {
+        append(&wal.group(RangeId(1)), vec![entry(1, index, size)]).unwrap();
+    }
+    let [seq] = wal.segments()[..] else {
+        panic!("the records fit into one segment")
+    };
+    let segment = dir.join(&wal.shared.segments.get(seq).unwrap().name);
+    let len = wal.verify_segment(seq).unwrap() as u64;
+    assert!(len > 1_800_000);
+    for byte in [256 << 10, 1 << 20, 1_700_000, len - 1] {
+        files.flip_bit(&segment, byte * 8).unwrap();
+        assert!(wal.verify_segment(seq).is_err(), "at {byte}");
+        files.flip_bit(&segment, byte * 8).unwrap();
+    }
+}
