@@ -197,9 +197,13 @@ pub fn own_ms() -> i64 {
 
 /// The next time at which the system clock shows a multiple of `period`. Periodic work that starts there wakes a member
 /// when the messages of other members do, and waking up is most of what an idle member costs.
+///
+/// The multiples count from the full hour, so that a third of a second meets the full seconds despite its rounding.
 pub fn next_tick(period: Duration) -> Instant {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let passed = since.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    let passed = (since.as_nanos() % Duration::from_secs(3600).as_nanos())
+        .checked_rem(period.as_nanos())
+        .unwrap_or(0);
     Instant::now() + period - Duration::from_nanos(passed as u64)
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub struct HostConfig {
     /// Settings of the write-ahead log.
     pub wal: WalConfig,
-    /// Interval of a leader's heartbeats. Default 250 ms.
+    /// Interval of a leader's heartbeats. Default: three in a second.
     pub heartbeat: Duration,
     /// Election timeout, as (min, max). A follower that receives nothing waits for max plus a random time between min
     /// and max, then stands for election: after 1.5 to 2 s by default. A leader that no majority has answered for max
@@ -39,7 +39,7 @@ impl Default for HostConfig {
     fn default() -> Self {
         Self {
             wal: WalConfig::default(),
-            heartbeat: Duration::from_millis(250),
+            heartbeat: Duration::from_secs(1) / 3,
             election: (Duration::from_millis(500), Duration::from_millis(1000)),
             checkpoint_bytes: 64 << 20,
             checkpoint_interval: Duration::from_secs(30),
