@@ -10,6 +10,7 @@
 //!
 //! Ranges don't block each other: each session has its own flow control, and calls are answered in any order.
 
+mod commit_delay;
 mod convert;
 mod fetch;
 mod heartbeat_streams;
@@ -22,7 +23,7 @@ pub(super) use heartbeat_streams::HeartbeatStreams;
 pub(super) use pace::FetchPace;
 
 use super::{MAX_COMMAND, Types};
-use crate::ids::{NodeId, RangeId};
+use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::{Class, PeerChannel, PeerError, Peers, proto};
 use bytes::Bytes;
@@ -128,6 +129,12 @@ impl RaftNetworkV2<Types> for RangeClient {
             return stream_append_sequential(self, input, option);
         }
         let client = self.grpc(Class::Replication);
+        // A declaration is answered only once the client's member has applied it, so the catalog's commits don't wait.
+        let input: BoxStream<'static, _> = if self.network.range == SYSTEM_RANGE {
+            Box::pin(input)
+        } else {
+            Box::pin(commit_delay::delay_commits(input))
+        };
         let answers = session::open(client, self.network.range, self.network.floor.clone(), input);
         Box::pin(ready(Ok(answers)))
     }
