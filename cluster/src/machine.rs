@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// A command for the log: a small head in the machine's own encoding, and bulk parts by reference.
 ///
@@ -39,15 +39,15 @@ pub struct Payload {
 /// A large command's share of the write-ahead log's window, held until the leader has the command on disk. Dropping the
 /// share frees it. All shares are equal, so that commands are compared by their content only.
 #[derive(Clone, Default)]
-pub(crate) struct WindowShare(Option<Arc<OwnedSemaphorePermit>>);
+pub(crate) struct WindowShare {
+    pub permit: Option<Arc<OwnedSemaphorePermit>>,
+    /// Closes when the share is dropped.
+    pub on_drop: Option<Arc<oneshot::Sender<()>>>,
+}
 
 impl WindowShare {
-    pub fn new(permit: OwnedSemaphorePermit) -> Self {
-        Self(Some(Arc::new(permit)))
-    }
-
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.permit.is_none()
     }
 }
 

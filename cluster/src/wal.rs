@@ -12,7 +12,8 @@
 //!
 //! A group's log exists twice: in memory, where each call takes effect at once, and on disk, which follows in the order
 //! of the queue. Each job has the group's state after it. Recovery therefore finds the state at some point of that
-//! order, which is not before any job that was reported as durable.
+//! order, which is not before any job that was reported as durable. Only appends of records to different groups may
+//! change places (`priority`).
 //!
 //! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for
 //! the disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups. Large parts of
@@ -30,6 +31,7 @@ mod extents;
 mod format;
 mod group;
 mod memory_log;
+mod priority;
 mod queue;
 mod read;
 mod recover;
@@ -44,6 +46,7 @@ pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::{reset_anchor, salvage_extents};
 pub use segment::Space;
+pub(crate) use window::{ReplicationHold, hold_for_replication};
 
 use crate::anchor::{Anchor, AnchorPoint};
 use crate::fs::{self, FileSystem, WriteTimer};

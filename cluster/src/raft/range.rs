@@ -5,7 +5,7 @@ use super::state_machine::StateDigest;
 use super::{Raft, Types};
 use crate::ids::{NodeId, RangeId};
 use crate::machine::{LogIndex, Payload};
-use crate::wal::{Space, Wal};
+use crate::wal::{ReplicationHold, Space, Wal, hold_for_replication};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
@@ -77,6 +77,7 @@ pub struct Applied {
 pub(super) struct ReplySender<T> {
     to: oneshot::Sender<T>,
     _bytes: OwnedSemaphorePermit,
+    _hold: Option<ReplicationHold>,
 }
 
 impl<T: OptionalSend + 'static> Responder<Types, T> for ReplySender<T> {
@@ -215,8 +216,14 @@ impl Range {
         }
         let bytes = inner.acquire_capacity(size).await?;
         inner.wal.enter_window(&mut command).await;
+        let is_replicated = !inner.state.sole_voter.load(Relaxed);
+        let hold = is_replicated.then(|| hold_for_replication(&mut command)).flatten();
         let (to, answer) = oneshot::channel();
-        let reply = ReplySender { to, _bytes: bytes };
+        let reply = ReplySender {
+            to,
+            _bytes: bytes,
+            _hold: hold,
+        };
         if let Err(fatal) = inner.raft.client_write_ff(command, Some(reply)).await {
             // openraft refuses a command only if its core has stopped. The command was not taken.
             return Err(ProposeError::Fatal(fatal.to_string()));

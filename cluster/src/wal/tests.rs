@@ -6,6 +6,7 @@ mod damage;
 mod failures;
 mod full_disk;
 mod idle_groups;
+mod priority;
 mod versions;
 
 use super::*;

@@ -5,29 +5,50 @@
 //! don't wait.
 //!
 //! The window costs throughput, because each sync covers fewer bytes. So it applies only while small records arrive,
-//! and it is wider on a disk with slow syncs. A command leaves it once it is on this node's disk: a slow or stalled
-//! range does not hold up the others.
+//! and it is wider on a disk with slow syncs. A command leaves it once it is on this node's disk. A replicated one stays
+//! a little longer, which keeps the followers' queues short, too: see [`hold_for_replication`].
 
 use crate::machine::{Payload, WindowShare};
 use crate::threads;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 /// Commands from this size on are large.
 const LARGE: usize = 64 << 10;
 /// The window applies for this long after a small command with records.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
-/// The least size of the window. Of requests of 1 MiB, one is written and the next one is ready.
-const MIN_BYTES: usize = 2_200_000;
+/// The least size of the window. It holds one request of 1 MiB.
+const MIN_BYTES: usize = 1_100_000;
 /// The window has this size for each microsecond of the quickest write: 4 MB for a millisecond.
 const BYTES_PER_MICROSECOND: usize = 4000;
 /// The window has this many permits, whatever its size.
 const PERMITS: u32 = 1024;
 /// After this time a command goes on without its share. The disk may hang.
 const MAX_WAIT: Duration = Duration::from_millis(500);
+/// A durable command keeps its share for at most this many times as long as it took to become durable.
+const HOLD_FACTOR: u32 = 2;
+
+/// Keeps a command's share of the window, until it is dropped or its time is over.
+pub(crate) type ReplicationHold = AbortOnDropHandle<()>;
+
+/// Keeps the share of a command that is about to be appended, if it has one. Drop the result once that is committed.
+///
+/// The time is limited by that of this node's own write. So distant or stalled followers can't stop the window.
+pub(crate) fn hold_for_replication(command: &mut Payload) -> Option<ReplicationHold> {
+    let permit = command.share.permit.clone()?;
+    let ((on_drop, durable), begin) = (oneshot::channel(), Instant::now());
+    command.share.on_drop = Some(Arc::new(on_drop));
+    Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        // Nothing is ever sent on the channel; it only closes.
+        let _ = durable.await;
+        sleep(begin.elapsed() * HOLD_FACTOR).await;
+        drop(permit);
+    })))
+}
 
 /// Limits the large commands of this node's leaders that are not yet durable.
 pub(super) struct WriteWindow {
@@ -54,7 +75,7 @@ impl WriteWindow {
         }
         let permits = size.div_ceil(self.bytes() / PERMITS as usize).min(PERMITS as usize);
         if let Ok(Ok(permit)) = timeout(MAX_WAIT, self.free.clone().acquire_many_owned(permits as u32)).await {
-            command.share = WindowShare::new(permit);
+            command.share.permit = Some(Arc::new(permit));
         }
     }
 
@@ -72,9 +93,19 @@ impl WriteWindow {
         *quickest = Some(quickest.map_or(duration, |quickest| quickest.min(duration)));
     }
 
-    fn bytes(&self) -> usize {
+    /// A write of this many bytes takes longer than a further sync, even on a fast disk.
+    pub fn bytes_worth_a_sync(&self) -> usize {
         let quickest = threads::spin_time(self.quickest_write.lock().unwrap_or_default());
-        MIN_BYTES.max((quickest.as_micros() as usize).saturating_mul(BYTES_PER_MICROSECOND))
+        (quickest.as_micros() as usize).saturating_mul(BYTES_PER_MICROSECOND)
+    }
+
+    fn bytes(&self) -> usize {
+        MIN_BYTES.max(self.bytes_worth_a_sync())
+    }
+
+    #[cfg(test)]
+    pub fn set_quickest_write(&self, duration: Duration) {
+        *self.quickest_write.lock() = Some(duration);
     }
 }
 
@@ -87,7 +118,7 @@ mod tests {
     use futures::FutureExt;
     use std::path::Path;
 
-    const REQUEST: usize = 1_000_000;
+    const REQUEST: usize = 500_000;
 
     fn command(size: usize) -> Payload {
         Payload::new("", [vec![0; size].into()])
@@ -150,7 +181,23 @@ mod tests {
         for millis in [20, 5, 30] {
             window.note_write(Duration::from_millis(millis));
         }
-        assert_eq!(fill(&window, REQUEST).len(), 19);
+        assert_eq!(fill(&window, REQUEST).len(), 39);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replicated_command_leaves_when_it_is_committed_or_its_followers_are_slow() {
+        let (window, write_time) = (beside_small_records(), Duration::from_millis(10));
+        let mut entered = fill(&window, REQUEST);
+        let mut holds: Vec<_> = entered.iter_mut().map(hold_for_replication).collect();
+        sleep(write_time).await;
+        drop(entered);
+        sleep(write_time).await;
+        assert_eq!(fill(&window, REQUEST).len(), 0);
+        holds.pop();
+        sleep(write_time / 2).await;
+        assert_eq!(fill(&window, REQUEST).len(), 1);
+        sleep(write_time).await;
+        assert_eq!(fill(&window, REQUEST).len(), 2);
     }
 
     #[tokio::test(start_paused = true)]

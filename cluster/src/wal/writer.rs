@@ -12,6 +12,7 @@ mod records;
 use super::disk_group::DiskGroup;
 use super::format::{PAGE, RECORD_HEADER_LEN, RecordKind, STATE_LEN, Salt};
 use super::memory_log::{EntryRecord, SharedLog};
+use super::priority::take_small_appends;
 use super::queue::{Job, LogOperation};
 use super::segment::{Segments, WalSegment};
 use super::{OnDurable, WalError, WalShared};
@@ -123,13 +124,18 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes all queued jobs. `None` after an error.
+    /// Writes all queued jobs, small appends before large ones. `None` after an error.
     pub fn write_queue(mut self) -> Option<Self> {
         let mut jobs = {
             let mut queue = self.shared.queue.lock();
             self.shared.ready.store(false, Ordering::Release);
-            std::mem::take(&mut queue.jobs).into_iter()
+            std::mem::take(&mut queue.jobs)
         };
+        let large = self.shared.window.bytes_worth_a_sync();
+        let small = take_small_appends(&mut jobs, large.max(self.shared.config.extent_bytes));
+        let others = jobs.len();
+        jobs.splice(..0, small);
+        let mut jobs = jobs.into_iter();
         while let Some(mut job) = jobs.next() {
             // A job with large parts writes before the flush.
             self.shared.timer.begin();
@@ -137,7 +143,8 @@ impl Writer {
             let added = self.add(job);
             self.done.extend(done);
             let written = added.and_then(|()| {
-                if jobs.len() == 0 || self.end() - self.batch_begin() >= MAX_WRITE {
+                let ends_batch = jobs.len() == others || jobs.len() == 0;
+                if ends_batch || self.end() - self.batch_begin() >= MAX_WRITE {
                     self.flush()?;
                     self.copy_idle_groups()?;
                 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::fs::MemoryFs;
 use proptest::prelude::*;
+use std::ops::Range;
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -47,18 +48,19 @@ fn observed(wal: &Wal) -> Models {
         .collect()
 }
 
-/// Runs operations until the power fails. Returns the states after each step, and how many steps were acknowledged.
-fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, usize) {
+/// Runs operations until the power fails. Returns the states after each step, and for each group the last step that
+/// must have survived. An append may overtake those of other groups, so its acknowledgement counts for its own only.
+fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, [usize; 3]) {
     let mut models = start;
     let mut history = vec![models.clone()];
     let (reported, done) = mpsc::channel();
-    let (mut waiting, mut acked) = (0, 0);
-    let settle = |waiting: &mut usize, acked: &mut usize| {
+    let (mut waiting, mut acked) = (0, [0; 3]);
+    let settle = |waiting: &mut usize, acked: &mut [usize; 3]| {
         while *waiting > 0 {
             *waiting -= 1;
-            let (at, result): (usize, Result<(), WalError>) = done.recv().unwrap();
+            let (groups, at, result): (Range<u32>, usize, Result<(), WalError>) = done.recv().unwrap();
             if result.is_ok() {
-                *acked = at.max(*acked);
+                groups.for_each(|g| acked[g as usize] = at.max(acked[g as usize]));
             }
         }
     };
@@ -77,7 +79,7 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, usize
                     history.push(models.clone());
                 }
                 let (reported, at) = (reported.clone(), history.len() - 1);
-                let done = Box::new(move |r| reported.send((at, r)).unwrap());
+                let done = Box::new(move |r| reported.send((g..g + 1, at, r)).unwrap());
                 let group = wal.group(RangeId(g));
                 if size.is_multiple_of(2) {
                     group.append(entries, done).unwrap();
@@ -92,7 +94,7 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, usize
                 history.push(models.clone());
                 let (reported, at) = (reported.clone(), history.len() - 1);
                 wal.group(RangeId(g))
-                    .save_vote(vote, Box::new(move |r| reported.send((at, r)).unwrap()));
+                    .save_vote(vote, Box::new(move |r| reported.send((0..3, at, r)).unwrap()));
                 waiting += 1;
             }
             Op::Truncate(g, back) => {
@@ -105,8 +107,10 @@ fn drive(wal: &Wal, start: Models, ops: &[Op], term: u64) -> (Vec<Models>, usize
                 model.entries.truncate(keep);
                 history.push(models.clone());
                 let (reported, at) = (reported.clone(), history.len() - 1);
-                wal.group(RangeId(g))
-                    .truncate(first + keep as u64, Box::new(move |r| reported.send((at, r)).unwrap()));
+                wal.group(RangeId(g)).truncate(
+                    first + keep as u64,
+                    Box::new(move |r| reported.send((0..3, at, r)).unwrap()),
+                );
                 waiting += 1;
             }
             Op::Purge(g, count) => {
@@ -165,6 +169,7 @@ proptest! {
         for (life, (ops, power)) in lives.into_iter().enumerate() {
             let wal = Wal::open(files.for_process(), dir, small()).unwrap();
             prop_assert_eq!(&observed(&wal), &now);
+            wal.shared.window.set_quickest_write(Duration::ZERO);
             files.power_off_at_sync(power);
             let (history, acked) = drive(&wal, now, &ops, life as u64 + 1);
             if seed % 2 == 0 {
@@ -175,11 +180,10 @@ proptest! {
             files.crash();
             let wal = Wal::open(files.for_process(), dir, small()).unwrap();
             let found = observed(&wal);
-            prop_assert!(
-                history[acked..].contains(&found),
-                "life {}: {} states, {} acknowledged, found {:?}", life, history.len(), acked,
-                history.iter().rposition(|state| *state == found)
-            );
+            for (g, acked) in (0..).zip(acked) {
+                let step = history.iter().rposition(|state| state[&g] == found[&g]);
+                prop_assert!(step >= Some(acked), "life {}, group {}: step {:?} of {} acknowledged", life, g, step, acked);
+            }
             now = found;
             drop(wal);
         }
