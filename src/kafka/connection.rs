@@ -23,7 +23,7 @@ use super::table::Api;
 use super::write::{self, ResponseSink};
 use auth::Subject;
 use bytes::Bytes;
-use connections::{BytePermit, ConnectionActivity};
+use connections::{BytePermit, ConnectionActivity, ReceiveBuffer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
@@ -88,6 +88,7 @@ type Pending = (Slot, Option<RequestResources>);
 pub(crate) async fn serve<R, S>(
     mut source: R,
     sink: S,
+    buffer: ReceiveBuffer<'_>,
     shared: Arc<KafkaContext>,
     peer: Arc<KafkaPeer>,
     activity: Arc<ConnectionActivity>,
@@ -112,7 +113,7 @@ where
         tokio::select! {
             biased;
             () = shared.stopping.cancelled() => KafkaEnd::Stopping,
-            error = read(&mut source, &shared, &peer, &activity, queue) => error.into(),
+            error = read(&mut source, buffer, &shared, &peer, &activity, queue) => error.into(),
         }
     };
     let ended = tokio::select! {
@@ -131,6 +132,7 @@ where
 /// Reads requests and queues them until the stream ends.
 async fn read<R: AsyncRead + Unpin>(
     source: &mut R,
+    buffer: ReceiveBuffer<'_>,
     shared: &Arc<KafkaContext>,
     peer: &Arc<KafkaPeer>,
     activity: &ConnectionActivity,
@@ -190,6 +192,7 @@ async fn read<R: AsyncRead + Unpin>(
             let _ = done.await;
         }
         if !throttle.is_zero() {
+            buffer.note_pause(throttle);
             activity.throttle(throttle).await;
         }
     }

@@ -12,7 +12,7 @@ use auth::Auth;
 use broker::Broker;
 use cluster::ids::NodeId;
 use connections::rate_limited_log::RateLimitedLog;
-use connections::{CloseReason, ConnectionActivity, Port, Protocol};
+use connections::{CloseReason, ConnectionActivity, Port, Protocol, ReceiveBuffer};
 use consumer_groups::Coordinator;
 use metrics::{Collector, KafkaMetrics};
 use std::net::SocketAddr;
@@ -102,14 +102,16 @@ impl Protocol for KafkaContext {
         activity: Arc<ConnectionActivity>,
     ) -> KafkaEnd {
         let peer = Arc::new(KafkaPeer::new(remote, local, self.config.session));
+        // SAFETY: the stream is borrowed for this whole call, which only reads and writes it.
+        let buffer = unsafe { ReceiveBuffer::of(stream) };
         match stream {
             ClientStream::Left(plain) => {
                 let (source, sink) = plain.split();
-                connection::serve(source, sink, self, peer, activity).await
+                connection::serve(source, sink, buffer, self, peer, activity).await
             }
             ClientStream::Right(encrypted) => {
                 let (source, sink) = tokio::io::split(&mut **encrypted);
-                connection::serve(source, sink, self, peer, activity).await
+                connection::serve(source, sink, buffer, self, peer, activity).await
             }
         }
     }
