@@ -21,9 +21,8 @@ use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::planted::{self, Bug};
 use cluster::threads;
 use metrics::BrokerMetrics;
-use partition_log::{Compaction, Logs, Offset, PartitionLog};
+use partition_log::{Compaction, Logs, Offset, PartitionLog, RewriteError, RewriteResult};
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -124,7 +123,7 @@ impl Compactor {
             let Some(rules) = rules(id, up_to) else { continue };
             match self.compact(log, rules, held).await {
                 Ok(removed) => drop(self.metrics.compaction_removed_bytes.inc_by(removed)),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(RewriteError::Interrupted) => {}
                 Err(error) => {
                     tracing::warn!(partition = %id, %error, "compaction failed, will retry");
                     self.metrics.compaction_failures.inc();
@@ -143,7 +142,7 @@ impl Compactor {
         topic.filter(|topic| topic.cleanup.policy.compacts())
     }
 
-    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> io::Result<u64> {
+    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> RewriteResult<u64> {
         let pace = self.pace.yielding(held);
         threads::blocking(move || log.compact(&rules, &pace)).await?
     }
@@ -168,9 +167,7 @@ impl Compactor {
                 self.pace.yielding(&held),
             );
             let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
-            if let Ok(Err(error)) = relocated
-                && error.kind() != io::ErrorKind::Interrupted
-            {
+            if let Ok(Err(RewriteError::Failed(error))) = relocated {
                 tracing::warn!(partition = %id, %error, "can't copy records out of the write-ahead log, will retry");
                 failed.insert(id, Instant::now());
             }

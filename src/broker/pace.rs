@@ -2,7 +2,7 @@
 
 use super::ranges::LocalRange;
 use cluster::threads;
-use partition_log::Logs;
+use partition_log::{Logs, RewriteError, RewriteResult};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
-    pub fn yielding(&self, held: &LocalRange) -> impl Fn(usize) -> io::Result<()> + Send + use<> {
+    pub fn yielding(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
         let (pace, logs) = (self.steady(held), self.logs.clone());
         let known = logs.damage_found();
         move |bytes| {
             if logs.damage_found() != known {
-                return Err(io::ErrorKind::Interrupted.into());
+                return Err(RewriteError::Interrupted);
             }
             pace(bytes)
         }
@@ -32,15 +32,15 @@ impl Pace {
 
     /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when the
     /// node stops or disk space runs out.
-    pub fn steady(&self, held: &LocalRange) -> impl Fn(usize) -> io::Result<()> + Clone + Send + use<> {
+    pub fn steady(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
         let (stop, logs) = (self.stop.clone(), self.logs.clone());
         // The headroom is there to make room. Commands that free space need its last quarter.
         let reserve = held.range.space().headroom / 4;
         move |bytes: usize| {
             threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
             match logs.free_bytes()? {
-                _ if stop.is_cancelled() => Err(io::ErrorKind::Interrupted.into()),
-                free if free < reserve => Err(io::ErrorKind::StorageFull.into()),
+                _ if stop.is_cancelled() => Err(RewriteError::Interrupted),
+                free if free < reserve => Err(RewriteError::Failed(io::ErrorKind::StorageFull.into())),
                 _ => Ok(()),
             }
         }

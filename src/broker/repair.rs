@@ -17,7 +17,7 @@ use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request}
 use cluster::planted::{self, Bug};
 use cluster::threads;
 use metrics::BrokerMetrics;
-use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart};
+use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult};
 use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
@@ -61,8 +61,7 @@ impl Repairer {
                 continue;
             }
             match self.repair(log, offset).await {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Ok(()) | Err(RewriteError::Interrupted) => {}
                 Err(error) => {
                     tracing::warn!(%partition, %offset, %error, "can't repair a damaged segment yet");
                     self.failed.insert((partition, offset), Instant::now());
@@ -72,7 +71,7 @@ impl Repairer {
     }
 
     /// Repairs the segment with `offset`, or prepares that for the next run. The last copy is never changed.
-    async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> io::Result<()> {
+    async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
         let (partition, examined) = (log.id(), log.clone());
         if !threads::blocking(move || examined.is_still_damaged(offset)).await? {
             return Ok(());
@@ -106,7 +105,7 @@ impl Repairer {
         mut repair: Box<Repair>,
         partition: PartitionId,
         held: &LocalRange,
-    ) -> io::Result<Attempt> {
+    ) -> RewriteResult<Attempt> {
         loop {
             let pace = self.pace.steady(held);
             let (copied, lacking) = step(repair, move |repair| repair.copy_sound(&pace)).await?;
@@ -163,7 +162,7 @@ impl Repairer {
 }
 
 /// Begins the repair of the segment with `offset`. `None`: a checkpoint must cover the segment first, and is requested.
-async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> io::Result<Option<Box<Repair>>> {
+async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> RewriteResult<Option<Box<Repair>>> {
     let log = log.clone();
     let RepairStart::Begun(repair) = threads::blocking(move || log.begin_repair(offset)).await?? else {
         held.range.request_checkpoint().await;
@@ -178,8 +177,8 @@ async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> io
 /// Runs a step of a repair on a blocking thread.
 async fn step<T: Send + 'static>(
     mut repair: Box<Repair>,
-    step: impl FnOnce(&mut Repair) -> io::Result<T> + Send + 'static,
-) -> io::Result<(Box<Repair>, T)> {
+    step: impl FnOnce(&mut Repair) -> RewriteResult<T> + Send + 'static,
+) -> RewriteResult<(Box<Repair>, T)> {
     threads::blocking(move || step(&mut repair).map(|result| (repair, result))).await?
 }
 

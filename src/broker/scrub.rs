@@ -4,7 +4,7 @@
 use cluster::planted::{self, Bug};
 use cluster::threads;
 use metrics::BrokerMetrics;
-use partition_log::{Logs, Offset, PartitionLog};
+use partition_log::{Logs, Offset, PartitionLog, RewriteResult};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -156,7 +156,7 @@ impl Round {
     }
 }
 
-fn check_extent_files(logs: &Logs) -> std::io::Result<()> {
+fn check_extent_files(logs: &Logs) -> RewriteResult<()> {
     logs.close_extent_files();
     let lists = logs.rebuild_extent_lists()?;
     if lists > 0 {

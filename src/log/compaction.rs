@@ -12,7 +12,7 @@
 
 use super::format::{CompactionMarks, SegmentId};
 use super::partition::{PartitionLog, PartitionLogState, is_older};
-use super::rewrite::SegmentDraft;
+use super::rewrite::{OnRead, RewriteError, RewriteResult, SegmentDraft};
 use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, StampedBatch};
@@ -161,13 +161,12 @@ impl PartitionLog {
         !CompactionPass::new(self, rules, &|_| Ok(())).plan().0.is_empty()
     }
 
-    /// Runs a pass if one is due, and returns the bytes saved. Blocks; calls must not overlap. `pace` is called with the
-    /// size of each read. It may wait, and its error ends the pass.
+    /// Runs a pass if one is due, and returns the bytes saved. Blocks; calls must not overlap.
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. A batch that can't be
     /// decoded is an error, too: its keys would outlive their tombstones. Segments rewritten before the error stay so.
-    pub fn compact(self: &Arc<Self>, rules: &Compaction, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<u64> {
+    pub fn compact(self: &Arc<Self>, rules: &Compaction, pace: OnRead<'_>) -> RewriteResult<u64> {
         let mut pass = CompactionPass::new(self, rules, pace);
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
@@ -199,8 +198,8 @@ impl PartitionLog {
         self: &Arc<Self>,
         from: Offset,
         rules: &Compaction,
-        pace: &dyn Fn(usize) -> io::Result<()>,
-    ) -> io::Result<()> {
+        pace: OnRead<'_>,
+    ) -> RewriteResult<()> {
         let mut segments = self.state.lock().candidates(rules);
         segments.retain(|segment| segment.end > from);
         let pass = CompactionPass {
@@ -214,7 +213,7 @@ impl PartitionLog {
 struct CompactionPass<'a> {
     log: &'a Arc<PartitionLog>,
     rules: &'a Compaction,
-    pace: &'a dyn Fn(usize) -> io::Result<()>,
+    pace: OnRead<'a>,
     keys: KeyTable,
     /// The compacted end after the pass. Records from here on stay.
     end: Offset,
@@ -222,7 +221,7 @@ struct CompactionPass<'a> {
 }
 
 impl<'a> CompactionPass<'a> {
-    fn new(log: &'a Arc<PartitionLog>, rules: &'a Compaction, pace: &'a dyn Fn(usize) -> io::Result<()>) -> Self {
+    fn new(log: &'a Arc<PartitionLog>, rules: &'a Compaction, pace: OnRead<'a>) -> Self {
         Self {
             log,
             rules,
@@ -264,7 +263,7 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Fills the table from the compacted end to `to`, or until it is full.
-    fn read_keys(&mut self, to: Offset) -> io::Result<()> {
+    fn read_keys(&mut self, to: Offset) -> RewriteResult<()> {
         let (mut keys, mut end) = (KeyTable::default(), to);
         self.each_batch(self.end..to, |_, batch| {
             let reader = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
@@ -304,7 +303,7 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Rewrites segments in order, and merges small ones. Returns the bytes saved.
-    fn rewrite_all(&self, mut segments: &[Candidate]) -> io::Result<u64> {
+    fn rewrite_all(&self, mut segments: &[Candidate]) -> RewriteResult<u64> {
         let mut saved = 0;
         while !segments.is_empty() {
             let (group, later) = segments.split_at(self.mergeable(segments));
@@ -315,7 +314,7 @@ impl<'a> CompactionPass<'a> {
     }
 
     /// Replaces consecutive segments by one with the records that stay. Returns the bytes saved.
-    fn rewrite(&self, segments: &[Candidate]) -> io::Result<u64> {
+    fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
         let mut draft = SegmentDraft::new(self.log, &ids, end)?;
@@ -369,13 +368,13 @@ impl<'a> CompactionPass<'a> {
     fn each_batch(
         &self,
         mut offsets: Range<Offset>,
-        mut visit: impl FnMut(&BatchHeader, &Bytes) -> io::Result<ControlFlow<()>>,
-    ) -> io::Result<()> {
+        mut visit: impl FnMut(&BatchHeader, &Bytes) -> RewriteResult<ControlFlow<()>>,
+    ) -> RewriteResult<()> {
         while !offsets.is_empty() {
             let slice = match self.log.read(offsets.start, READ_BYTES) {
                 Ok(slice) if slice.next > offsets.start => slice,
-                Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
-                Err(damage) => return Err(io::Error::other(damage)),
+                Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(RewriteError::Interrupted),
+                Err(damage) => return Err(io::Error::other(damage).into()),
             };
             (self.pace)(slice.bytes)?;
             for batch in split_batches(slice.load()?) {

@@ -48,6 +48,7 @@ pub use partition::{ClientTraffic, PartitionLog};
 pub use piece::{DiskAccess, Piece, ReadLimit, Slice};
 pub use record::Offset;
 pub use repair::{Repair, RepairStart};
+pub use rewrite::{OnRead, RewriteError, RewriteResult};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;
 

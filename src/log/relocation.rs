@@ -7,7 +7,7 @@ use super::format::{CompactionMarks, FILE_HEADER};
 use super::logs::{Logs, first_needed_extent, sync_extents};
 use super::partition::PartitionLog;
 use super::scan::BatchScanner;
-use super::{Compaction, Offset};
+use super::{Compaction, Offset, OnRead, RewriteResult};
 use cluster::wal::Claim;
 use std::collections::BTreeMap;
 use std::io;
@@ -41,7 +41,7 @@ impl Logs {
     ///
     /// # Errors
     /// A segment can't be read, so its references are unknown. Nothing has changed then.
-    pub fn rebuild_extent_lists(&self) -> io::Result<usize> {
+    pub fn rebuild_extent_lists(&self) -> RewriteResult<usize> {
         let Some(extents) = &self.shared.config.extents else {
             return Ok(0);
         };
@@ -110,8 +110,8 @@ impl PartitionLog {
         self: &Arc<Self>,
         offsets: Range<Offset>,
         rules: Compaction,
-        pace: &dyn Fn(usize) -> io::Result<()>,
-    ) -> io::Result<()> {
+        pace: OnRead<'_>,
+    ) -> RewriteResult<()> {
         let rules = Compaction {
             up_to: offsets.end,
             ..rules
@@ -120,7 +120,7 @@ impl PartitionLog {
     }
 
     /// Adds the partition's references to the lists of their segments.
-    fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> io::Result<()> {
+    fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {
             let view = {
@@ -153,7 +153,7 @@ impl PartitionLog {
                     });
                 }
             } else if view.id.rewrite.is_some_and(|rewrite| rewrite.end < view.end.1) {
-                return Err(io::Error::other(self.missing(at)));
+                return Err(io::Error::other(self.missing(at)).into());
             }
             at = view.end.1;
         }

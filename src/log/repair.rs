@@ -10,7 +10,7 @@
 
 use super::format::{CompactionMarks, FILE_HEADER, SegmentId};
 use super::partition::PartitionLog;
-use super::rewrite::SegmentDraft;
+use super::rewrite::{OnRead, RewriteError, RewriteResult, SegmentDraft};
 use super::scan::check_crc;
 use super::segment::Segment;
 use super::times::AppendTimes;
@@ -60,7 +60,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// The new files can't be created.
-    pub fn begin_repair(self: &Arc<Self>, offset: Offset) -> io::Result<RepairStart> {
+    pub fn begin_repair(self: &Arc<Self>, offset: Offset) -> RewriteResult<RepairStart> {
         let (old, _) = self.segment_around(offset);
         let marks = {
             let state = &mut *self.state.lock();
@@ -76,7 +76,7 @@ impl PartitionLog {
         let id = old.unwrap_or_else(missing_first_segment);
         let rest = id.base.max(self.log_start())..end;
         if now != old || rest.is_empty() {
-            return Err(io::ErrorKind::Interrupted.into());
+            return Err(RewriteError::Interrupted);
         }
         if end > self.state.lock().checkpoint_end {
             return Ok(RepairStart::NeedsCheckpoint);
@@ -95,18 +95,17 @@ impl PartitionLog {
 }
 
 impl Repair {
-    /// Copies own batches as far as they are sound. Returns the offsets that the draft still lacks. `pace` is called
-    /// with the size of each read. It may wait, and its error ends the repair.
+    /// Copies own batches as far as they are sound. Returns the offsets that the draft still lacks.
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed meanwhile; otherwise I/O errors of the new files.
-    pub fn copy_sound(&mut self, pace: &dyn Fn(usize) -> io::Result<()>) -> io::Result<Range<Offset>> {
+    pub fn copy_sound(&mut self, pace: OnRead<'_>) -> RewriteResult<Range<Offset>> {
         let log = self.log.clone();
         let mut times = AppendTimes::new(&log);
         while self.takes_own && !self.rest.is_empty() {
             let slice = match log.read(self.rest.start, READ_BYTES) {
                 Ok(slice) if slice.next > self.rest.start => slice,
-                Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(io::ErrorKind::Interrupted.into()),
+                Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(RewriteError::Interrupted),
                 Err(ReadError::Storage { .. }) => break,
             };
             pace(slice.bytes)?;
@@ -156,10 +155,10 @@ impl Repair {
     ///
     /// # Errors
     /// `InvalidData` if the chunk adds nothing or does not fit; otherwise I/O errors of the new files.
-    pub fn add_chunk(&mut self, chunk: Bytes) -> io::Result<()> {
+    pub fn add_chunk(&mut self, chunk: Bytes) -> RewriteResult<()> {
         let (from, (log_start, batches)) = (self.rest.start, decode_chunk(chunk)?);
         if log_start > from {
-            return Err(malformed(format!("the other copy begins at offset {log_start}")));
+            return Err(malformed(format!("the other copy begins at offset {log_start}")).into());
         }
         self.marks.compacted_end = self.marks.compacted_end.min(from);
         for batch in batches {
@@ -168,7 +167,7 @@ impl Repair {
             let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
             if !continues || batch.base_offset < self.draft.next() {
                 let (base, last, rest) = (batch.base_offset, batch.last_offset, &self.rest);
-                return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")));
+                return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")).into());
             }
             // No checksum covers the epoch, and a folder that does not open has no checkpoint to compare it with.
             if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
@@ -177,7 +176,7 @@ impl Repair {
             self.push(&batch)?;
         }
         if self.rest.start == from {
-            return Err(malformed("an empty chunk"));
+            return Err(malformed("an empty chunk").into());
         }
         Ok(())
     }
@@ -187,7 +186,7 @@ impl Repair {
     ///
     /// # Errors
     /// As for [`Self::copy_sound`].
-    pub fn skip_damaged(&mut self) -> io::Result<Vec<Range<Offset>>> {
+    pub fn skip_damaged(&mut self) -> RewriteResult<Vec<Range<Offset>>> {
         self.takes_own = true;
         let mut skipped = Vec::new();
         loop {
@@ -204,7 +203,7 @@ impl Repair {
         }
     }
 
-    fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
+    fn push(&mut self, batch: &StampedBatch) -> RewriteResult<()> {
         // The draft makes its own fillers.
         if !batch.rest.is_empty() {
             self.draft.push(batch)?;
@@ -220,13 +219,13 @@ impl Repair {
     ///
     /// # Panics
     /// If the draft lacks offsets.
-    pub fn commit(self) -> io::Result<()> {
+    pub fn commit(self) -> RewriteResult<()> {
         assert!(self.rest.is_empty(), "a repair lacks the offsets {:?}", self.rest);
         let (log, end) = (&self.log, self.rest.end);
         if self.old.is_none() {
             let mut state = log.state.lock();
             if state.log_start >= end {
-                return Err(io::ErrorKind::Interrupted.into());
+                return Err(RewriteError::Interrupted);
             }
             // An empty segment for the draft to replace.
             state

@@ -18,6 +18,29 @@ use std::sync::Arc;
 /// Bytes per write.
 const BUFFER: usize = 256 << 10;
 
+/// Why a compaction, a relocation or a repair has ended early. No record is lost.
+#[derive(Debug, thiserror::Error)]
+pub enum RewriteError {
+    /// Rejected, but not a fault: the log was trimmed or closed meanwhile, or other work comes first.
+    #[error("the rewrite was interrupted")]
+    Interrupted,
+    /// Rejected because of damage or an I/O error. A failed sync is fatal, and the logs report it themselves.
+    #[error(transparent)]
+    Failed(#[from] io::Error),
+}
+
+impl From<tokio::task::JoinError> for RewriteError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// The result of work that replaces segments.
+pub type RewriteResult<T> = Result<T, RewriteError>;
+
+/// Called with the size of each read, in bytes. It may wait, and its error ends the rewrite.
+pub type OnRead<'a> = &'a dyn Fn(usize) -> RewriteResult<()>;
+
 /// A new segment in the making. Its files are deleted unless it is committed.
 pub(super) struct SegmentDraft {
     log: Arc<PartitionLog>,
@@ -32,7 +55,7 @@ pub(super) struct SegmentDraft {
 
 impl SegmentDraft {
     /// Begins the replacement of the segments `old`, at least one, which end before the offset `end`.
-    pub fn new(log: &Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> io::Result<Self> {
+    pub fn new(log: &Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> RewriteResult<Self> {
         let generations = old.iter().filter_map(|id| id.rewrite).map(|old| old.generation);
         let generation = generations.max().unwrap_or(0) + 1;
         let draft = Self {
@@ -61,14 +84,13 @@ impl SegmentDraft {
     }
 
     /// Adds a batch, and fillers for the offsets before it.
-    pub fn push(&mut self, batch: &StampedBatch) -> io::Result<()> {
+    pub fn push(&mut self, batch: &StampedBatch) -> RewriteResult<()> {
         self.fill(batch.base_offset, batch.append_ms);
         self.add(batch);
         if self.buffer.len() >= BUFFER {
-            self.log.shared.clone().while_open(|| self.write())
-        } else {
-            Ok(())
+            self.log.shared.clone().while_open(|| self.write())?;
         }
+        Ok(())
     }
 
     fn fill(&mut self, to: Offset, append_ms: i64) {
@@ -104,7 +126,7 @@ impl SegmentDraft {
     ///
     /// # Errors
     /// `Interrupted` if a trim has removed one of the old segments. A failed sync ends all writing.
-    pub fn commit(mut self, append_ms: i64, marks: CompactionMarks) -> io::Result<u64> {
+    pub fn commit(mut self, append_ms: i64, marks: CompactionMarks) -> RewriteResult<u64> {
         self.fill(self.end, append_ms);
         self.segment.close(self.end);
         self.segment.marks = marks;
@@ -120,7 +142,7 @@ impl SegmentDraft {
             // The remover waits for this lock. So no later segment is deleted while the new one is unknown to trims.
             let _io = log.io.lock();
             if log.state.lock().segment(self.first).is_none() {
-                return Err(io::ErrorKind::Interrupted.into());
+                return Err(RewriteError::Interrupted);
             }
             shared.files.rename(draft, name)?;
             self.committed = true;
@@ -130,7 +152,7 @@ impl SegmentDraft {
             }
             self.committed = false;
             shared.files.remove(name)?;
-            Err(io::ErrorKind::Interrupted.into())
+            Err(RewriteError::Interrupted)
         })
     }
 

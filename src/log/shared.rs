@@ -4,6 +4,7 @@
 use super::files::FileCache;
 use super::format::SegmentId;
 use super::partition::PartitionLog;
+use super::rewrite::{RewriteError, RewriteResult};
 use super::{LogConfig, Offset};
 use arc_swap::ArcSwap;
 use cluster::fs::WriteTimer;
@@ -260,12 +261,13 @@ impl LogContext {
 
     /// Runs a step of compaction that creates, renames or deletes files. `Interrupted` once the logs are closed: the
     /// folder may have another owner by then.
-    pub fn while_open<T>(&self, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    pub fn while_open<T, E: Into<RewriteError>>(&self, step: impl FnOnce() -> Result<T, E>) -> RewriteResult<T> {
         let _open = self.compacting.read();
         if self.closing.load(Ordering::Acquire) {
-            return Err(io::ErrorKind::Interrupted.into());
+            return Err(RewriteError::Interrupted);
         }
-        self.check().and_then(|()| step())
+        self.check()?;
+        step().map_err(Into::into)
     }
 
     /// Queues files for deletion by the remover thread.

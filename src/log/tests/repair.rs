@@ -63,7 +63,7 @@ impl Replica {
     }
 
     /// Repairs all damage with one batch in each chunk. Returns the number of chunks.
-    fn repair_from(&self, source: &Self) -> std::io::Result<usize> {
+    fn repair_from(&self, source: &Self) -> crate::RewriteResult<usize> {
         let mut chunks = 0;
         for offset in self.scrub() {
             let RepairStart::Begun(mut repair) = self.log().begin_repair(offset)? else {
