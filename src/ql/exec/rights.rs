@@ -57,7 +57,8 @@ impl<'v> Rights<'v> {
         if self.sees_all(on) {
             unknown(kind, name)
         } else {
-            self.refusal(action, false, name)
+            let within = false;
+            self.refusal(action, within, name)
         }
     }
 
@@ -148,7 +149,8 @@ impl<'v> Rights<'v> {
     /// Checks that the caller may administer any users at all.
     pub(super) fn administers_users(&self, what: &str) -> Result<(), ErrorKind> {
         if !self.access.may_within(Action::Administer, AccessTarget::Store) {
-            return Err(self.refusal(Action::Administer, true, what));
+            let within = true;
+            return Err(self.refusal(Action::Administer, within, what));
         }
         Ok(())
     }
