@@ -11,7 +11,6 @@ use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// Payload bytes per read when the log is streamed or replicated.
@@ -179,8 +178,7 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let entries = entries.into_iter().map(encode).collect::<io::Result<Vec<_>>>()?;
         let done = Box::new(move |result: Result<(), WalError>| callback.io_completed(result.map_err(Into::into)));
-        // Another worker must read requests meanwhile. Else none would ever be queued, and each would have its own sync.
-        if self.sole_voter.load(Ordering::Relaxed) && Handle::current().metrics().num_workers() > 1 {
+        if self.sole_voter.load(Ordering::Relaxed) {
             Ok(self.group.append_inline(entries, done)?)
         } else {
             Ok(self.group.append(entries, done)?)

@@ -8,6 +8,7 @@ use crate::ids::RangeId;
 use crate::threads;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 
 /// How long the thread spins for new jobs before it sleeps. Shorter than a wake-up, and negligible when idle.
 const SPIN: Duration = Duration::from_micros(20);
@@ -66,7 +67,9 @@ impl WalShared {
     /// Writes the queue, about `bytes` long, on this thread if that is likely to be quick. Returns whether it did.
     pub(super) fn write_inline(&self, bytes: usize) -> bool {
         let (jobs, duration) = *self.last_write.lock();
-        if jobs > 1 || duration >= threads::spin_time(QUICK_WRITE) {
+        // Another worker must read requests meanwhile. Else none would ever be queued, and each would have its own sync.
+        let is_only_worker = Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() == 1);
+        if is_only_worker || jobs > 1 || duration >= threads::spin_time(QUICK_WRITE) {
             return false;
         }
         let Some(mut writer) = self.writer.try_lock() else {

@@ -188,3 +188,16 @@ fn inline_and_queued_writes_are_all_durable() {
         assert_eq!(all(&wal.group(RangeId(n))), entries);
     }
 }
+
+#[tokio::test]
+async fn the_only_worker_of_a_runtime_never_writes_the_log() {
+    let wal = Wal::open(MemoryFs::new(1).for_process(), Path::new("/wal"), without_spares()).unwrap();
+    let group = wal.group(RangeId(1));
+    for index in 0..100 {
+        let (reported, writer) = mpsc::channel();
+        let done = Box::new(move |_| reported.send(std::thread::current().id()).unwrap());
+        let (id, body) = (id(1, index), Body::Blank);
+        group.append_inline(vec![Entry { id, body }], done).unwrap();
+        assert_ne!(writer.recv().unwrap(), std::thread::current().id());
+    }
+}
