@@ -17,6 +17,7 @@ mod change;
 mod checkpoint;
 mod config;
 mod disk;
+mod distance;
 mod heartbeats;
 mod host;
 mod leadership;

@@ -22,6 +22,7 @@ pub(super) use fetch::Fetcher;
 pub(super) use heartbeat_streams::HeartbeatStreams;
 pub(super) use pace::FetchPace;
 
+use super::distance::FollowerDistance;
 use super::{MAX_COMMAND, Types};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::raft_client::RaftClient;
@@ -39,6 +40,7 @@ use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::error::Error;
 use std::future::{Future, ready};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The longest message: the longest entry plus its envelope. Snapshots are shorter, as they have no record data.
 const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
@@ -49,6 +51,7 @@ pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
+    pub distance: FollowerDistance,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Receiver<u64>,
 }
@@ -72,6 +75,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, _node: &EmptyNode) -> RangeClient {
+        self.distance.reset();
         RangeClient {
             network: self.clone(),
             target,
@@ -112,8 +116,10 @@ impl RaftNetworkV2<Types> for RangeClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let request = convert::append_to(self.network.range, rpc).map_err(invalid_message)?;
+        let begin = Instant::now();
         let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
         let answer = within(option, sent).await?;
+        self.network.distance.note_round_trip(begin.elapsed());
         Ok(convert::appended_from(answer).map_err(invalid_message)?.into())
     }
 

@@ -216,8 +216,9 @@ impl Range {
         }
         let bytes = inner.acquire_capacity(size).await?;
         inner.wal.enter_window(&mut command).await;
-        let is_replicated = !inner.state.sole_voter.load(Relaxed);
-        let hold = is_replicated.then(|| hold_for_replication(&mut command)).flatten();
+        // A wait for distant followers would only leave the disks idle.
+        let holds = !inner.state.sole_voter.load(Relaxed) && inner.state.distance.is_near();
+        let hold = holds.then(|| hold_for_replication(&mut command)).flatten();
         let (to, answer) = oneshot::channel();
         let reply = ReplySender {
             to,

@@ -37,7 +37,7 @@ pub(crate) type ReplicationHold = AbortOnDropHandle<()>;
 
 /// Keeps the share of a command that is about to be appended, if it has one. Drop the result once that is committed.
 ///
-/// The time is limited by that of this node's own write. So distant or stalled followers can't stop the window.
+/// The time is limited by that of this node's own write. So slow or stalled followers can't stop the window.
 pub(crate) fn hold_for_replication(command: &mut Payload) -> Option<ReplicationHold> {
     let permit = command.share.permit.clone()?;
     let ((on_drop, durable), begin) = (oneshot::channel(), Instant::now());
