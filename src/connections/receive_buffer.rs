@@ -8,14 +8,22 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 use tls::ClientStream;
 
-/// A pause of this length shows that the quota is low. With a higher one, a small buffer could limit the rate.
+/// A connection with fewer bytes per second is slow. The small buffer allows this rate up to a round trip of 250 ms.
+const SLOW_RATE: f64 = 400e3;
+/// A shorter pause says too little about the rate.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
 /// Kafka's default for all connections (`socket.receive.buffer.bytes`).
-const THROTTLED_BYTES: usize = 100 << 10;
+const SMALL_BYTES: usize = 100 << 10;
+/// The size once the connection is fast again. Linux no longer adapts a buffer whose size was set.
+const LARGE_BYTES: usize = 4 << 20;
 
 /// The receive buffer of a client's socket.
-#[derive(Clone, Copy, Debug)]
-pub struct ReceiveBuffer<'a>(BorrowedFd<'a>);
+#[derive(Debug)]
+pub struct ReceiveBuffer<'a> {
+    socket: BorrowedFd<'a>,
+    /// While the buffer is small: the bytes that were read since the last slow request.
+    fast_bytes: Option<usize>,
+}
 
 impl<'a> ReceiveBuffer<'a> {
     /// The buffer of a stream. The stream can be used meanwhile.
@@ -28,15 +36,26 @@ impl<'a> ReceiveBuffer<'a> {
             ClientStream::Right(encrypted) => encrypted.get_ref().0,
         };
         // SAFETY: the caller keeps it open.
-        Self(unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) })
+        let socket = unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) };
+        Self {
+            socket,
+            fast_bytes: None,
+        }
     }
 
-    /// Reports that nothing is read for this time. A long pause makes the buffer small for the rest of the connection.
-    pub fn note_pause(self, pause: Duration) {
-        if pause >= LONG_PAUSE
-            && let Err(error) = SockRef::from(&self.0).set_recv_buffer_size(THROTTLED_BYTES)
+    /// Reports a request of `bytes`, and the pause that follows it. The buffer is small while the connection is slow.
+    pub fn note_request(&mut self, bytes: usize, pause: Duration) {
+        let was_small = self.fast_bytes.is_some();
+        self.fast_bytes = if pause >= LONG_PAUSE && (bytes as f64) < SLOW_RATE * pause.as_secs_f64() {
+            Some(0)
+        } else {
+            self.fast_bytes.map(|sum| sum + bytes).filter(|sum| *sum < LARGE_BYTES)
+        };
+        let size = if was_small { LARGE_BYTES } else { SMALL_BYTES };
+        if self.fast_bytes.is_some() != was_small
+            && let Err(error) = SockRef::from(&self.socket).set_recv_buffer_size(size)
         {
-            tracing::debug!(%error, "can't limit the receive buffer of a throttled client");
+            tracing::debug!(%error, size, "can't resize the receive buffer of a throttled client");
         }
     }
 }
@@ -46,15 +65,30 @@ mod tests {
     use super::*;
     use std::os::fd::AsFd;
 
-    #[test]
-    fn only_a_long_pause_limits_the_buffer() {
+    /// Whether the buffer is small after requests of 1 MB with these pauses, in milliseconds.
+    fn is_small_after(pauses: &[u64]) -> bool {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.set_recv_buffer_size(1 << 20).unwrap();
+        let mut buffer = ReceiveBuffer {
+            socket: socket.as_fd(),
+            fast_bytes: None,
+        };
+        for pause in pauses {
+            buffer.note_request(1_000_000, Duration::from_millis(*pause));
+        }
         // Linux reports twice the value that was set.
-        let is_limited = || socket.recv_buffer_size().unwrap() as usize <= 2 * THROTTLED_BYTES;
-        ReceiveBuffer(socket.as_fd()).note_pause(LONG_PAUSE / 2);
-        assert!(!is_limited());
-        ReceiveBuffer(socket.as_fd()).note_pause(LONG_PAUSE);
-        assert!(is_limited());
+        socket.recv_buffer_size().unwrap() as usize <= 2 * SMALL_BYTES
+    }
+
+    #[test]
+    fn only_a_low_rate_limits_the_buffer() {
+        assert!(!is_small_after(&[0, 300, 2000]));
+        assert!(is_small_after(&[10_000]));
+    }
+
+    #[test]
+    fn the_buffer_grows_again_after_the_quota_is_raised() {
+        assert!(is_small_after(&[10_000, 0, 0, 0, 10_000, 0, 0, 0]));
+        assert!(!is_small_after(&[10_000, 300, 300, 0, 0, 0]));
     }
 }

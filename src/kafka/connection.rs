@@ -132,7 +132,7 @@ where
 /// Reads requests and queues them until the stream ends.
 async fn read<R: AsyncRead + Unpin>(
     source: &mut R,
-    buffer: ReceiveBuffer<'_>,
+    mut buffer: ReceiveBuffer<'_>,
     shared: &Arc<KafkaContext>,
     peer: &Arc<KafkaPeer>,
     activity: &ConnectionActivity,
@@ -191,8 +191,8 @@ async fn read<R: AsyncRead + Unpin>(
             // Nothing is ever sent on the channel; it only closes.
             let _ = done.await;
         }
+        buffer.note_request(size as usize, throttle);
         if !throttle.is_zero() {
-            buffer.note_pause(throttle);
             activity.throttle(throttle).await;
         }
     }
