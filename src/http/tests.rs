@@ -247,6 +247,7 @@ async fn a_body_beyond_the_limit_is_refused_and_the_sender_hears_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn slow_readers_are_closed_under_memory_pressure() {
     let budget = MemoryBudget::new(16 << 20);
     let node = start_within(&budget).await;

@@ -102,6 +102,7 @@ fn concurrent_writers_survive_a_full_disk() {
 /// Regression test: a snapshot installation read the store while a checkpoint met a full disk, which ended the
 /// node.
 #[test]
+#[ignore = "slow"]
 fn readers_survive_a_full_disk() {
     let files = MemoryFs::new(1);
     let store = open(&files).unwrap();

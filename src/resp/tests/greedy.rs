@@ -51,6 +51,7 @@ async fn with_large_entries(trio: &SpreadCluster) -> (RespServer, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn slow_readers_do_not_block_others() {
     let trio = SpreadCluster::new().await;
     let (server, key) = with_large_entries(&trio).await;

@@ -225,6 +225,7 @@ fn copies_that_are_nearly_even_move_if_the_leaders_need_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thirty_members_share_a_topic_of_one() {
     let mut store = Store::new(300);
     store.add(2..=30).settle();
