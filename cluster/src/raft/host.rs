@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, broadcast, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -246,11 +246,16 @@ impl RangeHost {
     /// this node is the only voter, it leads and has applied the whole log when this returns. Otherwise committed
     /// entries are applied, and the rest as the leader commits them.
     pub async fn start(&self, id: RangeId, machine: Box<dyn Machine>, how: Start) -> Result<Range, HostError> {
-        let host = self.clone();
         // Raft writes once it runs. The start therefore completes even if the caller's future is dropped.
-        let starting = async move { host.start_to_completion(id, machine, how).await };
-        let started = self.inner.starting.spawn(starting).await;
+        let started = self.spawn_start(id, machine, how).await;
         started.unwrap_or_else(|error| Err(HostError::Raft(id, error.to_string())))
+    }
+
+    /// Not `async`: such a function is compiled in each crate that awaits it, and this one contains all of openraft.
+    fn spawn_start(&self, id: RangeId, machine: Box<dyn Machine>, how: Start) -> JoinHandle<Result<Range, HostError>> {
+        let host = self.clone();
+        let starting = async move { host.start_to_completion(id, machine, how).await };
+        self.inner.starting.spawn(starting)
     }
 
     async fn start_to_completion(
