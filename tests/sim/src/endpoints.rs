@@ -80,7 +80,9 @@ impl Endpoints {
     {
         self.pause(3).await;
         let life = self.lives.lock()[node].clone();
-        let life = life.filter(|life| life.node.get().is_some()).ok_or(Gone::Closed)?;
+        // The process of a dropped member ends, so no client waits for it.
+        let serves = |life: &Life| life.node.get().is_some_and(|node| !*node.dropped.borrow());
+        let life = life.filter(serves).ok_or(Gone::Closed)?;
         let runtime = life.runtime.clone();
         let answer = runtime.spawn(async move { work(life).await });
         let abort = answer.abort_handle();

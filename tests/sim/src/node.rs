@@ -42,6 +42,8 @@ pub struct Node {
     pub groups: Arc<Coordinator>,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
+    /// Whether it has heard that it was dropped from the store.
+    pub dropped: tokio::sync::watch::Receiver<bool>,
     _membership: MembershipTasks,
 }
 
@@ -124,6 +126,7 @@ impl Beginning {
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
         let given = ranges::follow_catalog(host.clone(), broker.clone(), id, Some(membership.clone()));
         tokio::spawn(given);
+        let dropped = membership.dropped();
         let running = membership.start(StoreHandles {
             catalog,
             host: host.clone(),
@@ -136,6 +139,7 @@ impl Beginning {
             broker,
             host,
             logs,
+            dropped,
             _membership: running,
         })
     }
