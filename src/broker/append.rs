@@ -63,7 +63,7 @@ impl RangeAppend {
         self.append.items.push(AppendItem {
             topic: batch.partition.topic.0,
             index: batch.partition.index,
-            split: restamped.is_some(),
+            has_separate_header: restamped.is_some(),
             resumes: batch.resumes,
         });
         match restamped {

@@ -212,7 +212,7 @@ impl Compactor {
         if partitions.is_empty() {
             return HashMap::new();
         }
-        let replicas = self.ranges.replicas(held);
+        let replicas = self.ranges.other_replicas(held);
         let mut queried = replicas.clone();
         let catalog = self.catalog.view();
         let members = catalog.members().filter(|member| member.phase == MemberPhase::Joined);
@@ -233,7 +233,7 @@ impl Compactor {
                 }
             }
         }
-        if self.ranges.replicas(held) != replicas {
+        if self.ranges.other_replicas(held) != replicas {
             return HashMap::new();
         }
         partitions.into_iter().zip(least).collect()

@@ -1,6 +1,6 @@
 //! Fetch: what a partition's leader answers to clients that follow its log.
 //!
-//! Cold data is loaded on blocking threads, so that async workers never wait for it.
+//! Cold data is loaded on blocking threads, so that async workers don't wait for it. See [`MAX_WARM_PASSES`].
 //!
 //! ```text
 //!   a pass over the partitions of a fetch, DiskAccess::Avoid --> all in memory: answer
@@ -25,7 +25,7 @@ pub(super) const MAX_COLD_READS: usize = 32;
 pub(super) const MAX_READ_AHEADS: usize = 4;
 
 /// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
-/// read.
+/// read. The last pass then waits for the disk on its worker.
 pub const MAX_WARM_PASSES: usize = 4;
 
 /// A read that was skipped because it would block on the disk.

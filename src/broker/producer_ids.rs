@@ -48,7 +48,7 @@ impl ProducerIds {
 
     /// The next producer id to be issued: all issued ids are below it. If the local catalog does not know `wanted` yet,
     /// this waits until it has caught up, for `range_wait` at most.
-    pub async fn next(&self, wanted: i64) -> i64 {
+    pub async fn wait_until_issued(&self, wanted: i64) -> i64 {
         let next = || self.catalog.view().next_producer_id();
         if let Some(catch_up) = self.catch_up {
             let mut changed = self.catalog.changed();

@@ -198,7 +198,7 @@ impl Ranges {
     }
 
     /// The other members of a range. Raft knows those that are leaving, and the catalog those that will join.
-    pub(super) fn replicas(&self, held: &LocalRange) -> BTreeSet<NodeId> {
+    pub(super) fn other_replicas(&self, held: &LocalRange) -> BTreeSet<NodeId> {
         let mut replicas = held.range.members();
         replicas.extend(
             self.catalog

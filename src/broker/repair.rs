@@ -77,7 +77,7 @@ impl Repairer {
             return Ok(());
         }
         let holder = self.ranges.holder_of(partition);
-        let Some((_, held)) = holder.filter(|(_, held)| !self.ranges.replicas(held).is_empty()) else {
+        let Some((_, held)) = holder.filter(|(_, held)| !self.ranges.other_replicas(held).is_empty()) else {
             return Ok(());
         };
         let Some(repair) = begin(&log, &held, offset).await? else {
@@ -133,7 +133,7 @@ impl Repairer {
     /// The answer of the first member that has the batches. Members that can't open their folders are asked last.
     async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let (mut refusals, mut absent) = (Vec::new(), Vec::new());
-        for node in self.ranges.replicas(held) {
+        for node in self.ranges.other_replicas(held) {
             match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {
                 Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
                     refusals.push(format!("node {node} can't read it either"))

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Traffic is the average over this time, so that a short burst moves nothing.
-const WINDOW: Duration = Duration::from_secs(30);
+const AVERAGING_TIME: Duration = Duration::from_secs(30);
 
 /// The usage of one copy. While the range is idle, it looks at the partitions only once per window.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl UsageMeter {
             now.filter(|now| now.here).map(|now| now.term),
             view.saved_child.load(Relaxed),
         );
-        let is_over = |window: &Window| window.tenure != tenure || window.begun.elapsed() >= WINDOW;
+        let is_over = |window: &Window| window.tenure != tenure || window.begun.elapsed() >= AVERAGING_TIME;
         let is_due = window.as_ref().is_none_or(is_over);
         if is_due {
             let ended = window.take().filter(|window| window.tenure == tenure);

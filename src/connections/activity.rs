@@ -139,12 +139,12 @@ impl ConnectionActivity {
     }
 
     /// A request has arrived.
-    pub fn opened(&self) {
+    pub fn request_arrived(&self) {
         self.open.fetch_add(1, Relaxed);
     }
 
     /// A request has been answered.
-    pub fn closed(&self) {
+    pub fn request_answered(&self) {
         self.open.fetch_sub(1, Relaxed);
         self.request.store(self.now(), Relaxed);
     }
@@ -152,9 +152,9 @@ impl ConnectionActivity {
     /// Waits while the node serves nothing to the client, which is above its quota. No timeout runs meanwhile.
     pub async fn throttle(&self, time: Duration) {
         self.frame_paused();
-        self.opened();
+        self.request_arrived();
         tokio::time::sleep(time).await;
-        self.closed();
+        self.request_answered();
     }
 
     /// Number of unanswered requests.
@@ -225,14 +225,14 @@ mod tests {
         let expired = || expired(&activity, MemoryPressure::default());
         pass(590).await;
         assert_eq!(expired(), None);
-        activity.opened();
+        activity.request_arrived();
         pass(700).await;
         assert_eq!(expired(), None);
         activity.write_progress();
         pass(61).await;
         assert_eq!(expired(), Some(CloseReason::SlowReader));
         activity.write_done();
-        activity.closed();
+        activity.request_answered();
         assert_eq!(expired(), None);
         activity.frame_progress();
         pass(61).await;
@@ -250,9 +250,9 @@ mod tests {
         assert_eq!(expired(), None);
         pass(1).await;
         assert_eq!(expired(), Some(CloseReason::SignInTime));
-        activity.opened();
+        activity.request_arrived();
         assert_eq!(expired(), None);
-        activity.closed();
+        activity.request_answered();
         activity.admit();
         assert_eq!(expired(), None);
     }
@@ -296,7 +296,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn responses_that_hold_memory_must_be_read_steadily_under_memory_pressure() {
         let activity = ConnectionActivity::new(true);
-        activity.opened();
+        activity.request_arrived();
         activity.write_progress();
         pass(6).await;
         assert_eq!(expired(&activity, RESPONSES), None, "it holds nothing");

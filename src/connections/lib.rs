@@ -27,5 +27,5 @@ pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;
 pub use port::{Port, Protocol, TrafficMeter};
 pub use receive_buffer::ReceiveBuffer;
-pub use response_memory::{ResponseMemory, ResponsePermit, ResponseQuota, SMALL};
+pub use response_memory::{ResponseMemory, ResponsePermit, ResponseQuota, SMALL_RESPONSE_BYTES};
 pub use stream::{TrackedStream, send_last};

@@ -310,7 +310,7 @@ mod tests {
         let (mut client, server) = connected().await;
         configure_socket(&server, Some(1 << 20)).unwrap();
         let activity = Arc::new(ConnectionActivity::new(true));
-        activity.opened();
+        activity.request_arrived();
         activity.set_write_memory(16 << 20);
         let mut stream = TrackedStream::new(server, activity.clone());
         let _writing = tokio::spawn(async move { stream.write_all(&[0; 16 << 20]).await });

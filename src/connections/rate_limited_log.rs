@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Default interval between two lines.
-const PAUSE: Duration = Duration::from_secs(1);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A rate-limited source of log lines. Each protocol server has its own.
 pub struct RateLimitedLog {
@@ -15,7 +15,7 @@ pub struct RateLimitedLog {
 
 impl Default for RateLimitedLog {
     fn default() -> Self {
-        Self::every(PAUSE)
+        Self::every(DEFAULT_INTERVAL)
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
         for _ in 0..3 {
             rate_limited.log_limited(|more| logged.push(more));
         }
-        tokio::time::advance(PAUSE).await;
+        tokio::time::advance(DEFAULT_INTERVAL).await;
         rate_limited.log_limited(|more| logged.push(more));
         assert_eq!(logged, [0, 2]);
     }

@@ -254,10 +254,10 @@ mod tests {
         let first = enter().unwrap();
         let second = enter().unwrap();
         // Its sign-in is in progress.
-        first.activity.opened();
+        first.activity.request_arrived();
         let third = enter().unwrap();
         assert!(second.close.is_cancelled() && !first.close.is_cancelled());
-        third.activity.opened();
+        third.activity.request_arrived();
         assert_eq!(enter().err(), Some(CloseReason::Unauthenticated));
         // A connection that signs in or closes frees its place without closing another.
         third.activity.admit();

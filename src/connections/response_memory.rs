@@ -1,7 +1,7 @@
 //! Memory of responses, divided so that one client's responses don't block those of others.
 //!
 //! ```text
-//!   the first SMALL bytes of a response -> small: a sixteenth of the budget, reserved for them
+//!   the first 128 KiB of a response     -> small: a sixteenth of the budget, reserved for them
 //!   the rest                            -> the quota of the client's address: three quarters of `large` -> large
 //! ```
 //!
@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 /// Size up to which a response never waits for larger ones.
-pub const SMALL: usize = 128 << 10;
+pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 
 /// The response memory of all ports.
 pub struct ResponseMemory {
@@ -86,14 +86,14 @@ impl ResponseMemory {
 }
 
 impl ResponseQuota {
-    /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL`], it takes `most` in one
+    /// Grows `permit` to at least `bytes`, and waits while too much is in use. Beyond [`SMALL_RESPONSE_BYTES`], it takes `most` in one
     /// step.
     pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
         let held = permit.bytes();
         if bytes <= held {
             return;
         }
-        if bytes <= SMALL {
+        if bytes <= SMALL_RESPONSE_BYTES {
             self.answers.small.grow(&mut permit.small, bytes - held).await;
         } else {
             let more = bytes.max(most.min(self.quota.budget())) - held;
@@ -133,7 +133,7 @@ mod tests {
 
     async fn large(client_quota: &ResponseQuota) -> ResponsePermit {
         let mut permit = ResponsePermit::default();
-        client_quota.grow(&mut permit, SMALL + 1, 4 * MIB).await;
+        client_quota.grow(&mut permit, SMALL_RESPONSE_BYTES + 1, 4 * MIB).await;
         permit
     }
 
@@ -159,8 +159,11 @@ mod tests {
         let _permits: Vec<ResponsePermit> = (0..3).map(|_| large(&greedy).now_or_never().expect("free")).collect();
         assert!(large(&greedy).now_or_never().is_none());
         let mut small = ResponsePermit::default();
-        greedy.grow(&mut small, SMALL, 4 * MIB).now_or_never().expect("free");
-        assert_eq!(small.bytes(), SMALL);
+        greedy
+            .grow(&mut small, SMALL_RESPONSE_BYTES, 4 * MIB)
+            .now_or_never()
+            .expect("free");
+        assert_eq!(small.bytes(), SMALL_RESPONSE_BYTES);
     }
 
     #[test]

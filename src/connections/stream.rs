@@ -121,7 +121,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_stall_timeout_applies_to_a_shutdown() {
         let activity = Arc::new(ConnectionActivity::new(true));
-        activity.opened();
+        activity.request_arrived();
         let mut stream = TrackedStream::new(Blocked, activity.clone());
         assert!(stream.shutdown().now_or_never().is_none());
         let limits = PortLimits::default();

@@ -169,7 +169,7 @@ impl Protocol for HttpPort {
             }
         }
         // The HTTP library closes idle connections.
-        activity.opened();
+        activity.request_arrived();
         let client = HttpClient::new(remote, self.budget.clone(), activity.clone());
         let mut ready = self.router.subscribe();
         let router = match timeout_at(self.grace_end, ready.wait_for(Option::is_some)).await {

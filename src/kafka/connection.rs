@@ -153,7 +153,7 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(frame) => frame,
             Err(error) => return error,
         };
-        activity.opened();
+        activity.request_arrived();
         // A frame larger than the budget is accepted on its own.
         let size = u32::try_from(frame.bytes.len()).unwrap_or(u32::MAX).min(budget);
         let hold = RequestResources {
@@ -162,7 +162,7 @@ async fn read<R: AsyncRead + Unpin>(
             _ahead: ahead.clone().acquire_many_owned(size).await.ok(),
         };
         let mut throttle = Duration::ZERO;
-        let opened = open(frame.bytes, hold, shared, peer).and_then(|mut arrival| {
+        let opened = decode_header(frame.bytes, hold, shared, peer).and_then(|mut arrival| {
             if let Arrival::Request(request) = &mut arrival {
                 request.call.charge_arrival(request.body.len())?;
                 throttle = request.call.throttle;
@@ -199,7 +199,7 @@ async fn read<R: AsyncRead + Unpin>(
 }
 
 /// Decodes the header without the codec, which panics on short frames.
-fn open(
+fn decode_header(
     frame: Bytes,
     mut hold: RequestResources,
     shared: &Arc<KafkaContext>,
@@ -318,7 +318,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     write::write_buffer(&mut self.sink, bytes, &self.activity)
                         .await
                         .map_err(KafkaEnd::Write)?;
-                    done.iter().for_each(|_| self.activity.closed());
+                    done.iter().for_each(|_| self.activity.request_answered());
                 }
                 KafkaResponse::Pieces(pieces, held) => {
                     let _done = self.pending.pop_front();
@@ -326,11 +326,11 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     write::pieces(&mut self.sink, &pieces, &self.activity)
                         .await
                         .map_err(KafkaEnd::Write)?;
-                    self.activity.closed();
+                    self.activity.request_answered();
                 }
                 KafkaResponse::Nothing => {
                     self.pending.pop_front();
-                    self.activity.closed();
+                    self.activity.request_answered();
                 }
                 KafkaResponse::Last(bytes, refusal) => {
                     write::write_buffer(&mut self.sink, bytes, &self.activity)

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::Future;
 
 /// Decoded requests below this size need no memory permit.
-pub(super) const SMALL: usize = 64 << 10;
+pub(super) const SMALL_REQUEST_BYTES: usize = 64 << 10;
 
 pub(crate) enum RequestProgress {
     Answered(KafkaResponse),
@@ -63,7 +63,7 @@ pub(crate) async fn execute(
     }
     let checked = guard::check(call.api, call.version, &body)?;
     let body = body.slice(..checked.len);
-    if checked.memory > SMALL {
+    if checked.memory > SMALL_REQUEST_BYTES {
         call.shared.memory.grow(held, checked.memory).await;
     }
     if let Admission::Run(subject) = admission {

@@ -24,7 +24,7 @@ const MOST_BYTES: usize = 64 << 20;
 /// A request that names a longer topic gets no session. No topic has such a name.
 const LONGEST_NAME: usize = 3 * MAX_NAME + 2;
 /// A session unused for this long may be evicted.
-const STALE: Duration = Duration::from_secs(120);
+const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// A topic as named by the client: by name before version 13, then by id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -303,7 +303,7 @@ impl Sessions {
         }
         while self.by_number.len() >= most || self.bytes + bytes > MOST_BYTES {
             let free = self.by_number.iter().filter(|(_, entry)| entry.wants.is_some());
-            let stale = free.filter(|(_, entry)| entry.used.elapsed() >= STALE);
+            let stale = free.filter(|(_, entry)| entry.used.elapsed() >= EVICTION_AGE);
             let (number, _) = stale.min_by_key(|(_, entry)| entry.used)?;
             self.remove(*number);
         }

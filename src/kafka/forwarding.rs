@@ -65,7 +65,7 @@ pub(super) async fn answer<Q: GroupRequest>(
         (None, true) => handler.run(call, request).await,
         // FindCoordinator does not know the topics of an OffsetFetch. For a group without a namespace, it may name this
         // node again.
-        (Some(node), true) if Q::TOUCHING != TopicEffect::Routed && call.must_redirect(node) => {
+        (Some(node), true) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node) => {
             handler.run(&refused(call), request).await
         }
         (Some(node), true) => match forward_request(call, node, &body, Q::TIMEOUT).await {
@@ -98,7 +98,7 @@ async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Opt
             Ok(address) => call
                 .shared
                 .groups
-                .remote_coordinator(&address, Q::TOUCHING)
+                .remote_coordinator(&address, Q::TOPIC_EFFECT)
                 .await
                 .unwrap_or(None),
             Err(_) => None,
@@ -303,7 +303,7 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
 async fn run(call: KafkaCall, body: Bytes) -> Result<Bytes, RequestError> {
     let checked = guard::check(call.api, call.version, &body)?;
     let mut held = BytePermit::default();
-    if checked.memory > dispatch::SMALL {
+    if checked.memory > dispatch::SMALL_REQUEST_BYTES {
         call.shared.memory.grow(&mut held, checked.memory).await;
     }
     let answer = Box::pin(dispatch::run_group_request(&call, body.slice(..checked.len))).await?;

@@ -11,7 +11,7 @@ use super::table::Api;
 /// frame. Enough for some 200,000 partitions.
 const MAX_DECODED: usize = 32 << 20;
 /// Size of a reference to bytes in the frame: a string, an array, a blob.
-const HANDLE: usize = 32;
+const REFERENCE_BYTES: usize = 32;
 /// Size of a map's first node, which each struct with unknown tagged fields needs, and of each entry.
 const TAG_NODE: usize = 512;
 const TAG_ENTRY: usize = 64;
@@ -253,8 +253,8 @@ impl<'a> FrameWalker<'a> {
 fn decoded_size(shape: &Shape) -> usize {
     match shape {
         Shape::Fixed(n) => n.next_multiple_of(if *n < 8 { 4 } else { 8 }),
-        Shape::Struct(fields) => fields.iter().map(|f| decoded_size(&f.shape)).sum::<usize>() + HANDLE,
-        _ => HANDLE,
+        Shape::Struct(fields) => fields.iter().map(|f| decoded_size(&f.shape)).sum::<usize>() + REFERENCE_BYTES,
+        _ => REFERENCE_BYTES,
     }
 }
 

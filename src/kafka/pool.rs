@@ -5,8 +5,8 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Smallest and largest capacity in the pool, as powers of two: 64 KiB and 16 MiB.
-const SMALLEST: u32 = 16;
-const LARGEST: u32 = 24;
+const MIN_SIZE_LOG2: u32 = 16;
+const MAX_SIZE_LOG2: u32 = 24;
 
 /// Free buffers by size class.
 pub(crate) struct Pool {
@@ -16,7 +16,7 @@ pub(crate) struct Pool {
 }
 
 struct Classes {
-    free: [Vec<Vec<u8>>; (LARGEST - SMALLEST + 1) as usize],
+    free: [Vec<Vec<u8>>; (MAX_SIZE_LOG2 - MIN_SIZE_LOG2 + 1) as usize],
     bytes: usize,
 }
 
@@ -48,7 +48,7 @@ impl Pool {
             Some(kept)
         });
         let buffer = kept.unwrap_or_else(|| match class {
-            Some(class) => Vec::with_capacity(1 << (class as u32 + SMALLEST)),
+            Some(class) => Vec::with_capacity(1 << (class as u32 + MIN_SIZE_LOG2)),
             None => Vec::with_capacity(capacity),
         });
         Pooled {
@@ -59,7 +59,7 @@ impl Pool {
 
     fn put(&self, mut buffer: Vec<u8>) {
         let capacity = buffer.capacity();
-        let Some(class) = class_for(capacity).filter(|class| capacity == 1 << (*class as u32 + SMALLEST)) else {
+        let Some(class) = class_for(capacity).filter(|class| capacity == 1 << (*class as u32 + MIN_SIZE_LOG2)) else {
             return;
         };
         buffer.clear();
@@ -73,11 +73,11 @@ impl Pool {
 
 /// The smallest class with this capacity; `None` below half the smallest class and above the largest.
 fn class_for(capacity: usize) -> Option<usize> {
-    if capacity <= 1 << (SMALLEST - 1) || capacity > 1 << LARGEST {
+    if capacity <= 1 << (MIN_SIZE_LOG2 - 1) || capacity > 1 << MAX_SIZE_LOG2 {
         return None;
     }
     let bits = usize::BITS - (capacity - 1).leading_zeros();
-    Some((bits.max(SMALLEST) - SMALLEST) as usize)
+    Some((bits.max(MIN_SIZE_LOG2) - MIN_SIZE_LOG2) as usize)
 }
 
 impl Pooled {

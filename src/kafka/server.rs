@@ -24,9 +24,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum size of the free frame buffers in bytes.
-const BUFFERS: usize = 64 << 20;
+const POOL_BYTES: usize = 64 << 20;
 /// Minimum interval between two log lines about invalid topic names. A misconfigured client repeats its requests.
-const INVALID_NAMES: Duration = Duration::from_secs(600);
+const NAME_LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A running Kafka port. Dropping it closes the port and its connections.
 pub struct KafkaServer {
@@ -49,9 +49,9 @@ impl KafkaServer {
         let limits = config.port.clone();
         let shared = Arc::new(KafkaContext {
             names: config.names.clone(),
-            missing_topics_log: RateLimitedLog::every(INVALID_NAMES),
-            invalid_names_log: RateLimitedLog::every(INVALID_NAMES),
-            buffers: Pool::new(BUFFERS.min(limits.budget.arriving.budget())),
+            missing_topics_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
+            invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
+            buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),
             arriving: limits.budget.arriving.clone(),
             memory: limits.budget.memory.clone(),
             answers: limits.budget.answers.clone(),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Number of read positions to remember: this many sequential consumers need no index search.
-const CURSORS: usize = 8;
+const MAX_CURSORS: usize = 8;
 
 /// What clients wrote to a partition and read from it, while this node led it. The broker counts it. It is kept here,
 /// because appends and reads have the log at hand and need no look-up.
@@ -110,7 +110,7 @@ impl PartitionLogState {
     pub fn set_cursor(&mut self, began: Offset, cursor: Cursor) {
         if let Some(at) = self.cursors.iter().position(|c| c.offset == began) {
             self.cursors.remove(at);
-        } else if self.cursors.len() == CURSORS {
+        } else if self.cursors.len() == MAX_CURSORS {
             self.cursors.remove(0);
         }
         self.cursors.push(cursor);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Maximal number of pieces per read, so that the log's lock is held only briefly.
 const MAX_PIECES: usize = 2048;
 
-/// Consecutive whole batches, in the form in which producers sent them.
+/// A run of bytes to send. The pieces of a read together are whole batches, as their producers sent them.
 #[derive(Clone)]
 pub enum Piece {
     /// From memory.

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// A relocation must give up files this many times as long as what it copies.
-const GAIN: u64 = 4;
+const MIN_GAIN_RATIO: u64 = 4;
 
 /// The result of an earlier relocation is merged with the next one while it is smaller than this.
 const SMALL_SEGMENT: u64 = 4 << 20;
@@ -31,7 +31,7 @@ impl Logs {
             .into_iter();
         let plan = pinned.filter_map(|(id, pinned)| {
             let log = self.get(id)?;
-            let offsets = log.plan_relocation(Offset(pinned.last_offset), pinned.bytes / GAIN)?;
+            let offsets = log.plan_relocation(Offset(pinned.last_offset), pinned.bytes / MIN_GAIN_RATIO)?;
             Some((log, offsets))
         });
         plan.collect()

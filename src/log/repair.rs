@@ -122,8 +122,8 @@ impl Repair {
         Ok(self.rest.clone())
     }
 
-    /// Whether compaction has removed records from a chunk that it has not looked at here. They may have been tombstones
-    /// for earlier records of this copy, if its files are outdated. So the chunk must not join those.
+    /// Whether the sender has compacted further than this copy. It may have dropped the tombstones of records that this
+    /// copy still holds. Mixing the two would then revive deleted keys.
     ///
     /// # Errors
     /// `InvalidData` if the chunk is malformed.

@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Bytes per write.
-const BUFFER: usize = 256 << 10;
+const WRITE_BYTES: usize = 256 << 10;
 
 /// Why a compaction, a relocation or a repair has ended early. No record is lost.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ impl SegmentDraft {
     pub fn push(&mut self, batch: &StampedBatch) -> RewriteResult<()> {
         self.fill(batch.base_offset, batch.append_ms);
         self.add(batch);
-        if self.buffer.len() >= BUFFER {
+        if self.buffer.len() >= WRITE_BYTES {
             self.log.shared.clone().while_open(|| self.write())?;
         }
         Ok(())

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 const STEP_BYTES: usize = 1 << 20;
 
 /// Index entries per read.
-const ENTRIES: u64 = 4096;
+const ENTRIES_PER_READ: u64 = 4096;
 
 /// The result of [`PartitionLog::scrub`].
 #[derive(Debug)]
@@ -128,8 +128,8 @@ impl PartitionLog {
     fn verify_index(&self, id: SegmentId, entries: u64, closed_at: Option<u64>) -> io::Result<()> {
         let file = self.shared.files.open_again(self.file(id, FileKind::Index))?;
         let mut position = 0;
-        for first in (0..entries).step_by(ENTRIES as usize) {
-            let mut bytes = vec![0; ENTRIES.min(entries - first) as usize * ENTRY_LEN];
+        for first in (0..entries).step_by(ENTRIES_PER_READ as usize) {
+            let mut bytes = vec![0; ENTRIES_PER_READ.min(entries - first) as usize * ENTRY_LEN];
             file.read_exact_at(&mut bytes, FILE_HEADER + first * ENTRY_LEN as u64)?;
             for (number, entry) in (first..).zip(bytes.as_chunks::<ENTRY_LEN>().0) {
                 let entry = IndexEntry::decode(entry).filter(|entry| entry.position >= position);

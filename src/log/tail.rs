@@ -6,10 +6,10 @@ use super::{Offset, Piece, ReadLimit, Slice, StampedBatch};
 use std::collections::VecDeque;
 
 /// Memory of a batch in the tail, beyond its bytes.
-const OVERHEAD: usize = 128;
+const OVERHEAD_BYTES: usize = 128;
 
 /// Capacity to keep once the tail is empty.
-const KEEP: usize = 16;
+const IDLE_CAPACITY: usize = 16;
 
 pub(super) struct TailBatch {
     pub batch: StampedBatch,
@@ -22,7 +22,7 @@ pub(super) struct TailBatch {
 impl TailBatch {
     /// Bytes charged against the limit on unwritten bytes.
     pub fn cost(&self) -> usize {
-        self.batch.len() + OVERHEAD
+        self.batch.len() + OVERHEAD_BYTES
     }
 }
 
@@ -83,7 +83,7 @@ impl Tail {
             cost += batch.cost();
             self.batches.pop_front();
         }
-        if self.batches.is_empty() && self.batches.capacity() > KEEP {
+        if self.batches.is_empty() && self.batches.capacity() > IDLE_CAPACITY {
             self.batches = VecDeque::new();
         }
         cost

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// Most bytes of a small file.
-const SMALL: u64 = 4096;
+const SMALL_FILE_BYTES: u64 = 4096;
 
 /// Why the node could not start from its files as they are now, if anything is known.
 pub(super) type FolderDamage = watch::Receiver<Option<String>>;
@@ -89,7 +89,7 @@ impl FolderScrubber {
     fn restore(&self, mut known: SmallFiles) -> SmallFiles {
         for name in [NODE, CLUSTER] {
             let path = self.dir.join(name);
-            match (fs::read(&*self.files, &path, SMALL).ok(), known.get(name)) {
+            match (fs::read(&*self.files, &path, SMALL_FILE_BYTES).ok(), known.get(name)) {
                 (found, None) => known.extend(found.filter(|found| has_checksum(found)).map(|found| (name, found))),
                 (found, Some(content)) if found.as_ref() == Some(content) => {}
                 (_, Some(content)) => {

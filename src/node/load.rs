@@ -20,7 +20,7 @@ use tls::Expiry;
 use tokio::time::Instant;
 
 /// Recent appends are those of at least this time.
-const RECENT: Duration = Duration::from_secs(10);
+const AVERAGING_TIME: Duration = Duration::from_secs(10);
 
 /// Members of a store ask it once or twice a second.
 pub struct LoadMeter {
@@ -57,7 +57,7 @@ impl RecentAppends {
 
     /// The average duration of an append since the older time; 0 without appends.
     fn average(&mut self, now: Instant, appends: u64, micros: u64) -> u64 {
-        if now - self.newer.0 >= RECENT {
+        if now - self.newer.0 >= AVERAGING_TIME {
             self.older = self.newer;
             self.newer = (now, appends, micros);
         }
@@ -100,7 +100,7 @@ impl LoadMeter {
             while let Some(meter) = weak.upgrade() {
                 meter.append_times();
                 drop(meter);
-                tokio::time::sleep(RECENT).await;
+                tokio::time::sleep(AVERAGING_TIME).await;
             }
         });
         meter

@@ -66,7 +66,7 @@ async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) ->
 /// Interval between checks for ranges that were moved away.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A moved range must have been stable without this node for this long before its local state is removed.
-const SETTLED: Duration = Duration::from_secs(10);
+const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
 /// Starts the ranges that the catalog assigns to this node, splits those that it leads, and removes those that were moved
 /// to other members.
@@ -143,7 +143,7 @@ impl MovedRanges {
                 .settled
                 .entry(id)
                 .or_insert_with(|| (Instant::now(), host.last(id)));
-            if since.elapsed() >= SETTLED {
+            if since.elapsed() >= REMOVAL_DELAY {
                 due.push((id, last));
             }
         }

@@ -241,7 +241,7 @@ impl RespConnection<'_> {
             number: known.number,
             since: Instant::now(),
         };
-        self.activity.opened();
+        self.activity.request_arrived();
         if let Err(above) = self.admit(&known, &command) {
             self.answer_all().await?;
             if let Some(transaction) = &mut self.session.transaction {
@@ -359,7 +359,7 @@ impl RespConnection<'_> {
             // Its metrics are counted when it runs.
             None => {
                 reply.write(self.session.protocol, &mut self.out);
-                self.activity.closed();
+                self.activity.request_answered();
             }
         }
         if self.out.len() >= WRITE_BATCH {
@@ -452,7 +452,7 @@ impl RespConnection<'_> {
             reply => reply.write(self.session.protocol, &mut self.out),
         }
         count_done(&self.shared.metrics, timed.number, timed.since, word);
-        self.activity.closed();
+        self.activity.request_answered();
     }
 
     /// Writes the completed responses.

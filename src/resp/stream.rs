@@ -9,7 +9,7 @@ use broker::{OffsetQuery, PartitionOffsets};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
-use connections::{ResponsePermit, SMALL};
+use connections::{ResponsePermit, SMALL_RESPONSE_BYTES};
 use partition_log::Offset;
 use record::{BatchLimits, RecordReader};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Bytes of stored batches per read.
 const RUN_BYTES: usize = 1 << 20;
 /// The size of the first read, and of all reads if few entries are wanted.
-pub(super) const FEW_BYTES: usize = SMALL / 2;
+pub(super) const FEW_BYTES: usize = SMALL_RESPONSE_BYTES / 2;
 /// The number of entries that counts as few.
 const FEW: usize = 16;
 

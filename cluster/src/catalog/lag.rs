@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// A catalog lags if it lacks a change for this long. A working member gets one within a heartbeat.
-const LAG: Duration = Duration::from_secs(5);
+const MAX_LAG: Duration = Duration::from_secs(5);
 
 /// How long a request waits for a change of the users.
 const RIGHTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +59,7 @@ impl Catalog {
     /// Whether this node has lacked a change for several seconds.
     pub fn lags(&self) -> bool {
         let awaited = *self.shared.lag.awaited.lock();
-        awaited.is_some_and(|(version, since)| self.view().version() < version && since.elapsed() >= LAG)
+        awaited.is_some_and(|(version, since)| self.view().version() < version && since.elapsed() >= MAX_LAG)
     }
 
     /// Waits until [`Catalog::view`] has every change of users and rights that the leader has reported. Call it before

@@ -25,13 +25,13 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Time limit for the leader to accept the stream.
-const OPEN: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for answers after another member has become the leader. A live one answers at once.
-const GRACE: Duration = Duration::from_millis(500);
+const OLD_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Bytes that each command counts in addition to its own size.
 const COMMAND_OVERHEAD: usize = 1 << 10;
 /// Most commands that are passed to the connection before it can send them. They count as sent.
-const AHEAD: usize = 4;
+const MAX_QUEUED_COMMANDS: usize = 4;
 
 /// The caller that waits for a command's answer.
 struct Waiter {
@@ -150,11 +150,11 @@ async fn drive(
     let range = RangeId(open.range);
     let broken = |why: &str| PeerError::Unreachable(why.into());
     let mut client = ForwardClient::new(peers.channel(leader, Class::Forward)?).max_encoding_message_size(MAX_MESSAGE);
-    let (outgoing, requests) = mpsc::channel(AHEAD);
+    let (outgoing, requests) = mpsc::channel(MAX_QUEUED_COMMANDS);
     let request = |message| ProposeRequest { message: Some(message) };
     // The channel is empty. No command follows before the leader has accepted the stream: it might get lost.
     let _ = outgoing.try_send(request(Request::Open(open)));
-    let opened = timeout(OPEN, client.propose(ReceiverStream::new(requests))).await;
+    let opened = timeout(OPEN_TIMEOUT, client.propose(ReceiverStream::new(requests))).await;
     let mut answers = opened
         .map_err(|_| broken("the leader did not accept the stream"))??
         .into_inner();
@@ -194,7 +194,7 @@ async fn leader_changed(routes: &Routes, range: RangeId, leader: NodeId) {
     loop {
         changed.borrow_and_update();
         if moved() {
-            sleep(GRACE).await;
+            sleep(OLD_LEADER_TIMEOUT).await;
             if moved() {
                 return;
             }

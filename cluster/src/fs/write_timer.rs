@@ -11,7 +11,7 @@ const MIN_BYTES_PER_SECOND: f64 = 16e6;
 const SLOW_RUN: Duration = Duration::from_secs(4);
 
 /// It then counts as slow for this long, so that leaderships don't move back and forth.
-const REMEMBERED: Duration = Duration::from_secs(15);
+const SLOW_PERIOD: Duration = Duration::from_secs(15);
 
 /// Measures the writes of one writer. They must not overlap.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ impl Timing {
     fn is_slow(&self, now: Instant) -> bool {
         let since = |then| now.saturating_duration_since(then);
         self.begun.is_some_and(|begun| since(begun) >= SLOW_RUN)
-            || self.slow_at.is_some_and(|at| since(at) < REMEMBERED)
+            || self.slow_at.is_some_and(|at| since(at) < SLOW_PERIOD)
     }
 }
 
@@ -98,6 +98,6 @@ mod tests {
         timing.begun = Some(now);
         assert!(!timing.is_slow(now + SLOW_RUN / 2) && timing.is_slow(now + SLOW_RUN));
         timing.end(now + SLOW_RUN, 100);
-        assert!(timing.is_slow(now + REMEMBERED) && !timing.is_slow(now + SLOW_RUN + REMEMBERED));
+        assert!(timing.is_slow(now + SLOW_PERIOD) && !timing.is_slow(now + SLOW_RUN + SLOW_PERIOD));
     }
 }

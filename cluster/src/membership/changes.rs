@@ -16,16 +16,16 @@ use tokio::time::{Instant, timeout};
 /// A change that takes longer is reconsidered. Raft may still complete it.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause of a range after a refused change.
-const REST: Duration = Duration::from_secs(2);
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Pause after the first leader transfer.
-const FIRST: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
 /// The least pause after a failed transfer. It cost the range an election, and the members are probably overloaded.
-const MISSED: Duration = Duration::from_secs(15);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(15);
 /// The longest pause.
-const LONGEST: Duration = Duration::from_secs(64);
+const MAX_BACKOFF: Duration = Duration::from_secs(64);
 /// After this time without a transfer, the pauses start anew.
-const FORGOTTEN: Duration = Duration::from_secs(180);
+const BACKOFF_RESET: Duration = Duration::from_secs(180);
 
 #[derive(Default)]
 pub(super) struct Changes {
@@ -62,7 +62,7 @@ impl Changes {
         if self
             .transfers
             .get(&range)
-            .is_some_and(|last| last.at.elapsed() >= FIRST)
+            .is_some_and(|last| last.at.elapsed() >= MIN_BACKOFF)
         {
             self.transfers.remove(&range);
         }
@@ -73,11 +73,11 @@ impl Changes {
         if !matches!(step, Step::Transfer(_)) {
             return true;
         }
-        let least = |last: &LastTransfer| if last.failed { MISSED } else { Duration::ZERO };
+        let least = |last: &LastTransfer| if last.failed { FAILURE_BACKOFF } else { Duration::ZERO };
         let pause = match self.transfers.get(&range) {
             Some(last) if now < last.at + last.pause.max(least(last)) => return false,
-            Some(last) if now < last.at + FORGOTTEN => (last.pause * 2).min(LONGEST),
-            _ => FIRST,
+            Some(last) if now < last.at + BACKOFF_RESET => (last.pause * 2).min(MAX_BACKOFF),
+            _ => MIN_BACKOFF,
         };
         let (at, failed) = (now, false);
         self.transfers.insert(range, LastTransfer { at, pause, failed });
@@ -108,7 +108,7 @@ async fn take(host: RangeHost, range: RangeId, step: Step) -> bool {
             if let Step::Transfer(_) = step {
                 return true;
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(REFUSAL_BACKOFF).await;
         }
         Err(_) => tracing::warn!(%range, ?step, "changing the members of a range took too long"),
     }
@@ -145,8 +145,8 @@ mod tests {
             now += pause;
             assert!(changes.is_due(range, &to, now));
         }
-        now += FORGOTTEN;
+        now += BACKOFF_RESET;
         assert!(changes.is_due(range, &to, now));
-        assert!(changes.is_due(range, &to, now + FIRST), "the pauses started anew");
+        assert!(changes.is_due(range, &to, now + MIN_BACKOFF), "the pauses started anew");
     }
 }

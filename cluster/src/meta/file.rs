@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Cache size in bytes. The store is read only at the start, and its users keep their data in memory.
-const CACHE: usize = 4 << 20;
+const CACHE_BYTES: usize = 4 << 20;
 
 /// Opens a sound store, or creates one if there never was one.
 pub(super) fn open(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(Database, Anchor), MetaError> {
@@ -87,7 +87,7 @@ fn create(files: &dyn FileSystem, path: &Path) -> Result<Database, MetaError> {
 
 fn builder() -> redb::Builder {
     let mut builder = Database::builder();
-    builder.set_cache_size(CACHE);
+    builder.set_cache_size(CACHE_BYTES);
     builder
 }
 

@@ -30,9 +30,9 @@ const END_CHECK_DELAYS: [Duration; 4] = [
 ];
 /// HTTP/2 flow-control windows of a stream and of a connection, in bytes. A gigabit link with 100 ms latency holds 12
 /// MiB.
-pub(super) const WINDOWS: (u32, u32) = (16 << 20, 64 << 20);
+pub(super) const WINDOW_BYTES: (u32, u32) = (16 << 20, 64 << 20);
 /// Largest HTTP/2 frame accepted.
-pub(super) const FRAME: u32 = 256 << 10;
+pub(super) const MAX_FRAME_BYTES: u32 = 256 << 10;
 
 /// The purpose of a connection. Each class has its own connection, so that bulk data can't delay heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -254,9 +254,9 @@ impl Peers {
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(WINDOWS.0)
-            .initial_connection_window_size(WINDOWS.1)
-            .max_frame_size(FRAME);
+            .initial_stream_window_size(WINDOW_BYTES.0)
+            .initial_connection_window_size(WINDOW_BYTES.1)
+            .max_frame_size(MAX_FRAME_BYTES);
         if let Some(tls) = tls {
             endpoint = endpoint.tls_config(tls).map_err(|error| bad(error.to_string()))?;
         }

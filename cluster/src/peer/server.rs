@@ -2,7 +2,7 @@
 
 use super::caller_check::{CallerCheck, NodeStatus};
 use super::credentials::PeerCredentials;
-use super::dial::{CONNECT_TIMEOUT, FRAME, Transport, WINDOWS};
+use super::dial::{CONNECT_TIMEOUT, MAX_FRAME_BYTES, Transport, WINDOW_BYTES};
 use super::leadership::LeadershipFeed;
 use super::membership;
 use super::proto::membership_server::MembershipServer;
@@ -108,9 +108,9 @@ impl PeerServer {
     /// Serves on `listener` until the returned handle is stopped or dropped.
     pub fn serve(self, listener: TcpListener, transport: &Transport) -> Serving {
         let mut server = Server::builder()
-            .initial_stream_window_size(WINDOWS.0)
-            .initial_connection_window_size(WINDOWS.1)
-            .max_frame_size(FRAME)
+            .initial_stream_window_size(WINDOW_BYTES.0)
+            .initial_connection_window_size(WINDOW_BYTES.1)
+            .max_frame_size(MAX_FRAME_BYTES)
             .max_concurrent_streams(MAX_CALLS)
             .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_CALLS))
             .http2_keepalive_interval(Some(KEEP_ALIVE.0))

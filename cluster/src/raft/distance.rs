@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// A follower is near if a round trip is shorter. That is about the time of one large write.
-const NEAR: Duration = Duration::from_millis(2);
+const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
 
 /// The distance to the nearest follower of a range. Clones share their state.
 #[derive(Clone, Default)]
@@ -19,7 +19,7 @@ impl FollowerDistance {
 
     /// Reports the time from a heartbeat to its answer. Only the shortest counts, because load lengthens the others.
     pub fn note_round_trip(&self, duration: Duration) {
-        self.0.fetch_or(duration < NEAR, Relaxed);
+        self.0.fetch_or(duration < NEAR_ROUND_TRIP, Relaxed);
     }
 
     /// Forgets all round trips. Call it when the followers change.

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 pub const MAX_COMMAND: usize = 512 << 20;
 
 /// A range is stalled if it applies nothing for this long while commands wait. It then refuses commands.
-const STALLED: Duration = Duration::from_secs(2);
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a command failed. Each variant names its outcome class.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -330,7 +330,7 @@ impl Inner {
         // While the range is stalled, new commands are refused at once. Waiting ones would hold memory that other
         // ranges need.
         while self.stalled_at.load(Relaxed) != before {
-            match timeout(STALLED, &mut permit).await {
+            match timeout(STALL_TIMEOUT, &mut permit).await {
                 Ok(Ok(permit)) => return Ok(permit),
                 Ok(Err(_)) => return Err(ProposeError::Fatal("the range is stopping".into())),
                 Err(_) => {

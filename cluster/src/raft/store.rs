@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
 /// Payload bytes per read when the log is streamed or replicated.
-const STEP: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 #[derive(Clone)]
 pub(super) struct LogStore {
@@ -103,7 +103,7 @@ impl RaftLogReader<Types> for LogStore {
                 if next >= to {
                     return Ok(None);
                 }
-                let entries = read(&group, next, to, STEP).await?;
+                let entries = read(&group, next, to, READ_BYTES).await?;
                 let last = entries.last().map(|entry| entry.log_id.index);
                 Ok::<_, io::Error>(last.map(|last| (stream::iter(entries).map(Ok), last + 1)))
             }
@@ -120,7 +120,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        read(&self.group, start, end, STEP).await
+        read(&self.group, start, end, READ_BYTES).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Length of a candidate's first turn. Each further turn is twice as long.
-const TURN: Duration = Duration::from_millis(80);
+const FIRST_TURN_TIME: Duration = Duration::from_millis(80);
 /// Delay before the first turn, because the other followers may notice the end slightly later.
-const DELAY: Duration = Duration::from_millis(10);
+const START_DELAY: Duration = Duration::from_millis(10);
 
 /// The order in which followers stand for election, so that they don't split the vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl ElectionOrder {
     /// When this node's turns begin, counted from the leader's end.
     fn turns(self) -> impl Iterator<Item = Duration> {
         let before = move |round: u32| self.count * ((1 << round) - 1) + (self.place << round);
-        (0..16).map(move |round| DELAY + TURN * before(round))
+        (0..16).map(move |round| START_DELAY + FIRST_TURN_TIME * before(round))
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
         let depose = async {
             until("member 2 is elected", || leader() == Some(NodeId(2))).await;
             // Some of its turns pass.
-            tokio::time::sleep(TURN * 10).await;
+            tokio::time::sleep(FIRST_TURN_TIME * 10).await;
             let term = || cluster.range(2).leadership().borrow().term;
             let won = term();
             cluster.range(3).raft().trigger().elect(false).await.unwrap();

@@ -17,9 +17,9 @@ use std::io;
 
 /// Number of terms to skip. Lost members may have led in terms that this node never saw, and a term has only one
 /// leader.
-const TERMS: u64 = 1000;
+const SKIPPED_TERMS: u64 = 1000;
 /// Bytes of log per read.
-const STEP: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// This node's knowledge of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl RangeHost {
         let last = newest(&group, marker)?.last_log_id.map(from_raft);
         let node = self.inner.node;
         let voted = group.state().vote.map_or(0, |vote| vote.term);
-        let term = voted.max(last.map_or(0, |last| last.term)) + TERMS;
+        let term = voted.max(last.map_or(0, |last| last.term)) + SKIPPED_TERMS;
         let vote = wal::Vote {
             term,
             node,
@@ -145,7 +145,7 @@ fn each(
     let mut next = after.max(state.purged).map_or(0, |last| last.index + 1);
     let end = state.last.map_or(0, |last| last.index + 1);
     while next < end {
-        let entries = group.read(next, end, STEP)?;
+        let entries = group.read(next, end, READ_BYTES)?;
         let Some(last) = entries.last() else { break };
         next = last.id.index + 1;
         entries.into_iter().try_for_each(&mut look)?;

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 /// Stack size of a coroutine in bytes. Memory is taken only for the part in use.
-const STACK: usize = 4 << 20;
+const STACK_BYTES: usize = 4 << 20;
 
 /// The future that a coroutine waits for. It lies on the coroutine's stack.
 type Wait = *mut (dyn Future<Output = ()> + 'static);
@@ -46,7 +46,7 @@ unsafe impl Send for Job {}
 
 impl Job {
     fn new(run: impl FnOnce() + Send + 'static) -> Self {
-        let stack = DefaultStack::new(STACK).expect("a coroutine's stack");
+        let stack = DefaultStack::new(STACK_BYTES).expect("a coroutine's stack");
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Wait>, ()| {
             RUNS.set(yielder);
             run();

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
 /// How long the thread spins for new jobs before it sleeps. Shorter than a wake-up, and negligible when idle.
-const SPIN: Duration = Duration::from_micros(20);
+const SPIN_TIME: Duration = Duration::from_micros(20);
 /// Callers completed by one write submit their next job at about the same time. The thread therefore waits for as many
 /// jobs as the last write had: at most this long, and at most an eighth of that write's duration.
-const GATHER: Duration = Duration::from_micros(400);
+const MAX_LINGER: Duration = Duration::from_micros(400);
 /// If the last write was quicker than this, a lone caller may write itself.
 const QUICK_WRITE: Duration = Duration::from_millis(1);
 
@@ -100,11 +100,11 @@ impl WalShared {
     /// Waits until a job is queued; `false` if the log is closed.
     fn wait_for_jobs(&self) -> bool {
         let begin = Instant::now();
-        while !self.ready.load(Ordering::Acquire) && begin.elapsed() < threads::spin_time(SPIN) {
+        while !self.ready.load(Ordering::Acquire) && begin.elapsed() < threads::spin_time(SPIN_TIME) {
             std::hint::spin_loop();
         }
         let (last_jobs, duration) = *self.last_write.lock();
-        let gather_time = threads::spin_time(GATHER.min(duration / 8));
+        let gather_time = threads::spin_time(MAX_LINGER.min(duration / 8));
         let mut queue = self.queue.lock();
         loop {
             if !queue.jobs.is_empty() {

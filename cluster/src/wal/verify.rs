@@ -7,7 +7,7 @@ use super::segment::{Segments, WalSegment};
 use std::io;
 
 /// Bytes read at once. Fresh memory for a whole segment would cost more than its checksums.
-const CHUNK: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 impl Wal {
     /// The segments that a start would need, oldest first.
@@ -51,7 +51,7 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
     // By its name, as a start would. The open file may have been removed or replaced.
     let file = segments.files.open(&segments.dir.join(&segment.name))?;
     let durable = durable as usize;
-    let mut bytes = vec![0; durable.min(CHUNK)];
+    let mut bytes = vec![0; durable.min(READ_BYTES)];
     file.read_exact_at(&mut bytes, 0)?;
     let damaged = |at: usize| io::Error::new(io::ErrorKind::InvalidData, format!("a bad record at {at}"));
     let header = bytes
@@ -73,7 +73,7 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
         bytes.drain(..verified);
         (start, end) = (start + verified, end - verified);
         let kept = bytes.len();
-        bytes.resize(kept + (durable - read).min(CHUNK.max(kept)), 0);
+        bytes.resize(kept + (durable - read).min(READ_BYTES.max(kept)), 0);
         file.read_exact_at(&mut bytes[kept..], read as u64)?;
     }
     if (start + end, header.chain) != (durable, last_checksum) {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Commands from this size on are large.
-const LARGE: usize = 64 << 10;
+const LARGE_BYTES: usize = 64 << 10;
 /// The window applies for this long after a small command with records.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
 /// The least size of the window. It holds one request of 1 MiB.
@@ -70,7 +70,7 @@ impl WriteWindow {
     /// Waits until a command may become an entry, and gives it its share of the window. Cancel-safe.
     pub async fn enter(&self, command: &mut Payload) {
         let size = command.size();
-        if size < LARGE || self.last_small.lock().is_none_or(|at| at.elapsed() >= APPLIES_FOR) {
+        if size < LARGE_BYTES || self.last_small.lock().is_none_or(|at| at.elapsed() >= APPLIES_FOR) {
             return;
         }
         let permits = size.div_ceil(self.bytes() / PERMITS as usize).min(PERMITS as usize);
@@ -81,7 +81,7 @@ impl WriteWindow {
 
     /// Reports a command that is appended, by a leader or a follower. Returns its share: drop it once that is durable.
     pub fn note_append(&self, command: &mut Payload) -> WindowShare {
-        if !command.parts.is_empty() && command.size() < LARGE {
+        if !command.parts.is_empty() && command.size() < LARGE_BYTES {
             *self.last_small.lock() = Some(Instant::now());
         }
         std::mem::take(&mut command.share)

@@ -256,7 +256,7 @@ impl Writer {
     fn flush(&mut self) -> io::Result<()> {
         let (begin, end) = (self.batch_begin(), self.end());
         if end > begin {
-            before_sync(&mut self.done);
+            planted_ack_before_sync(&mut self.done);
             self.shared.timer.begin();
             self.pad(end.next_multiple_of(PAGE))?;
             self.write_pages(&[])?;
@@ -335,7 +335,7 @@ impl Drop for Writer {
 }
 
 /// The place of [`Bug::AckBeforeSync`]. Gets the jobs that wait for the next sync.
-fn before_sync(waiting: &mut Vec<OnDurable>) {
+fn planted_ack_before_sync(waiting: &mut Vec<OnDurable>) {
     if planted::has(Bug::AckBeforeSync) {
         waiting.drain(..).for_each(|done| done(Ok(())));
         threads::sleep(Duration::from_millis(400));

@@ -158,12 +158,12 @@ impl IncomingBatch {
         stored: &mut Option<StoredParts>,
     ) -> Option<Self> {
         let first = parts.next()?;
-        let second = if item.split { parts.next() } else { None };
+        let second = if item.has_separate_header { parts.next() } else { None };
         if let Some(stored) = stored {
             stored.position += (first.len() + second.map_or(0, Bytes::len)) as u32;
         }
         let head = *first.first_chunk::<HEADER_LEN>()?;
-        let rest = if item.split {
+        let rest = if item.has_separate_header {
             second?.clone()
         } else {
             first.slice(HEADER_LEN..)

@@ -110,7 +110,7 @@ impl MemberServer {
             Request::Chunk(query) => {
                 let logs = self.local.logs.clone();
                 let read = cluster::threads::blocking(move || read_chunk(&logs, query)).await;
-                // An error would look like a fault of the network.
+                // No bytes mean that this copy can't be read. An error would look like a fault of the network.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
             Request::Kafka(_) | Request::Group(_) | Request::Groups(_) => return Err(unknown()),

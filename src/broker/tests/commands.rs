@@ -56,12 +56,13 @@ fn change() -> impl Strategy<Value = PositionChange> {
 }
 
 fn command() -> impl Strategy<Value = RangeCommand> {
-    let item = (partition(), any::<(bool, bool)>()).prop_map(|(partition, (split, resumes))| AppendItem {
-        topic: partition.topic.0,
-        index: partition.index,
-        split,
-        resumes,
-    });
+    let item =
+        (partition(), any::<(bool, bool)>()).prop_map(|(partition, (has_separate_header, resumes))| AppendItem {
+            topic: partition.topic.0,
+            index: partition.index,
+            has_separate_header,
+            resumes,
+        });
     prop_oneof![
         (any::<(i64, i64, u32)>(), vec(item, 0..20)).prop_map(
             |((append_ms, producer_expiry_ms, max_producers), items)| {

@@ -65,7 +65,7 @@ pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(P
     let items = batches.iter().map(|(partition, _)| AppendItem {
         topic: partition.topic.0,
         index: partition.index,
-        split: false,
+        has_separate_header: false,
         resumes: false,
     });
     let command = RangeCommand::Append(Append {

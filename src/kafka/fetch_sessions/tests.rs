@@ -157,7 +157,7 @@ async fn when_full_only_a_stale_session_gives_way() {
     tokio::time::advance(Duration::from_secs(1)).await;
     let second = start(&sessions, vec![topic("a", &[0])]).unwrap();
     assert_eq!(start(&sessions, vec![topic("a", &[0])]), None);
-    tokio::time::advance(STALE - Duration::from_millis(500)).await;
+    tokio::time::advance(EVICTION_AGE - Duration::from_millis(500)).await;
     assert!(start(&sessions, vec![topic("a", &[0])]).is_some());
     assert_eq!(
         go_on(&sessions, first, 1, vec![], vec![]),

@@ -23,7 +23,7 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     /// The right it needs on the groups.
     const ACTION: Action;
     /// The effect of the topics in the request on a group without a namespace.
-    const TOUCHING: TopicEffect = TopicEffect::Nothing;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Nothing;
     const TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
     fn groups(&self, version: i16) -> Vec<NamedGroup>;
@@ -63,7 +63,7 @@ fn some<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
 impl GroupRequest for JoinGroupRequest {
     type Answer = JoinGroupResponse;
     const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Assigned;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
@@ -107,7 +107,7 @@ impl GroupRequest for LeaveGroupRequest {
 impl GroupRequest for OffsetCommitRequest {
     type Answer = OffsetCommitResponse;
     const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Assigned;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
@@ -126,7 +126,7 @@ impl GroupRequest for OffsetDeleteRequest {
 impl GroupRequest for OffsetFetchRequest {
     type Answer = OffsetFetchResponse;
     const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Routed;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Routed;
 
     fn groups(&self, version: i16) -> Vec<NamedGroup> {
         if version < 8 {
@@ -194,7 +194,7 @@ impl GroupRequest for DeleteGroupsRequest {
 impl GroupRequest for ConsumerGroupHeartbeatRequest {
     type Answer = ConsumerGroupHeartbeatResponse;
     const ACTION: Action = Action::Read;
-    const TOUCHING: TopicEffect = TopicEffect::Assigned;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         with_topics(&self.group_id, self.subscribed_topic_names.iter().flatten())

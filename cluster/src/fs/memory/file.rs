@@ -14,7 +14,7 @@ use std::time::Duration;
 /// A crash keeps or loses whole sectors.
 const SECTOR: usize = 512;
 /// Page size of the simulated page cache.
-const CACHED: usize = 4096;
+const CACHE_PAGE: usize = 4096;
 
 #[derive(Default, derive_more::Debug)]
 #[debug("{} bytes", bytes.len())]
@@ -59,7 +59,7 @@ fn overwrite(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 
 impl Content {
     pub fn allocated(&self) -> u64 {
-        self.bytes.len().saturating_sub(self.holes.len() * CACHED) as u64
+        self.bytes.len().saturating_sub(self.holes.len() * CACHE_PAGE) as u64
     }
 
     /// Keeps what was synced, and any part of the later changes.
@@ -126,7 +126,7 @@ impl MemoryFile {
 
 /// The numbers of the cached pages that these bytes lie in.
 fn pages_of(offset: u64, len: u64) -> std::ops::Range<usize> {
-    offset as usize / CACHED..((offset + len) as usize).div_ceil(CACHED)
+    offset as usize / CACHE_PAGE..((offset + len) as usize).div_ceil(CACHE_PAGE)
 }
 
 impl File for MemoryFile {
@@ -138,7 +138,7 @@ impl File for MemoryFile {
     fn is_cached(&self, offset: u64, len: u64) -> bool {
         let last = offset.saturating_add(len.max(1)) - 1;
         let content = self.content.lock();
-        let is_cached = |pages: &BTreeSet<usize>| pages.contains(&(last as usize / CACHED));
+        let is_cached = |pages: &BTreeSet<usize>| pages.contains(&(last as usize / CACHE_PAGE));
         content.cached.as_ref().is_none_or(is_cached)
     }
 
@@ -168,7 +168,7 @@ impl File for MemoryFile {
         let n = buf.len().min(content.bytes.len() - from);
         if let Some(pages) = &mut content.cached {
             let before = pages.len();
-            pages.extend(from / CACHED..(from + n).div_ceil(CACHED));
+            pages.extend(from / CACHE_PAGE..(from + n).div_ceil(CACHE_PAGE));
             if pages.len() > before {
                 state.waited.push(std::thread::current().id());
             }
@@ -195,7 +195,7 @@ impl File for MemoryFile {
         let content = &mut *self.content.lock();
         overwrite(&mut content.bytes, offset, &bytes);
         if let Some(pages) = &mut content.cached {
-            pages.extend(offset / CACHED..(offset + n).div_ceil(CACHED));
+            pages.extend(offset / CACHE_PAGE..(offset + n).div_ceil(CACHE_PAGE));
         }
         content.unsynced.push(Change::Write { offset, bytes });
         Ok(n)
@@ -238,7 +238,7 @@ impl File for MemoryFile {
             let end = to.min(bytes.len());
             bytes[from.min(end)..end].fill(0);
         }
-        content.holes.extend(from / CACHED..to / CACHED);
+        content.holes.extend(from / CACHE_PAGE..to / CACHE_PAGE);
         Ok(())
     }
 

@@ -4,9 +4,9 @@
 //! even share of each dimension, within a tolerance. The dimensions are in order of priority.
 
 /// A store is balanced while each member is within this percentage of its even share.
-const TOLERANCE: u64 = 20;
+const TOLERANCE_PERCENT: u64 = 20;
 /// Once it is not, the search aims at this percentage. So a small change does not start it again.
-const AIM: u64 = 10;
+const TARGET_PERCENT: u64 = 10;
 /// Most steps that one search for a chain tries.
 const CHAIN_BUDGET: usize = 10_000;
 
@@ -76,7 +76,7 @@ impl<const D: usize> Spread<D> {
             shares,
             bounds: Vec::new(),
         };
-        spread.tolerate(TOLERANCE);
+        spread.tolerate(TOLERANCE_PERCENT);
         for (range, members) in members.into_iter().enumerate() {
             members.into_iter().for_each(|member| spread.add(range, member));
         }
@@ -97,7 +97,7 @@ impl<const D: usize> Spread<D> {
             let (least, most) = shares[dimension].bounds(0);
             shares[dimension] = Share::Between(least, most);
         }
-        self.tolerate(TOLERANCE);
+        self.tolerate(TOLERANCE_PERCENT);
     }
 
     pub fn add(&mut self, range: usize, member: usize) {
@@ -164,11 +164,11 @@ impl<const D: usize> Spread<D> {
         if self.cost() == [0; D] {
             return;
         }
-        for tolerance in [AIM, TOLERANCE] {
+        for tolerance in [TARGET_PERCENT, TOLERANCE_PERCENT] {
             let mut next = self.clone();
             next.tolerate(tolerance);
             while next.cost() > [0; D] && next.improve(targets, longest_chain) {}
-            next.tolerate(TOLERANCE);
+            next.tolerate(TOLERANCE_PERCENT);
             if next.cost() < self.cost() {
                 *self = next;
             }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 /// Time limit for one chunk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after no member had the chunk: the first, and the longest.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// Fetches chunks of one range.
 #[derive(Clone)]
@@ -115,7 +115,7 @@ impl Fetcher {
         let members = self.members.len().max(1);
         if self.failures.is_multiple_of(members) {
             let rounds = (self.failures / members) as u32;
-            self.wait(sleep(PAUSE.0.saturating_mul(rounds).min(PAUSE.1)))?;
+            self.wait(sleep(BACKOFF.0.saturating_mul(rounds).min(BACKOFF.1)))?;
             // The range may have moved since the snapshot was taken. A node that never had it answers so.
             let known = self.peers.as_ref().map(Peers::known).unwrap_or_default();
             self.add(known.into_iter());
@@ -128,7 +128,7 @@ impl BulkFetcher for Fetcher {
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Bytes> {
         // The write-ahead log does not see these bytes, so it would not notice that they fill the disk.
         while self.wal.space().full {
-            self.wait(sleep(PAUSE.0))?;
+            self.wait(sleep(BACKOFF.0))?;
         }
         while let Some(delay) = self.pace.delay(self.is_move) {
             self.wait(sleep(delay))?;

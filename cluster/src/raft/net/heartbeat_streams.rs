@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 /// Most heartbeats that wait to be sent to a member, and most that the member handles at once.
 pub(super) const MAX_HEARTBEATS: usize = 4096;
 /// A stream ends after this time without an answer: it is unused, or its connection is dead.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a stream has ended, before the next one opens.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
@@ -97,10 +97,10 @@ impl HeartbeatStreams {
 
         let silent = |_| unreachable("no answer");
         let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
-        let opened = timeout(SILENCE, client.heartbeat_stream(heartbeats)).await;
+        let opened = timeout(IDLE_TIMEOUT, client.heartbeat_stream(heartbeats)).await;
         let mut answers = opened.map_err(silent)??.into_inner();
         self.queues.lock().insert(to, Some(queue));
-        while let Some(answer) = timeout(SILENCE, answers.message()).await.map_err(silent)?? {
+        while let Some(answer) = timeout(IDLE_TIMEOUT, answers.message()).await.map_err(silent)?? {
             if let Some(waiter) = unanswered.lock().remove(&answer.number) {
                 // Its sender may have given up.
                 let _ = waiter.send(answer.response.ok_or(PeerError::Unreachable(answer.error)));

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Chunks of record data read from disk concurrently.
-const CHUNKS: usize = 4;
+const MAX_CHUNK_READS: usize = 4;
 
 struct Service {
     host: RangeHost,
@@ -30,7 +30,7 @@ impl RangeHost {
     pub fn serve(&self, server: PeerServer) -> PeerServer {
         let service = Service {
             host: self.clone(),
-            turns: Semaphore::new(CHUNKS),
+            turns: Semaphore::new(MAX_CHUNK_READS),
         };
         let service = RaftServer::new(service).max_decoding_message_size(MAX_MESSAGE);
         server.with(service.max_encoding_message_size(MAX_MESSAGE))

@@ -19,11 +19,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 /// Bytes of unanswered entries to one follower of one range. The next request is sent once the total is below.
-const WINDOW: usize = 8 << 20;
+const WINDOW_BYTES: usize = 8 << 20;
 /// Most unanswered requests.
-const REQUESTS: usize = 64;
+const MAX_IN_FLIGHT: usize = 64;
 /// Time limit for opening the session.
-const OPEN: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session ends if the follower answers nothing for this time while requests are unanswered. The time is long
 /// compared to the sync of a slow disk and to a long entry on a slow link.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -67,8 +67,8 @@ where
         let in_flight = VecDeque::from([size(&first)]);
         let (out, requests) = mpsc::channel(1);
         let requests = stream::once(ready(first)).chain(ReceiverStream::new(requests));
-        let opened = timeout(OPEN, client.append_stream(requests)).await;
-        let opened = opened.map_err(|_| silent(OPEN))?.map_err(unreachable)?;
+        let opened = timeout(OPEN_TIMEOUT, client.append_stream(requests)).await;
+        let opened = opened.map_err(|_| silent(OPEN_TIMEOUT))?.map_err(unreachable)?;
         let session = Session {
             range,
             floor,
@@ -109,7 +109,7 @@ where
             if input.is_none() && in_flight.is_empty() {
                 return Ok(None);
             }
-            let has_room = in_flight.len() < REQUESTS && in_flight.iter().sum::<usize>() < WINDOW;
+            let has_room = in_flight.len() < MAX_IN_FLIGHT && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
             // Cancel-safe: a permit is returned, and the input keeps its position.
             let request = async {
                 let input = input.as_mut()?;

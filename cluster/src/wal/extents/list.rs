@@ -11,10 +11,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Divides a disk sector, so an interrupted write leaves each row old or new.
-const ROW: usize = 32;
+const ROW_LEN: usize = 32;
 
 /// The first row: magic and version.
-const HEADER: &[u8; ROW] = b"TSDB-EXT\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+const HEADER: &[u8; ROW_LEN] = b"TSDB-EXT\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
 /// A longer file is damaged.
 const MAX_LEN: u64 = 64 << 20;
@@ -64,7 +64,7 @@ pub(super) fn append(
     };
     let (at, mut rows) = match sum.rows {
         0 => (0, HEADER.to_vec()),
-        rows => ((1 + u64::from(rows)) * ROW as u64, Vec::new()),
+        rows => ((1 + u64::from(rows)) * ROW_LEN as u64, Vec::new()),
     };
     for claim in claims {
         let begin = rows.len();
@@ -92,8 +92,8 @@ pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum
     };
     let (mut claims, mut sum) = (Vec::new(), ListSum::default());
     let mut matches = sum == expected;
-    for mut row in bytes.chunks_exact(ROW).skip(1) {
-        if sum.add(seq, &row[..ROW - 4]).to_le_bytes() != row[ROW - 4..] {
+    for mut row in bytes.chunks_exact(ROW_LEN).skip(1) {
+        if sum.add(seq, &row[..ROW_LEN - 4]).to_le_bytes() != row[ROW_LEN - 4..] {
             break;
         }
         matches |= sum == expected;

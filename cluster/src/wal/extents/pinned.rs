@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const MAX_FILES: usize = 32_768;
 
 /// Lists that one call reads, of each of the two kinds.
-const STEP: usize = 256;
+const LISTS_PER_CALL: usize = 256;
 
 /// The files that a partition keeps alive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,11 +25,11 @@ impl Extents {
     pub fn pinned(&self, first_needed: &dyn Fn(PartitionId) -> i64) -> BTreeMap<PartitionId, Pinned> {
         let files: BTreeMap<u64, Option<u64>> = {
             let state = &mut *self.state.lock();
-            let sparse: Vec<_> = state.sparse.range(state.next_sparse..).take(STEP).collect();
-            state.next_sparse = sparse.get(STEP - 1).map_or(0, |(seq, _)| *seq + 1);
+            let sparse: Vec<_> = state.sparse.range(state.next_sparse..).take(LISTS_PER_CALL).collect();
+            state.next_sparse = sparse.get(LISTS_PER_CALL - 1).map_or(0, |(seq, _)| *seq + 1);
             let surplus = state
                 .moved(0)
-                .take(state.files.len().saturating_sub(MAX_FILES).min(STEP));
+                .take(state.files.len().saturating_sub(MAX_FILES).min(LISTS_PER_CALL));
             let sparse = sparse.into_iter().map(|(seq, len)| (*seq, Some(*len)));
             sparse.chain(surplus.map(|seq| (seq, None))).collect()
         };

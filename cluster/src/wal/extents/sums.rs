@@ -11,7 +11,7 @@ use std::path::Path;
 
 const FILE: &str = "sums";
 const MAGIC: &[u8; 8] = b"TSDB-SUM";
-const ROW: usize = 16;
+const ROW_LEN: usize = 16;
 
 /// A longer file is damaged.
 const MAX_LEN: u64 = 64 << 20;
@@ -56,7 +56,7 @@ pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> io::Result<Sums> {
         let (seq, rows, checksums) = (row.get_u64_le(), row.get_u32_le(), row.get_u32_le());
         (seq, known(ListSum { rows, checksums }))
     };
-    Ok(rows.chunks_exact(ROW).map(decode).collect())
+    Ok(rows.chunks_exact(ROW_LEN).map(decode).collect())
 }
 
 /// The name of a segment's file once it has left the log's folder.

@@ -16,13 +16,13 @@ use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 
 /// Pause between two rounds.
-const PAUSE: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Holes are punched once a file takes more space than its needed pages plus this fraction of them.
-const SLACK: u64 = 16;
+const WASTE_DIVISOR: u64 = 16;
 
 /// A file is sparse if it is this many times as long as its needed pages.
-const SPARSE: u64 = 4;
+const SPARSE_RATIO: u64 = 4;
 
 struct Sweeper<'a> {
     extents: &'a Extents,
@@ -79,7 +79,7 @@ impl Sweeper<'_> {
     /// Waits for work, and returns the trimmed partitions. `None` once stopped.
     fn wait(&self) -> Option<BTreeSet<PartitionId>> {
         let Extents { state, changed, .. } = self.extents;
-        let (mut state, earliest) = (state.lock(), Instant::now() + PAUSE);
+        let (mut state, earliest) = (state.lock(), Instant::now() + INTERVAL);
         while !state.stopped && !changed.wait_until(&mut state, earliest) {}
         let has_work =
             |state: &ExtentState| !(state.trimmed.is_empty() && state.rebuilt.is_empty() && state.movable().is_empty());
@@ -210,10 +210,10 @@ impl Sweeper<'_> {
         let len = file.len()?.next_multiple_of(PAGE);
         let holes = holes(needed, len);
         let kept = len - holes.iter().map(|hole| hole.end - hole.start).sum::<u64>();
-        if kept * SPARSE < len {
+        if kept * SPARSE_RATIO < len {
             self.extents.state.lock().sparse.insert(seq, len);
         }
-        if !self.can_punch || file.allocated()? <= kept + kept / SLACK {
+        if !self.can_punch || file.allocated()? <= kept + kept / WASTE_DIVISOR {
             return Ok(());
         }
         let has_readers = {

@@ -53,7 +53,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
         items: vec![AppendItem {
             topic: id.topic.0,
             index: id.index,
-            split: true,
+            has_separate_header: true,
             resumes: false,
         }],
     });

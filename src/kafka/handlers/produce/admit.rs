@@ -17,7 +17,7 @@ pub(super) struct SubmittedBatch {
     pub sequenced: Option<Sequenced>,
     /// The producer wrote to an earlier topic of this name or to an earlier store. Preceding batches
     /// may still be on their way to other members.
-    pub waits: bool,
+    pub is_gap_retriable: bool,
 }
 
 /// Returns the batches to append, and what their answers will need. Writes the refusals of the others into `response`.
@@ -29,7 +29,9 @@ pub(super) async fn admit(
 ) -> (Vec<AppendBatch>, Vec<SubmittedBatch>) {
     let valid = validated.iter().filter_map(|(_, outcome)| outcome.as_ref().ok());
     let next_producer_id = match valid.map(|batch| batch.header.producer_id).max() {
-        Some(highest) if highest >= state.next_producer_id() => call.broker().producer_ids.next(highest).await,
+        Some(highest) if highest >= state.next_producer_id() => {
+            call.broker().producer_ids.wait_until_issued(highest).await
+        }
         _ => state.next_producer_id(),
     };
     let (mut batches, mut submitted) = (Vec::with_capacity(validated.len()), Vec::with_capacity(validated.len()));
@@ -51,7 +53,7 @@ pub(super) async fn admit(
                 redirected.push(target);
             }
             Ok(mut batch) => {
-                submitted.push(follow_sequence(call, state, target, &mut batch));
+                submitted.push(resume_earlier_producer(call, state, target, &mut batch));
                 batches.push(batch);
             }
         }
@@ -61,7 +63,12 @@ pub(super) async fn admit(
 }
 
 /// Marks the batch if its producer wrote to an earlier topic of this name or to an earlier store, and may go on here.
-fn follow_sequence(call: &KafkaCall, state: &CatalogState, target: Target, batch: &mut AppendBatch) -> SubmittedBatch {
+fn resume_earlier_producer(
+    call: &KafkaCall,
+    state: &CatalogState,
+    target: Target,
+    batch: &mut AppendBatch,
+) -> SubmittedBatch {
     // Topic ids begin at 1, so 0 stands for the earlier store.
     let earlier_store = PreviousTopic {
         topic: TopicId(0),
@@ -69,16 +76,16 @@ fn follow_sequence(call: &KafkaCall, state: &CatalogState, target: Target, batch
     };
     let mut earlier = target.topic.previous.into_iter().chain([earlier_store]);
     let earlier = earlier.find(|earlier| batch.header.producer_id < earlier.producers);
-    let (sequenced, mut waits) = (Sequenced::new(batch.partition, &batch.header), false);
+    let (sequenced, mut is_gap_retriable) = (Sequenced::new(batch.partition, &batch.header), false);
     if let Some((sequenced, earlier)) = sequenced.zip(earlier) {
         let (known, has_peers) = (&call.peer.refused_batches, call.broker().forward().reaches_others());
         batch.resumes = known.may_begin(sequenced, earlier.topic, has_peers);
-        waits = has_peers && !batch.resumes && known.may_be_in_flight(sequenced);
+        is_gap_retriable = has_peers && !batch.resumes && known.may_be_in_flight(sequenced);
     }
     SubmittedBatch {
         target,
         sequenced,
-        waits,
+        is_gap_retriable,
     }
 }
 

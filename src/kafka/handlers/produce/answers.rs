@@ -114,7 +114,7 @@ pub(super) fn fill(
                     (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced))
                         if known.is_gap_after_refusal(sequenced, *expected)
                             // Use the decision at arrival: the waiting time may have passed by now.
-                            || batch.waits
+                            || batch.is_gap_retriable
                             || call.broker().forward().reaches_others() && known.may_be_in_flight(sequenced) =>
                     {
                         ResponseError::NotLeaderOrFollower
