@@ -25,7 +25,7 @@ use auth::Subject;
 use bytes::Bytes;
 use connections::{BytePermit, ConnectionActivity, ReceiveBuffer};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use metrics::{ApiName, Timer};
@@ -49,7 +49,7 @@ pub(crate) enum KafkaEnd {
     #[error(transparent)]
     Refused(#[from] RequestError),
     #[error("writing failed: {0}")]
-    Write(io::Error),
+    Write(#[from] io::Error),
     #[error("the node is stopping")]
     Stopping,
 }
@@ -102,7 +102,7 @@ where
         arrivals,
         sink,
         activity: activity.clone(),
-        most: shared.config.pipeline.max(1),
+        max_pending: shared.config.pipeline.max(1),
         pending: VecDeque::new(),
         running: None,
         waiting: None,
@@ -265,7 +265,7 @@ struct ResponsePipeline<S> {
     arrivals: mpsc::Receiver<Arrival>,
     sink: S,
     activity: Arc<ConnectionActivity>,
-    most: usize,
+    max_pending: usize,
     pending: VecDeque<Pending>,
     running: Option<BoxFuture<'static, Pending>>,
     waiting: Option<Box<Request>>,
@@ -280,11 +280,12 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                 let next = self.waiting.take_if(|r| free || r.call.api.key == ApiKey::Produce);
                 self.running = next.map(|request| start(request).boxed());
             }
-            let more = open && self.running.is_none() && self.waiting.is_none() && self.pending.len() < self.most;
+            let more =
+                open && self.running.is_none() && self.waiting.is_none() && self.pending.len() < self.max_pending;
             tokio::select! {
                 biased;
                 answer = front(&mut self.pending), if !self.pending.is_empty() => self.write(answer).await?,
-                slot = running(&mut self.running), if self.running.is_some() => {
+                Some(slot) = OptionFuture::from(self.running.as_mut()) => {
                     self.running = None;
                     self.pending.push_back(slot);
                 }
@@ -315,17 +316,13 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                             None => break,
                         }
                     }
-                    write::write_buffer(&mut self.sink, bytes, &self.activity)
-                        .await
-                        .map_err(KafkaEnd::Write)?;
+                    write::write_buffer(&mut self.sink, bytes, &self.activity).await?;
                     done.iter().for_each(|_| self.activity.request_answered());
                 }
                 KafkaResponse::Pieces(pieces, held) => {
                     let _done = self.pending.pop_front();
                     self.activity.set_write_memory(held.bytes());
-                    write::pieces(&mut self.sink, &pieces, &self.activity)
-                        .await
-                        .map_err(KafkaEnd::Write)?;
+                    write::pieces(&mut self.sink, &pieces, &self.activity).await?;
                     self.activity.request_answered();
                 }
                 KafkaResponse::Nothing => {
@@ -333,9 +330,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     self.activity.request_answered();
                 }
                 KafkaResponse::Last(bytes, refusal) => {
-                    write::write_buffer(&mut self.sink, bytes, &self.activity)
-                        .await
-                        .map_err(KafkaEnd::Write)?;
+                    write::write_buffer(&mut self.sink, bytes, &self.activity).await?;
                     return Err(refusal.into());
                 }
                 KafkaResponse::Close(refusal) => return Err(refusal.into()),
@@ -352,13 +347,6 @@ fn front(pending: &mut VecDeque<Pending>) -> impl Future<Output = KafkaResponse>
         Some((Slot::Ready(answer), _)) => std::task::Poll::Ready(answer.take().unwrap_or(KafkaResponse::Nothing)),
         None => std::task::Poll::Pending,
     })
-}
-
-async fn running(running: &mut Option<BoxFuture<'static, Pending>>) -> Pending {
-    match running {
-        Some(future) => future.await,
-        None => std::future::pending().await,
-    }
 }
 
 async fn start(request: Box<Request>) -> Pending {

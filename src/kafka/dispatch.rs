@@ -69,32 +69,17 @@ pub(crate) async fn execute(
     if let Admission::Run(subject) = admission {
         call.subject = subject;
     }
-    match call.api.key {
+    let version = call.version;
+    Ok(RequestProgress::Answered(match call.api.key {
         ApiKey::Produce => {
-            let request = decode(call.version, body)?;
-            Ok(RequestProgress::Submitted(produce::submit(call, request).await))
+            let response = produce::submit(call, decode(version, body)?).await;
+            return Ok(RequestProgress::Submitted(response));
         }
-        ApiKey::Fetch => {
-            let request = decode(call.version, body)?;
-            Box::pin(fetch::fetch(&call, request))
-                .await
-                .map(RequestProgress::Answered)
-        }
-        ApiKey::SaslHandshake => {
-            let request = decode(call.version, body)?;
-            sasl::handshake(&call, &request).map(RequestProgress::Answered)
-        }
-        ApiKey::SaslAuthenticate => {
-            let request = decode(call.version, body)?;
-            Box::pin(sasl::authenticate(&call, request))
-                .await
-                .map(RequestProgress::Answered)
-        }
-        _ => Box::pin(run(&call, body))
-            .await
-            .map(KafkaResponse::Whole)
-            .map(RequestProgress::Answered),
-    }
+        ApiKey::Fetch => Box::pin(fetch::fetch(&call, decode(version, body)?)).await?,
+        ApiKey::SaslHandshake => sasl::handshake(&call, &decode(version, body)?)?,
+        ApiKey::SaslAuthenticate => Box::pin(sasl::authenticate(&call, decode(version, body)?)).await?,
+        _ => KafkaResponse::Whole(Box::pin(run(&call, body)).await?),
+    }))
 }
 
 async fn answer<'a, Q, R, F>(
@@ -109,7 +94,7 @@ where
 {
     let request = decode(call.version, body)?;
     let response = Box::pin(handler(call, request)).await;
-    encode(call.api, call.version, call.correlation, &response)
+    call.encode(&response)
 }
 
 /// Requests whose response is encoded at once. Those about consumer groups belong in [`run_group_request`].

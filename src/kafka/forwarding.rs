@@ -17,7 +17,7 @@ use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch;
 use super::guard;
 use super::handlers::groups::{self, list_groups};
-use super::response::{RequestError, encode};
+use super::response::RequestError;
 use super::table::Api;
 use auth::{Principal, Subject};
 use bytes::{Buf, Bytes, BytesMut};
@@ -57,28 +57,21 @@ pub(super) async fn answer<Q: GroupRequest>(
     let request: Q = dispatch::decode(call.version, body.clone())?;
     request.note_on(&call.peer);
     let places = coordinators(call, &request).await;
-    let (first, same) = match places.split_first() {
-        Some((first, rest)) => (*first, rest.iter().all(|place| place == first)),
-        None => (None, true),
-    };
-    let response = match (first, same) {
-        (None, true) => handler.run(call, request).await,
+    let first = places.first().copied().flatten();
+    let response = match first {
+        _ if places.iter().any(|place| *place != first) => split(call, &request, &places, handler).await?,
+        None => handler.run(call, request).await,
         // FindCoordinator does not know the topics of an OffsetFetch. For a group without a namespace, it may name this
         // node again.
-        (Some(node), true) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node) => {
+        Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node) => {
             handler.run(&refused(call), request).await
         }
-        (Some(node), true) => match forward_request(call, node, &body, Q::TIMEOUT).await {
-            Ok(answer) => {
-                return Ok(answer
-                    .try_into_mut()
-                    .unwrap_or_else(|answer| BytesMut::from(&answer[..])));
-            }
+        Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {
+            Ok(answer) => return Ok(answer.into()),
             Err(_) => handler.run(&refused(call), request).await,
         },
-        (_, false) => split(call, &request, &places, handler).await?,
     };
-    encode(call.api, call.version, call.correlation, &response)
+    call.encode(&response)
 }
 
 /// The node that must answer for each group; `None`: this node.
@@ -190,7 +183,7 @@ pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, Requ
         }
         Err(refusal) => response.error_code = groups::error(refusal).code(),
     }
-    encode(call.api, call.version, call.correlation, &response)
+    call.encode(&response)
 }
 
 /// A copy of the call that fails with NOT_COORDINATOR: the coordinator did not answer, or the client must contact it

@@ -5,6 +5,7 @@
 //!                                 no, or other members lead some: wait.rs
 //! ```
 
+mod leader;
 mod racks;
 #[cfg(test)]
 mod tests;
@@ -50,7 +51,8 @@ struct FetchPass {
     bytes: usize,
     /// Bytes that count towards `min_bytes` (`Fetched::available`).
     available: usize,
-    failed: bool,
+    /// A partition has an error, a redirect or a diverging epoch, so the client must not wait.
+    needs_reaction: bool,
     /// Other members lead some of the partitions, so these were not read.
     has_remote: bool,
     /// Reads that were skipped because they would wait for the disk.
@@ -58,6 +60,18 @@ struct FetchPass {
 }
 
 impl FetchPass {
+    fn add(&mut self, answer: PartitionAnswer) {
+        self.bytes += answer.bytes;
+        self.needs_reaction |= answer.needs_reaction();
+        self.answers.push(answer);
+    }
+
+    /// Whether the fetch needs neither a wait nor another member.
+    fn is_final(&self, bounds: &FetchLimits) -> bool {
+        let has_enough = self.available >= bounds.min_bytes || self.answers.is_empty();
+        !self.has_remote && (has_enough || self.needs_reaction || Instant::now() >= bounds.deadline)
+    }
+
     /// Bytes held in memory until the response is written.
     fn in_memory(&self) -> usize {
         self.answers.iter().flat_map(|a| &a.pieces).map(Piece::memory).sum()
@@ -67,14 +81,15 @@ impl FetchPass {
 /// Answers a fetch, or returns why the connection must close.
 pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<KafkaResponse, RequestError> {
     let by_id = call.version >= 13;
-    let quota = call.fetch_quota().await;
+    // `None` if the client is above its quota. It then gets no records.
+    let allowed_bytes = call.fetch_quota().await;
     let mut bounds = FetchLimits {
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(call.shared.config.max_fetch)
-            .min(quota.unwrap_or(0)),
-        first_whole: request.max_bytes >= 0 && quota.is_some(),
+            .min(allowed_bytes.unwrap_or(0)),
+        first_whole: request.max_bytes >= 0 && allowed_bytes.is_some(),
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
     };
     let mut head = FetchHead {
@@ -96,7 +111,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         request.forgotten_topics_data,
     );
     let FetchContext {
-        mut wants,
+        wants,
         session,
         changed_only,
     } = match context {
@@ -109,74 +124,86 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     // Never wait for more than fits into the response. Kafka waits if the partition limits are the reason.
     let fits: usize = wants.partitions.iter().map(|wanted| wanted.from.max_bytes).sum();
     bounds.min_bytes = bounds.min_bytes.min(bounds.max_bytes).min(fits);
-    let mut topics = Topics {
+    let mut fetcher = Fetcher {
+        call,
+        wants,
         rack: ClientRack::new(call, &request.rack_id),
-        ..Topics::default()
+        catalog_version: None,
+        topics: Vec::new(),
     };
-    let mut first = topics.read(call, &wants, &bounds, |_| true).await;
-    if first.answers.iter().any(|answer| answer.preferred_replica.is_some()) {
-        drop(first);
-        topics.rack = ClientRack::confirmed(call, &request.rack_id, bounds.deadline).await;
-        first = topics.read(call, &wants, &bounds, |_| true).await;
-    }
-    let is_done = first.failed
-        || first.available >= bounds.min_bytes
-        || first.answers.is_empty()
-        || Instant::now() >= bounds.deadline;
-    let (pass, held) = if is_done && !first.has_remote {
-        topics.reserve_memory(call, &wants, &bounds, |_| true, first).await
+    let first = fetcher.read_first(&bounds, &request.rack_id).await;
+    let (pass, held) = if first.is_final(&bounds) {
+        fetcher.reserve_memory(&bounds, all, first).await
     } else {
         drop(first);
-        Box::pin(wait::read(call, &mut topics, &wants, &bounds)).await
+        Box::pin(wait::read(&mut fetcher, bounds)).await
     };
     call.check_user()?;
-    let mut answers = record_sent(&mut wants, pass.answers, changed_only, session.is_some());
-    let endpoints = if call.version >= 12 && pass.failed {
-        name_leaders(call, &mut topics, &wants, &mut answers)
+    let mut answers = pass.answers;
+    if session.is_some() {
+        record_sent(&mut fetcher.wants, &mut answers, changed_only);
+    }
+    let endpoints = if call.version >= 12 && pass.needs_reaction {
+        name_leaders(&mut fetcher, &mut answers)
     } else {
         Vec::new()
     };
     head.endpoints = &endpoints;
     head.throttle_ms = throttle::millis(call.charge_fetch(answers.iter().map(|answer| answer.bytes).sum()));
     head.session = session.as_ref().map_or(0, |s| s.number);
-    let pieces = write(&head, &wants.topics, answers)?;
+    let pieces = write(&head, &fetcher.wants.topics, answers)?;
     if let Some(session) = session {
-        session.put_back(wants);
+        session.put_back(fetcher.wants);
     }
     Ok(KafkaResponse::Pieces(pieces, held))
 }
 
-/// The topics of a fetch. They are resolved and authorized again after each change of the catalog, so that a revoked
-/// right takes effect during a wait and between the fetches of a session.
-#[derive(Default)]
-struct Topics {
+/// Reads the partitions of one fetch from this member's copies.
+struct Fetcher<'c> {
+    call: &'c KafkaCall,
+    wants: RequestedPartitions,
     rack: ClientRack,
-    version: Option<u64>,
-    found: Vec<Result<Arc<Topic>, ResponseError>>,
+    /// The version at which `topics` were resolved.
+    catalog_version: Option<u64>,
+    topics: Vec<Result<Arc<Topic>, ResponseError>>,
 }
 
-impl Topics {
-    fn look_up(&mut self, call: &KafkaCall, topics: &[TopicKey]) {
-        let state = call.view();
-        if self.version.replace(state.version()) == Some(state.version()) {
-            return;
+/// Selects every place of a pass.
+fn all(_place: usize) -> bool {
+    true
+}
+
+impl Fetcher<'_> {
+    /// Resolves and authorizes the topics, if the catalog has changed. So a revoked right takes effect during a wait.
+    fn look_up(&mut self) {
+        let state = self.call.view();
+        if self.catalog_version.replace(state.version()) != Some(state.version()) {
+            let access = Access::new(self.call, &state);
+            let resolve = |key: &TopicKey| access.topic_of(Action::Read, &key.name, key.id).cloned();
+            self.topics = self.wants.topics.iter().map(resolve).collect();
         }
-        let access = Access::new(call, &state);
-        self.found = topics
-            .iter()
-            .map(|key| access.topic_of(Action::Read, &key.name, key.id).cloned())
-            .collect();
+    }
+
+    /// Reads all partitions. A redirect to the client's rack counts only if it still holds after a pause.
+    async fn read_first(&mut self, bounds: &FetchLimits, rack: &str) -> FetchPass {
+        let pass = self.read(bounds, all).await;
+        if pass.answers.iter().all(|answer| answer.preferred_replica.is_none()) {
+            return pass;
+        }
+        drop(pass);
+        self.rack = ClientRack::after_pause(self.call, rack, bounds.deadline).await;
+        self.read(bounds, all).await
     }
 
     /// The topic and index of a partition, if it exists.
     fn find(&self, wanted: &RequestedPartition) -> Result<(&Arc<Topic>, u32), ResponseError> {
-        let topic = self.found[wanted.topic].as_ref().map_err(|e| *e)?;
+        let topic = self.topics[wanted.topic].as_ref().map_err(|e| *e)?;
         Ok((topic, partitions::index(topic, wanted.partition)?))
     }
 
     /// The existing partitions at the places selected by `which`, in pass order.
-    fn partitions(&self, wants: &RequestedPartitions, which: impl Fn(usize) -> bool) -> Vec<PartitionId> {
-        let wanted = in_turn(wants).enumerate().filter(|(place, _)| which(*place));
+    fn partitions(&self, which: impl Fn(usize) -> bool) -> Vec<PartitionId> {
+        let wanted = in_turn(&self.wants).enumerate().filter(|(place, _)| which(*place));
         let id = |(_, wanted)| {
             let (topic, index) = self.find(wanted).ok()?;
             Some(PartitionId { topic: topic.id, index })
@@ -186,34 +213,26 @@ impl Topics {
 
     /// Reads the places selected by `which` and leaves the others empty. The first batch is returned whatever its size;
     /// the rest stays within the limits. Waits for the disk on another thread.
-    async fn read(
-        &mut self,
-        call: &KafkaCall,
-        wants: &RequestedPartitions,
-        bounds: &FetchLimits,
-        which: impl Fn(usize) -> bool,
-    ) -> FetchPass {
+    async fn read(&mut self, bounds: &FetchLimits, which: impl Fn(usize) -> bool) -> FetchPass {
         for _ in 0..MAX_WARM_PASSES {
-            let pass = self.pass(call, wants, bounds, &which, DiskAccess::Avoid);
+            let pass = self.pass(bounds, &which, DiskAccess::Avoid);
             if pass.disk_reads.is_empty() {
                 return pass;
             }
-            call.broker().local.warm(pass.disk_reads).await;
+            self.call.broker().local.warm(pass.disk_reads).await;
         }
-        self.pass(call, wants, bounds, &which, DiskAccess::Wait)
+        self.pass(bounds, &which, DiskAccess::Wait)
     }
 
     /// Reserves response memory for a pass that [`Self::read`] returned for the same arguments. If too little is free,
     /// reads a small pass instead, which may exceed the memory.
     async fn reserve_memory(
         &mut self,
-        call: &KafkaCall,
-        wants: &RequestedPartitions,
         bounds: &FetchLimits,
         which: impl Fn(usize) -> bool,
         pass: FetchPass,
     ) -> (FetchPass, BytePermit) {
-        let memory = &call.shared.answers;
+        let memory = &self.call.shared.answers;
         if let Some(held) = memory.try_take(pass.in_memory()) {
             return (pass, held);
         }
@@ -224,83 +243,63 @@ impl Topics {
         };
         // If the next batch of a partition does not fit, partitions that were not read before get their turn. They may
         // be cold.
-        let pass = self.read(call, wants, &scarce, which).await;
+        let pass = self.read(&scarce, which).await;
         let held = memory.try_take(pass.in_memory()).unwrap_or_default();
         (pass, held)
     }
 
-    fn pass(
-        &mut self,
-        call: &KafkaCall,
-        wants: &RequestedPartitions,
-        bounds: &FetchLimits,
-        which: &impl Fn(usize) -> bool,
-        disk: DiskAccess,
-    ) -> FetchPass {
-        self.look_up(call, &wants.topics);
-        let mut pass = FetchPass {
-            answers: Vec::with_capacity(wants.partitions.len()),
-            ..FetchPass::default()
-        };
-        for (place, wanted) in in_turn(wants).enumerate() {
-            if !which(place) {
-                pass.answers.push(PartitionAnswer::default());
-                continue;
-            }
-            let left = bounds.max_bytes.saturating_sub(pass.bytes);
-            let answer = match self.find(wanted) {
-                Ok((topic, index)) => {
-                    let limit = ReadLimit {
-                        max_bytes: left,
-                        first_whole: bounds.first_whole && pass.bytes == 0,
-                    };
-                    let from = wanted.from;
-                    match self.rack.fetch(call, (topic, index), &from, limit, disk) {
-                        Ok(Some(fetched)) => {
-                            pass.available += fetched.available(from.max_bytes);
-                            let preferred_replica = self
-                                .rack
-                                .preferred_replica(topic, index)
-                                .filter(|_| fetched.diverging.is_none());
-                            PartitionAnswer {
-                                preferred_replica,
-                                ..answer(wanted, fetched)
-                            }
-                        }
-                        Ok(None) => {
-                            let max_bytes = from.max_bytes.min(left);
-                            pass.disk_reads.push(ColdRead {
-                                partition: PartitionId { topic: topic.id, index },
-                                offset: from.offset,
-                                max_bytes,
-                            });
-                            // Reserve the size of the skipped read, so that no more is loaded from
-                            // disk than fits into the response.
-                            PartitionAnswer {
-                                bytes: max_bytes,
-                                ..PartitionAnswer::default()
-                            }
-                        }
-                        Err(error) => {
-                            pass.has_remote |=
-                                matches!(error, AccessError::NotLeader) && call.remote_leader(topic, index).is_some();
-                            refusal(wanted, failed(topic, index, &error))
-                        }
-                    }
-                }
-                Err(error) => refusal(wanted, error),
+    fn pass(&mut self, bounds: &FetchLimits, which: &impl Fn(usize) -> bool, disk: DiskAccess) -> FetchPass {
+        self.look_up();
+        let mut pass = FetchPass::default();
+        pass.answers.reserve_exact(self.wants.partitions.len());
+        for (place, wanted) in in_turn(&self.wants).enumerate() {
+            let limit = ReadLimit {
+                max_bytes: bounds.max_bytes.saturating_sub(pass.bytes),
+                first_whole: bounds.first_whole && pass.bytes == 0,
             };
-            pass.add(answer);
+            let answer = which(place).then(|| self.read_partition(wanted, limit, disk, &mut pass));
+            pass.add(answer.unwrap_or_default());
         }
         pass
     }
-}
 
-impl FetchPass {
-    fn add(&mut self, answer: PartitionAnswer) {
-        self.bytes += answer.bytes;
-        self.failed |= answer.needs_reaction();
-        self.answers.push(answer);
+    fn read_partition(
+        &self,
+        wanted: &RequestedPartition,
+        limit: ReadLimit,
+        disk: DiskAccess,
+        pass: &mut FetchPass,
+    ) -> PartitionAnswer {
+        let (topic, index) = match self.find(wanted) {
+            Ok(found) => found,
+            Err(error) => return refusal(wanted, error),
+        };
+        match self.rack.fetch(self.call, (topic, index), &wanted.from, limit, disk) {
+            Ok(Some(fetched)) => {
+                pass.available += fetched.available(wanted.from.max_bytes);
+                let preferred_replica = self.rack.preferred_replica(topic, index);
+                PartitionAnswer {
+                    preferred_replica: preferred_replica.filter(|_| fetched.diverging.is_none()),
+                    ..answer(wanted, fetched)
+                }
+            }
+            Ok(None) => {
+                let max_bytes = wanted.from.max_bytes.min(limit.max_bytes);
+                pass.disk_reads.push(ColdRead {
+                    partition: PartitionId { topic: topic.id, index },
+                    offset: wanted.from.offset,
+                    max_bytes,
+                });
+                // The skipped read counts, so that no more is loaded from disk than fits into the response.
+                pass.bytes += max_bytes;
+                PartitionAnswer::default()
+            }
+            Err(error) => {
+                let is_not_leader = matches!(error, AccessError::NotLeader);
+                pass.has_remote |= is_not_leader && self.call.remote_leader(topic, index).is_some();
+                refusal(wanted, failed(topic, index, &error))
+            }
+        }
     }
 }
 
@@ -344,17 +343,9 @@ fn failed(topic: &Topic, index: u32, error: &AccessError) -> ResponseError {
     errors::access(error)
 }
 
-/// Records what the client receives. In a session, only changed partitions are returned, and the next
+/// Records what the client of a session receives. Only changed partitions are returned, and the next
 /// fetch begins after the last partition served.
-fn record_sent(
-    wants: &mut RequestedPartitions,
-    mut answers: Vec<PartitionAnswer>,
-    changed_only: bool,
-    session: bool,
-) -> Vec<PartitionAnswer> {
-    if !session {
-        return answers;
-    }
+fn record_sent(wants: &mut RequestedPartitions, answers: &mut Vec<PartitionAnswer>, changed_only: bool) {
     let count = wants.partitions.len();
     let first = wants.next_to_serve.min(count);
     let mut place = first;
@@ -378,19 +369,13 @@ fn record_sent(
     if let Some(at) = last_served {
         wants.next_to_serve = (at + 1) % count;
     }
-    answers
 }
 
 /// KIP-951: adds the current leader to partitions that another member leads, and from version 16 on its address.
-fn name_leaders(
-    call: &KafkaCall,
-    topics: &mut Topics,
-    wants: &RequestedPartitions,
-    answers: &mut [PartitionAnswer],
-) -> Vec<crate::endpoints::Endpoint> {
-    let state = call.view();
-    topics.look_up(call, &wants.topics);
-    let mut leaders = LeaderLookup::new(call, &state);
+fn name_leaders(fetcher: &mut Fetcher<'_>, answers: &mut [PartitionAnswer]) -> Vec<crate::endpoints::Endpoint> {
+    let state = fetcher.call.view();
+    fetcher.look_up();
+    let mut leaders = LeaderLookup::new(fetcher.call, &state);
     let mut named = false;
     for answer in answers {
         let not_leader = matches!(
@@ -398,7 +383,7 @@ fn name_leaders(
             Some(ResponseError::NotLeaderOrFollower | ResponseError::FencedLeaderEpoch)
         );
         if not_leader
-            && let Ok(topic) = &topics.found[answer.topic]
+            && let Ok(topic) = &fetcher.topics[answer.topic]
             && let Some(range) = topic.partitions.get(answer.partition as usize)
         {
             answer.leader = leaders.of(*range);

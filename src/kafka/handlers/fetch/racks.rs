@@ -46,9 +46,9 @@ impl ClientRack {
         )
     }
 
-    /// Like [`Self::new`], after a pause that ends by `deadline`. Use it before a client is sent to another member. The
-    /// client may come from there because that process has just ended. Sent back, librdkafka stays there for seconds.
-    pub async fn confirmed(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
+    /// Like [`Self::new`], after a pause that ends by `deadline`. The client's follower may have just died, and the pause
+    /// lets this member learn that. librdkafka would wait for seconds if it were sent back there.
+    pub async fn after_pause(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
         sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)).await;
         Self::new(call, rack)
     }

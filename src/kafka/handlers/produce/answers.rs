@@ -100,7 +100,7 @@ pub(super) fn fill(
     let mut moved = Vec::new();
     let known = &call.peer.refused_batches;
     for batch in submitted {
-        let (target, sequenced) = (batch.target, batch.sequenced);
+        let (target, sequenced) = (&batch.target, batch.sequenced);
         match answers.next() {
             Some(Ok(appended)) => {
                 let answer = target.answer(response);
@@ -110,34 +110,37 @@ pub(super) fn fill(
                 sequenced.into_iter().for_each(|batch| known.stored(batch));
             }
             Some(Err(error)) => {
-                let code = match (&error, sequenced) {
-                    (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced))
-                        if known.is_gap_after_refusal(sequenced, *expected)
-                            // Use the decision at arrival: the waiting time may have passed by now.
-                            || batch.is_gap_retriable
-                            || call.broker().forward().reaches_others() && known.may_be_in_flight(sequenced) =>
-                    {
-                        ResponseError::NotLeaderOrFollower
-                    }
-                    _ => errors::append(&error),
-                };
+                let code = error_code(call, &batch, &error);
                 if let (AppendError::Propose(_), Some(sequenced)) = (&error, sequenced) {
                     known.refused(sequenced);
                 }
-                refuse(call, response, &target, BatchError::new(code, error.to_string()));
+                refuse(call, response, target, BatchError::new(code, error.to_string()));
                 if code == ResponseError::NotLeaderOrFollower {
-                    moved.push(target);
+                    moved.push(batch.target);
                 }
             }
             // The batch may still be stored. Only the producer may repeat it; an idempotent producer uses the same
             // sequence.
             None => {
                 sequenced.into_iter().for_each(|batch| known.refused(batch));
-                refuse(call, response, &target, ResponseError::RequestTimedOut.into());
+                refuse(call, response, target, ResponseError::RequestTimedOut.into());
             }
         }
     }
     name_leaders(call, response, &moved);
+}
+
+/// A gap in a producer's sequences is retriable if the missing batches were refused, or may still arrive.
+fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
+    if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
+        let known = &call.peer.refused_batches;
+        let may_arrive = || call.broker().forward().reaches_others() && known.may_be_in_flight(sequenced);
+        // The decision at arrival counts, too: the waiting time may have passed by now.
+        if known.is_gap_after_refusal(sequenced, *expected) || batch.is_gap_retriable || may_arrive() {
+            return ResponseError::NotLeaderOrFollower;
+        }
+    }
+    errors::append(error)
 }
 
 /// KIP-951: names the current leaders, which saves the client a metadata request. Earlier versions have no field for

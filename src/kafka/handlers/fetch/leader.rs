@@ -1,0 +1,235 @@
+//! The part of a fetch that another member leads: its request, its answers so far, and their memory.
+
+use super::SCARCE_MEMORY_LIMIT;
+use crate::call::KafkaCall;
+use broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
+use cluster::ids::{NodeId, PartitionId};
+use connections::{BytePermit, ResponseMemory};
+use futures::future::select_all;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A leader that does not answer within this time counts as lost. Reading from disk does not count.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A member that leads some of the partitions.
+#[derive(Default)]
+pub(super) struct RemoteLeader {
+    pub node: NodeId,
+    /// Indexes of these partitions in pass order.
+    pub indexes: Vec<usize>,
+    /// The request for each partition.
+    pub parts: Vec<(PartitionId, FetchFrom)>,
+    /// The response stream, while more may follow.
+    pub responses: Option<RemoteFetch>,
+    pub answers: Vec<Result<Fetched, AccessError>>,
+    /// Bytes of the answers that count towards `min_bytes`.
+    pub received_bytes: usize,
+    /// The same for the bytes that could be read there now.
+    pub bytes_at_leader: usize,
+    pub needs_reaction: bool,
+    /// The records in `answers` were released during a wait.
+    pub is_released: bool,
+    /// Memory for the bytes in `answers`.
+    pub held: BytePermit,
+    /// Memory for the pass that is arriving.
+    taken: BytePermit,
+}
+
+impl RemoteLeader {
+    fn take(&mut self, answers: Vec<Result<Fetched, AccessError>>) {
+        let fetched = self.parts.iter().zip(&answers);
+        let fetched = fetched.filter_map(|((_, from), answer)| Some((from, answer.as_ref().ok()?)));
+        self.received_bytes = fetched.map(|(from, fetched)| fetched.available(from.max_bytes)).sum();
+        self.bytes_at_leader = self.received_bytes;
+        let is_good = |answer: &Result<Fetched, _>| answer.as_ref().is_ok_and(|fetched| fetched.diverging.is_none());
+        self.needs_reaction = !answers.iter().all(is_good);
+        self.answers = answers;
+        self.is_released = false;
+        self.held = std::mem::take(&mut self.taken);
+    }
+
+    /// Releases the records and their memory. They must be requested again.
+    pub fn release(&mut self) {
+        for fetched in self.answers.iter_mut().flatten() {
+            self.is_released |= fetched.slice.bytes > 0;
+            fetched.slice.pieces = Vec::new();
+        }
+        self.held = BytePermit::default();
+    }
+
+    /// Marks the leader as lost: all its partitions fail.
+    pub fn mark_lost(&mut self) {
+        let lost = self.indexes.iter().map(|_| Err(AccessError::NotLeader));
+        let lost = lost.collect();
+        self.taken = BytePermit::default();
+        self.take(lost);
+        self.responses = None;
+    }
+
+    /// Requests what the leader has now. Marks it as lost if it does not answer.
+    pub async fn request_now(mut self, call: &KafkaCall, mut request: RemoteFetchRequest) -> Self {
+        // At most twice: if there is no memory for the response, a small one is requested.
+        loop {
+            let responses = call.shared.broker.remote.fetch(self.node, request.clone());
+            match timeout(FIRST_RESPONSE_TIMEOUT, responses).await {
+                Ok(Ok(responses)) => self.responses = Some(responses),
+                lost => {
+                    if let Ok(Err(lost)) = lost {
+                        tracing::debug!(node = %self.node, %lost, "fetch");
+                    }
+                    self.mark_lost();
+                    return self;
+                }
+            }
+            let may_exceed_memory = request.max_bytes <= SCARCE_MEMORY_LIMIT;
+            if self.first_pass(&call.shared.answers, may_exceed_memory).await {
+                return self;
+            }
+            request.max_bytes = SCARCE_MEMORY_LIMIT;
+        }
+    }
+
+    /// Receives the first pass, or the end of the stream. False if there is no memory for it.
+    async fn first_pass(&mut self, memory: &ResponseMemory, may_exceed_memory: bool) -> bool {
+        let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.responses)).await;
+        let mut message = first.unwrap_or(Err(LeaderLost));
+        if let Ok(Some(RemoteFetchPart::Begins(bytes))) = message {
+            let taken = memory.try_take(bytes);
+            if taken.is_none() && !may_exceed_memory {
+                self.responses = None;
+                return false;
+            }
+            self.taken = taken.unwrap_or_default();
+            message = next(&mut self.responses).await;
+        }
+        self.receive(memory, message);
+        true
+    }
+
+    pub fn receive(&mut self, memory: &ResponseMemory, message: LeaderMessage) {
+        match message {
+            Ok(Some(RemoteFetchPart::Pass(answers))) => self.take(answers),
+            Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
+            Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
+                Some(taken) => self.taken = taken,
+                // No memory for the new pass: keep the previous one and count the new bytes as ready. A leader ends its
+                // wait only with enough bytes, so the next round requests them again.
+                None => {
+                    let most = self.parts.iter().map(|(_, from)| from.max_bytes).sum();
+                    self.bytes_at_leader = bytes.max(most);
+                    self.responses = None;
+                }
+            },
+            Ok(None) => self.responses = None,
+            Err(LeaderLost) => self.mark_lost(),
+        }
+        if self.answers.is_empty() && self.responses.is_none() {
+            self.mark_lost();
+        }
+    }
+}
+
+/// The connection to a leader broke, or it does not answer.
+pub(super) struct LeaderLost;
+
+/// A part of a leader's response; `None` at its end.
+pub(super) type LeaderMessage = Result<Option<RemoteFetchPart>, LeaderLost>;
+
+async fn next(responses: &mut Option<RemoteFetch>) -> LeaderMessage {
+    let Some(fetch) = responses else { return Ok(None) };
+    fetch.next().await.map_err(|lost| {
+        tracing::debug!(%lost, "fetch");
+        LeaderLost
+    })
+}
+
+/// The next message of any leader; never resolves if all streams have ended.
+pub(super) async fn next_of_any(leaders: &mut [RemoteLeader]) -> (usize, LeaderMessage) {
+    let open = leaders.iter_mut().enumerate();
+    let open = open.filter(|(_, leader)| leader.responses.is_some());
+    let messages = open.map(|(at, leader)| Box::pin(async move { (at, next(&mut leader.responses).await) }));
+    let messages: Vec<_> = messages.collect();
+    if messages.is_empty() {
+        std::future::pending().await
+    } else {
+        select_all(messages).await.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker::PartitionOffsets;
+    use cluster::ids::TopicId;
+    use partition_log::Offset;
+    use partition_log::Slice;
+
+    /// The leader of one partition, of which 1,000 bytes are requested.
+    fn leader() -> RemoteLeader {
+        let partition = PartitionId {
+            topic: TopicId(1),
+            index: 0,
+        };
+        let from = FetchFrom {
+            offset: Offset(0),
+            max_bytes: 1000,
+            leader_epoch: -1,
+            last_fetched_epoch: -1,
+        };
+        let mut leader = RemoteLeader::default();
+        leader.indexes.push(0);
+        leader.parts.push((partition, from));
+        leader
+    }
+
+    /// A pass with this many bytes of records.
+    fn pass(bytes: usize) -> LeaderMessage {
+        let fetched = Fetched {
+            marks: PartitionOffsets {
+                log_start: Offset(0),
+                high_watermark: Offset(0),
+                log_end: Offset(0),
+                leader_epoch: 1,
+                size: 0,
+            },
+            diverging: None,
+            slice: Slice {
+                bytes,
+                ..Slice::default()
+            },
+        };
+        Ok(Some(RemoteFetchPart::Pass(vec![Ok(fetched)])))
+    }
+
+    #[test]
+    fn a_wait_holds_no_response_memory() {
+        let memory = ResponseMemory::new(1600);
+        let mut leader = leader();
+        leader.receive(&memory, pass(0));
+        for _ in 0..2 {
+            leader.receive(&memory, Ok(Some(RemoteFetchPart::Begins(600))));
+            leader.receive(&memory, pass(600));
+            assert!(!leader.is_released && memory.try_take(1500).is_none());
+            leader.release();
+            assert!(leader.is_released && memory.try_take(1500).is_some());
+            assert_eq!(leader.received_bytes, 600, "they still count");
+        }
+        leader.receive(&memory, pass(0));
+        leader.release();
+        assert!(!leader.is_released, "there is nothing to read again");
+    }
+
+    #[test]
+    fn a_fetch_ends_its_wait_without_response_memory() {
+        let memory = ResponseMemory::new(1600);
+        let mut leader = leader();
+        leader.receive(&memory, pass(0));
+        assert_eq!((leader.received_bytes, leader.bytes_at_leader), (0, 0));
+        let others = memory.try_take(1500).expect("free");
+        leader.receive(&memory, Ok(Some(RemoteFetchPart::Begins(600))));
+        assert_eq!(leader.bytes_at_leader, 1000, "all requested bytes are ready there");
+        assert_eq!(leader.answers.len(), 1, "what came before stands");
+        drop(others);
+    }
+}
