@@ -163,16 +163,17 @@ impl Extents {
     /// Verifies the lists of the segments in the log's folder.
     fn read_lists(&self, state: &mut ExtentState) -> io::Result<()> {
         let stored = match sums::read(&*self.fs, &self.dir) {
-            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-            stored => stored,
+            Ok(sums) => Ok(sums),
+            Err(ExtentError::Damaged(path)) => Err(path),
+            Err(ExtentError::Io(error)) => return Err(error),
         };
         for (seq, file) in state.files.iter_mut().filter(|(_, file)| file.wal_name.is_some()) {
             let read = |sum| list::read(&*self.fs, &self.list_path(*seq), *seq, sum).map(|claims| (sum, claims));
             let listed = match stored.as_ref().map(|sums| sums.get(seq)) {
                 Ok(None) => read(ListSum::default()),
                 Ok(Some(Some(sum))) => read(*sum),
-                Ok(Some(None)) => Err(list::damaged(&self.list_path(*seq))),
-                Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+                Ok(Some(None)) => Err(ExtentError::Damaged(self.list_path(*seq))),
+                Err(path) => Err(ExtentError::Damaged(path.clone())),
             };
             match listed {
                 Ok((sum, mut claims)) => {
@@ -181,11 +182,11 @@ impl Extents {
                     let later = claims.split_off(sum.rows as usize);
                     state.unlisted.extend((!later.is_empty()).then_some((*seq, later)));
                 }
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(error @ ExtentError::Damaged(_)) => {
                     tracing::error!(segment = seq, %error, "the extents of a log file are unknown: it is kept whole");
                     file.sum = None;
                 }
-                Err(error) => return Err(error),
+                Err(ExtentError::Io(error)) => return Err(error),
             }
         }
         if stored.is_err() {
@@ -348,11 +349,41 @@ impl Extents {
     ///
     /// # Errors
     /// `InvalidData` if its list is damaged.
-    fn claims(&self, seq: u64) -> io::Result<Vec<Claim>> {
+    fn claims(&self, seq: u64) -> Result<Vec<Claim>, ExtentError> {
         let path = self.list_path(seq);
-        let sum = self.sum(seq).ok_or_else(|| list::damaged(&path))?;
+        let sum = self.sum(seq).ok_or_else(|| ExtentError::Damaged(path.clone()))?;
         let mut claims = list::read(&*self.fs, &path, seq, sum)?;
         claims.truncate(sum.rows as usize);
         Ok(claims)
+    }
+}
+
+/// Why a file of extents, or a list of them, can't be used.
+#[derive(Debug, thiserror::Error)]
+enum ExtentError {
+    /// Invalid: only a repair helps.
+    #[error("{0} is damaged or missing")]
+    Damaged(PathBuf),
+    /// Rejected: a later attempt may succeed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl ExtentError {
+    /// Classifies an error from opening or reading `path`.
+    fn of(path: &Path, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::NotFound => Self::Damaged(path.into()),
+            _ => Self::Io(error),
+        }
+    }
+}
+
+impl From<ExtentError> for io::Error {
+    fn from(error: ExtentError) -> Self {
+        match error {
+            ExtentError::Io(error) => error,
+            damaged => Self::new(io::ErrorKind::InvalidData, damaged),
+        }
     }
 }

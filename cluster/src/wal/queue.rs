@@ -2,6 +2,7 @@
 
 use super::format::EncodedEntry;
 use super::memory_log::SharedLog;
+use super::segment::Blocks;
 use super::writer::Writer;
 use super::{GroupLogState, OnDurable, WalError, WalShared};
 use crate::ids::RangeId;
@@ -84,8 +85,7 @@ impl WalShared {
 
     /// The main function of the writer thread.
     pub(super) fn run_writer(&self) {
-        let fill = true;
-        self.segments.prepare(fill);
+        self.segments.prepare(Blocks::Zeroed);
         while self.wait_for_jobs() {
             let mut writer = self.writer.lock();
             *writer = writer.take().and_then(Writer::write_queue);

@@ -160,7 +160,7 @@ impl Segments {
         self.refresh_free_space();
         let segment = match reused {
             Some(segment) => segment,
-            None => self.create(false).inspect_err(|e| self.note_error(e))?,
+            None => self.create(Blocks::Reserved).inspect_err(|e| self.note_error(e))?,
         };
         segment.set_durable(0, 0);
         self.extents.add_segment(seq, &segment);
@@ -261,9 +261,8 @@ impl Segments {
         }
     }
 
-    /// Creates a spare segment on its own thread. `fill` writes its blocks once, so that later syncs need no journal
-    /// commit.
-    pub fn prepare(self: &Arc<Self>, fill: bool) {
+    /// Creates a spare segment on its own thread.
+    pub fn prepare(self: &Arc<Self>, blocks: Blocks) {
         if self.config.spare_segments == 0
             || !self.spare.lock().is_empty()
             || self.preparing.swap(true, Ordering::AcqRel)
@@ -272,7 +271,7 @@ impl Segments {
         }
         let segments = self.clone();
         let made = threads::spawn("wal-prepare", move || {
-            match segments.create(fill) {
+            match segments.create(blocks) {
                 Ok(segment) => segments.spare.lock().push(segment),
                 Err(error) => {
                     segments.note_error(&error);
@@ -294,13 +293,13 @@ impl Segments {
         }
     }
 
-    fn create(&self, fill: bool) -> io::Result<Arc<WalSegment>> {
+    fn create(&self, blocks: Blocks) -> io::Result<Arc<WalSegment>> {
         let name = format!("{:08}{SUFFIX}", self.next_name.fetch_add(1, Ordering::Relaxed));
         let path = self.dir.join(&name);
         let file = self.files.create(&path)?;
         let segment_bytes = self.config.segment_bytes;
         let made = file.preallocate(0, segment_bytes).and_then(|()| {
-            if fill {
+            if blocks == Blocks::Zeroed {
                 let zeros = Pages::zeros(FILL_STEP.min(segment_bytes as usize))?;
                 for at in (0..segment_bytes).step_by(zeros.len()) {
                     file.write_pages_at(&zeros, at)?;
@@ -322,6 +321,14 @@ impl Segments {
             }
         }
     }
+}
+
+/// How the blocks of a new segment are prepared.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Blocks {
+    Reserved,
+    /// They are written once, so that later syncs need no journal commit.
+    Zeroed,
 }
 
 /// The number in a segment's name.

@@ -2,6 +2,7 @@
 //!
 //! Whatever a list leaves out is freed, so a list counts only if it matches a [`ListSum`] that is kept elsewhere.
 
+use super::ExtentError;
 use crate::fs::{self, File, FileSystem};
 use crate::ids::{PartitionId, TopicId};
 use crate::wal::format::crc;
@@ -84,11 +85,11 @@ pub(super) fn append(
 /// Reads the claims that `expected` counts, and the valid ones behind them. A missing list is empty.
 ///
 /// # Errors
-/// `InvalidData` if the list does not match `expected`.
-pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum) -> io::Result<Vec<Claim>> {
+/// `Damaged` if the list does not match `expected`.
+pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum) -> Result<Vec<Claim>, ExtentError> {
     let bytes = match fs::read(fs, path, MAX_LEN) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
-        bytes => bytes?,
+        bytes => bytes.map_err(|e| ExtentError::of(path, e))?,
     };
     let (mut claims, mut sum) = (Vec::new(), ListSum::default());
     let mut matches = sum == expected;
@@ -108,14 +109,7 @@ pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum
         });
     }
     if !matches {
-        return Err(damaged(path));
+        return Err(ExtentError::Damaged(path.into()));
     }
     Ok(claims)
-}
-
-pub(super) fn damaged(path: &Path) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!("{} is damaged or missing", path.display()),
-    )
 }

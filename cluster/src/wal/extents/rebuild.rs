@@ -17,7 +17,7 @@ impl Extents {
         let damage = |seq: u64| self.claims(seq).err().filter(|_| self.state.lock().is_claimed(seq));
         segments
             .into_iter()
-            .filter_map(|seq| Some((seq, damage(seq)?)))
+            .filter_map(|seq| Some((seq, damage(seq)?.into())))
             .collect()
     }
 

@@ -1,7 +1,8 @@
 //! Where the [`ListSum`] of each list is kept: in the file `sums` while the segment is in the log's folder and its list
 //! may grow, and afterwards in the name of the segment's file. docs/formats.md has the drawing.
 
-use super::list::{self, ListSum};
+use super::ExtentError;
+use super::list::ListSum;
 use crate::fs::{self, FileSystem};
 use crate::wal::format::crc;
 use bytes::{Buf, BufMut};
@@ -40,18 +41,15 @@ pub(super) fn write(fs: &dyn FileSystem, dir: &Path, sums: &Sums) -> io::Result<
 /// Reads the file in `dir`.
 ///
 /// # Errors
-/// `InvalidData` if it is damaged or missing.
-pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> io::Result<Sums> {
+/// `Damaged` if it is damaged or missing.
+pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError> {
     let path = dir.join(FILE);
-    let bytes = match fs::read(fs, &path, MAX_LEN) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
-        bytes => bytes?,
-    };
+    let bytes = fs::read(fs, &path, MAX_LEN).map_err(|e| ExtentError::of(&path, e))?;
     let rows = bytes
         .split_last_chunk()
         .filter(|(content, checksum)| crc([*content]).to_le_bytes() == **checksum)
         .and_then(|(content, _)| content.strip_prefix(MAGIC))
-        .ok_or_else(|| list::damaged(&path))?;
+        .ok_or(ExtentError::Damaged(path))?;
     let decode = |mut row: &[u8]| {
         let (seq, rows, checksums) = (row.get_u64_le(), row.get_u32_le(), row.get_u32_le());
         (seq, known(ListSum { rows, checksums }))

@@ -5,7 +5,7 @@
 //! After a start, every file is swept once in the background.
 
 use super::list::Claim;
-use super::{ExtentState, Extents};
+use super::{ExtentError, ExtentState, Extents};
 use crate::fs;
 use crate::ids::PartitionId;
 use crate::planted::{self, Bug};
@@ -170,14 +170,14 @@ impl Sweeper<'_> {
             }
             needed.sort_by_key(|claim: &Claim| claim.position);
             match needed.len() {
-                0 => self.delete(seq),
+                0 => Ok(self.delete(seq)?),
                 count => self.punch(seq, &needed, count < claims.len()),
             }
         });
         let file = extents.moved_path(seq);
         match freed {
             Ok(()) => {}
-            Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) => {
+            Err(error @ ExtentError::Damaged(_)) => {
                 tracing::error!(file = %file.display(), %error, "can't free the space of a file");
             }
             Err(error) => {
@@ -205,8 +205,9 @@ impl Sweeper<'_> {
     }
 
     /// Frees the pages between the needed extents. `was_served`: clients may have read from these pages.
-    fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> io::Result<()> {
-        let file = self.extents.fs.open(&self.extents.moved_path(seq))?;
+    fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> Result<(), ExtentError> {
+        let path = self.extents.moved_path(seq);
+        let file = self.extents.fs.open(&path).map_err(|e| ExtentError::of(&path, e))?;
         let len = file.len()?.next_multiple_of(PAGE);
         let holes = holes(needed, len);
         let kept = len - holes.iter().map(|hole| hole.end - hole.start).sum::<u64>();
@@ -233,7 +234,7 @@ impl Sweeper<'_> {
                 self.can_punch = false;
                 Ok(())
             }
-            punched => punched,
+            punched => Ok(punched?),
         }
     }
 }

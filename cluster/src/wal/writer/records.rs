@@ -5,6 +5,7 @@ use crate::ids::RangeId;
 use crate::threads;
 use crate::wal::format::{self, EncodedEntry, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, SegmentHeader};
 use crate::wal::memory_log::EntryRecord;
+use crate::wal::segment::Blocks;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -62,9 +63,9 @@ impl Writer {
         let was_large = std::mem::take(&mut self.large_bytes) > self.shared.config.segment_bytes / 2;
         self.put_beginning()?;
         let lasted = std::mem::replace(&mut self.segment_begun, Instant::now()).elapsed();
-        self.shared
-            .segments
-            .prepare(!was_large && lasted >= threads::spin_time(FAST_SEGMENT));
+        let is_busy = was_large || lasted < threads::spin_time(FAST_SEGMENT);
+        let blocks = if is_busy { Blocks::Reserved } else { Blocks::Zeroed };
+        self.shared.segments.prepare(blocks);
         Ok(())
     }
 
