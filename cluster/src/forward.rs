@@ -247,7 +247,7 @@ impl Forward {
         if leader.node == parts.node {
             return Ok(local.filter(|_| leader.here).map(CommandRoute::Local));
         }
-        let (Some(peers), true) = (&parts.peers, is_local_idle) else {
+        let Some(peers) = parts.peers.as_ref().filter(|_| is_local_idle) else {
             return Err(refused);
         };
         let open = OpenForwardStream {

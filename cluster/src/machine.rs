@@ -91,7 +91,7 @@ impl Payload {
 }
 
 /// The number of an entry in a range's Raft log. It has nothing to do with the offsets of records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogIndex(pub u64);
 
 /// The position of an entry in the range's log.
@@ -137,8 +137,8 @@ pub trait Machine: Send + 'static {
     ///
     /// The range purges its log up to there. A new copy refuses entries and snapshots from before it, so its machine
     /// must know the index from elsewhere.
-    fn split_index(&self) -> u64 {
-        0
+    fn split_index(&self) -> LogIndex {
+        LogIndex(0)
     }
 
     /// Whether the next checkpoint should be taken at once.

@@ -5,7 +5,7 @@ use crate::ids::{RangeId, SYSTEM_RANGE};
 use crate::machine::{EntryPosition, Payload};
 
 /// A bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum Bug {
     /// The write-ahead log reports data as durable too early.
     AckBeforeSync,
@@ -51,34 +51,6 @@ pub enum Bug {
     SplitForgetsProducers,
     /// The parent of a split still stores records in the partitions that it has given away.
     SplitKeepsAppending,
-}
-
-impl Bug {
-    /// All bugs.
-    pub const ALL: [Self; 22] = [
-        Self::AckBeforeSync,
-        Self::ForgottenVote,
-        Self::LeadsUnelected,
-        Self::RepeatsStored,
-        Self::SkippedAppend,
-        Self::UnevenStamp,
-        Self::ReadWithoutLead,
-        Self::UnsavedPositions,
-        Self::SkippedDeclaration,
-        Self::NeverReady,
-        Self::OldIdReturns,
-        Self::SweptExtent,
-        Self::KeepsOldest,
-        Self::TrustsDisk,
-        Self::DeletesAlone,
-        Self::ForgetsQuietly,
-        Self::RepairsWithoutCopy,
-        Self::IdleScrubber,
-        Self::UnsavedGroup,
-        Self::EarlyAssignment,
-        Self::SplitForgetsProducers,
-        Self::SplitKeepsAppending,
-    ];
 }
 
 /// Whether this process has the bug.

@@ -39,7 +39,9 @@ impl Hosting {
     /// Creates the state machine of a range from its last checkpoint. Call it once per range.
     pub fn machine(&self, range: RangeId) -> Result<PartitionMachine, MetaError> {
         let mut machine = PartitionMachine::open(range, self.machines.clone())?;
-        machine.expect_split(self.catalog.view().range(range).map_or(0, |row| row.split_index));
+        if let Some(row) = self.catalog.view().range(range) {
+            machine.expect_split(row.split_index);
+        }
         self.starting.lock().insert(range, machine.view());
         Ok(machine)
     }
@@ -153,12 +155,8 @@ impl Hosting {
     pub async fn finish_split(&self, range: RangeId, child: RangeId) -> Result<(), CatalogFailure> {
         // A command that changes nothing. Once it is applied, a majority has the child's first state.
         self.ranges.trim(child, Vec::new()).await?;
-        let index = self
-            .ranges
-            .propose_at(range, RangeCommand::ReleaseChild(child))
-            .await?
-            .index
-            .0;
+        let release = RangeCommand::ReleaseChild(child);
+        let index = self.ranges.propose_at(range, release).await?.index;
         let finish = MemberCommand::FinishSplit { range, child, index };
         self.catalog.propose(CatalogCommand::Member(finish)).await.map(drop)
     }

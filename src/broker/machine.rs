@@ -27,7 +27,9 @@ use super::wakeups::Wakeups;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
+use cluster::machine::{
+    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, LogIndex, Machine, NewerVersion, Payload,
+};
 use cluster::meta::{MetaError, MetaStore};
 use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
@@ -141,10 +143,14 @@ impl Partition {
 type LogEnds = Vec<(Arc<PartitionLog>, Offset)>;
 
 #[derive(Default)]
+struct PartitionChange {
+    /// Whether the producer table has changed, too. It is large, and most appends and trims leave it as it is.
+    has_producers: bool,
+}
+
+#[derive(Default)]
 struct UnsavedChanges {
-    /// The changed partitions, and whether their producer tables changed, too. These are large, and most appends and
-    /// trims leave them as they are.
-    partitions: BTreeMap<PartitionId, bool>,
+    partitions: BTreeMap<PartitionId, PartitionChange>,
     dropped_partitions: Vec<PartitionId>,
     dropped_topics: Vec<TopicId>,
 }
@@ -267,7 +273,7 @@ impl Machine for PartitionMachine {
         RangeCommand::is_trim(&command.head)
     }
 
-    fn split_index(&self) -> u64 {
+    fn split_index(&self) -> LogIndex {
         self.splits.index()
     }
 
@@ -340,7 +346,7 @@ impl Machine for PartitionMachine {
         let taken = std::mem::take(&mut self.unsaved);
         let mut rows = CheckpointRows::new(self.range, marker);
         let mut ends = LogEnds::with_capacity(taken.partitions.len());
-        for (id, producers_changed) in &taken.partitions {
+        for (id, change) in &taken.partitions {
             // A partition that was dropped since it changed is in `dropped_partitions`.
             if let Some(partition) = self.partitions.get_mut(id) {
                 let log_end = partition.log.log_end();
@@ -349,7 +355,7 @@ impl Machine for PartitionMachine {
                     rows.applied_end(*id, partition.end, log_end);
                     partition.was_ahead = partition.end < log_end;
                 }
-                if *producers_changed {
+                if change.has_producers {
                     rows.producers(*id, &partition.producers);
                 }
                 ends.push((partition.log.clone(), log_end));

@@ -1,6 +1,6 @@
 //! Repairs the damaged segments of this member from the other copies, and serves batches for their repairs.
 //!
-//! `Compactor::run` calls [`Repairer::run`] every 5 s, because both replace segments.
+//! `Compactor::run` calls [`Repairer::run`] before each of its rounds, because both replace segments.
 //!
 //! ```text
 //!   a read or the scrubber notes damage --> Repairer::run --> begin --> own sound batches --> chunks of another copy --> commit
@@ -47,6 +47,8 @@ pub(super) struct Repairer {
 #[derive(PartialEq, Eq)]
 enum Attempt {
     Replaced,
+    /// A checkpoint was requested. The next run tries again.
+    NeedsCheckpoint,
     /// Nothing has changed. The other copy is compacted further, so its batches must not join this copy's earlier ones.
     Overtaken,
 }
@@ -70,7 +72,7 @@ impl Repairer {
         }
     }
 
-    /// Repairs the segment with `offset`, or prepares that for the next run. The last copy is never changed.
+    /// Repairs the segment with `offset`, or prepares that for the next run. A sole copy is never changed.
     async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
         let (partition, examined) = (log.id(), log.clone());
         if !threads::blocking(move || examined.is_still_damaged(offset)).await? {
@@ -80,23 +82,37 @@ impl Repairer {
         let Some((_, held)) = holder.filter(|(_, held)| !self.ranges.other_replicas(held).is_empty()) else {
             return Ok(());
         };
-        let Some(repair) = begin(&log, &held, offset).await? else {
-            return Ok(());
+        let mut attempt = match begin(&log, &held, offset).await? {
+            Some(repair) => self.complete(repair, partition, &held).await?,
+            None => Attempt::NeedsCheckpoint,
         };
-        if self.complete(repair, partition, &held).await? == Attempt::Overtaken {
-            // Oldest first, so that the damage is still there if this is interrupted.
-            let mut from = log.log_start();
-            while from <= offset {
-                let Some(mut repair) = begin(&log, &held, from).await? else {
-                    return Ok(());
-                };
-                from = repair.distrust_own();
-                self.complete(repair, partition, &held).await?;
-            }
+        if attempt == Attempt::Overtaken {
+            attempt = self.replace_up_to(&log, &held, offset).await?;
         }
-        tracing::info!(%partition, %offset, "repaired a damaged segment from another copy");
-        self.metrics.repaired_segments.inc();
+        if attempt == Attempt::Replaced {
+            tracing::info!(%partition, %offset, "repaired a damaged segment from another copy");
+            self.metrics.repaired_segments.inc();
+        }
         Ok(())
+    }
+
+    /// Replaces all segments up to the one with `offset` by the batches of other copies. The oldest goes first, so that
+    /// the damage is still there if this is interrupted.
+    async fn replace_up_to(
+        &self,
+        log: &Arc<PartitionLog>,
+        held: &LocalRange,
+        offset: Offset,
+    ) -> RewriteResult<Attempt> {
+        let mut from = log.log_start();
+        while from <= offset {
+            let Some(mut repair) = begin(log, held, from).await? else {
+                return Ok(Attempt::NeedsCheckpoint);
+            };
+            from = repair.distrust_own();
+            self.complete(repair, log.id(), held).await?;
+        }
+        Ok(Attempt::Replaced)
     }
 
     /// Fills the new segment with this copy's sound batches and with those of other copies, and puts it in place.

@@ -2,6 +2,7 @@
 
 use super::cleanup::Cleanup;
 use crate::ids::{DatabaseId, NamespaceId, NodeId, PartitionId, RangeId, TopicId, UserId};
+use crate::machine::LogIndex;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -139,7 +140,7 @@ pub struct RangeRow {
     pub split: Option<Split>,
     /// The index in its log at which its last split was complete; 0 if it never split.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub split_index: u64,
+    pub split_index: LogIndex,
     /// Its term must be above this one, because clients have seen such a leader epoch for one of its partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub min_term: u64,

@@ -3,6 +3,7 @@
 use super::error::CatalogError;
 use super::moves::MoveChange;
 use crate::ids::{BrokerId, NodeId, RangeId};
+use crate::machine::LogIndex;
 use serde::{Deserialize, Serialize};
 
 /// The duties of a member. Every member holds the catalog and forwards any request to the member that must answer it.
@@ -251,7 +252,11 @@ pub enum MemberCommand {
         partitions: u32,
     },
     /// Gives the partitions to the child. `index`: see [`RangeRow::split_index`](super::RangeRow::split_index).
-    FinishSplit { range: RangeId, child: RangeId, index: u64 },
+    FinishSplit {
+        range: RangeId,
+        child: RangeId,
+        index: LogIndex,
+    },
     /// Changes a setting of moves.
     AlterMoves(MoveChange),
     /// Raises the store version, unless it is higher already.

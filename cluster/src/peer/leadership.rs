@@ -53,11 +53,10 @@ impl LeadershipFeed {
 
     /// Streams the whole state first, then changes. Rapid changes are merged.
     pub(super) fn stream(&self) -> BoxStream<'static, Result<LeadershipNews, Status>> {
-        let start = (self.known.subscribe(), BTreeMap::<RangeId, LeaderReport>::new(), true);
-        stream::unfold(start, |(mut known, sent, first)| async move {
-            if !first {
-                known.changed().await.ok()?;
-            }
+        let mut known = self.known.subscribe();
+        known.mark_changed();
+        stream::unfold((known, BTreeMap::<RangeId, _>::new()), |(mut known, sent)| async move {
+            known.changed().await.ok()?;
             let now = known.borrow_and_update().clone();
             let ranges = now
                 .iter()
@@ -69,7 +68,7 @@ impl LeadershipFeed {
                 })
                 .collect();
             let sent = BTreeMap::clone(&now);
-            Some((Ok(LeadershipNews { ranges }), (known, sent, false)))
+            Some((Ok(LeadershipNews { ranges }), (known, sent)))
         })
         .boxed()
     }

@@ -119,7 +119,7 @@ impl StateMachine {
 
     fn note_split(&mut self) {
         let index = self.machine.get_mut().split_index();
-        self.state.split_index.store(index, Ordering::Relaxed);
+        self.state.split_index.store(index.0, Ordering::Relaxed);
     }
 
     fn set_position(&mut self, position: SnapshotMeta) {

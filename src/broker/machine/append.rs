@@ -6,7 +6,6 @@ use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use bytes::{Bytes, BytesMut};
 use cluster::ids::PartitionId;
 use cluster::machine::{Payload, StoredParts};
-use cluster::planted::{self, Bug};
 use cluster::wal::Extent;
 use metrics::BrokerMetrics;
 use partition_log::{ClientTraffic, Offset, StampedBatch};
@@ -37,7 +36,7 @@ impl PartitionMachine {
             let Some(batch) = IncomingBatch::take(item, &mut parts, &mut stored) else {
                 return BatchVerdict::Unreadable;
             };
-            match self.refusal(&batch, &context) {
+            match self.verdict_without_storing(&batch, &context) {
                 Some(verdict) => verdict,
                 None => self.store(batch, &mut context),
             }
@@ -47,13 +46,14 @@ impl PartitionMachine {
         verdicts
     }
 
-    /// The verdict on a batch that must not be stored. Creates no partition: a checkpoint has only those with records.
-    fn refusal(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
+    /// The verdict on a retry, or on a batch that is refused. Creates no partition: a checkpoint has only those with
+    /// records.
+    fn verdict_without_storing(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
         let known = self.partitions.get(&batch.id);
         if known.is_none() && self.view.dropped.lock().contains(&batch.id.topic) {
             return Some(BatchVerdict::Gone);
         }
-        if known.is_none() && self.view.moved.load().contains(&batch.id) && !planted::has(Bug::SplitKeepsAppending) {
+        if known.is_none() && self.has_given_away(batch.id) {
             return Some(BatchVerdict::Moved);
         }
         let (claim, none) = (batch.claim?, ProducerTable::default());
@@ -103,7 +103,7 @@ impl PartitionMachine {
         if context.leads {
             batch.count(&self.parts.metrics, &partition.log.traffic);
         }
-        *self.unsaved.partitions.entry(id).or_default() |= batch.claim.is_some();
+        self.unsaved.partitions.entry(id).or_default().has_producers |= batch.claim.is_some();
         // A log that was fetched from another member may have the batch already.
         if partition.end > log_end {
             let stamped = batch.stamp(base_offset, context.leader_epoch, append_ms, &mut context.heads);
@@ -131,7 +131,7 @@ impl PartitionMachine {
             let Some((id, partition)) = largest else { return };
             let before = partition.producers.len();
             partition.producers.shrink(before / 2);
-            self.unsaved.partitions.insert(*id, true);
+            self.unsaved.partitions.entry(*id).or_default().has_producers = true;
             self.producers -= before - partition.producers.len();
         }
     }

@@ -16,7 +16,7 @@ use crate::checkpoint::CheckpointRows;
 use crate::command::{from_columns, to_columns};
 use crate::stored_ranges::StoredRanges;
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::EntryPosition;
+use cluster::machine::{EntryPosition, LogIndex};
 use cluster::peer::proto::SplitRow;
 use cluster::planted::{self, Bug};
 use cluster::raft::child_marker;
@@ -33,7 +33,7 @@ pub(super) struct Splits {
     /// Whether the last checkpoint lacks a change of the row.
     pub(super) is_changed: bool,
     /// The index of the last split, as the catalog had it when this copy was started.
-    known_index: u64,
+    known_index: LogIndex,
     /// Children that may be in no checkpoint yet. A replay can pass several.
     unsaved: Vec<Child>,
 }
@@ -69,14 +69,14 @@ impl Splits {
         RangeId(self.row.last_child)
     }
 
-    pub(super) fn index(&self) -> u64 {
-        self.row.index.max(self.known_index)
+    pub(super) fn index(&self) -> LogIndex {
+        LogIndex(self.row.index).max(self.known_index)
     }
 }
 
 impl PartitionMachine {
     /// Tells a copy the [split index](cluster::machine::Machine::split_index) that it may not have reached.
-    pub(crate) fn expect_split(&mut self, index: u64) {
+    pub(crate) fn expect_split(&mut self, index: LogIndex) {
         self.splits.known_index = index;
     }
 
@@ -131,6 +131,11 @@ impl PartitionMachine {
             };
             self.splits.is_changed = true;
         }
+    }
+
+    /// Whether a split has given the partition to another range.
+    pub(super) fn has_given_away(&self, id: PartitionId) -> bool {
+        self.view.moved.load().contains(&id) && !planted::has(Bug::SplitKeepsAppending)
     }
 
     /// Forgets which partitions of a dropped topic have moved.

@@ -52,6 +52,7 @@ use campaign::{Job, Ran};
 use cluster::planted::{Bug, plant};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use strum::VariantArray;
 
 /// The command line.
 #[derive(Default)]
@@ -186,7 +187,7 @@ fn code(well: bool) -> ExitCode {
 /// One seed, in this process.
 fn one(requested: &Options, seed: u64, nodes: usize) -> anyhow::Result<ExitCode> {
     if let Some(name) = &requested.plant {
-        let bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == *name);
+        let bug = Bug::VARIANTS.iter().copied().find(|bug| format!("{bug:?}") == *name);
         plant(bug.with_context(|| format!("no bug {name}"))?);
     }
     let trace = trace::Trace::default();

@@ -5,6 +5,7 @@ use crate::damage::How;
 use crate::plan::{Fault, Plan};
 use cluster::planted::Bug;
 use parking_lot::Mutex;
+use strum::VariantArray;
 
 /// Seeds tried before a bug counts as not noticed.
 const SEEDS: usize = 30;
@@ -64,7 +65,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
 /// Whether every bug is noticed.
 pub fn all() -> anyhow::Result<bool> {
     let mut well = true;
-    for bug in Bug::ALL.into_iter().filter(|bug| !RARE.contains(bug)) {
+    for bug in Bug::VARIANTS.iter().copied().filter(|bug| !RARE.contains(bug)) {
         well &= is_noticed(bug)?;
     }
     Ok(well)

@@ -4,6 +4,7 @@ use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Split, Topic};
 use super::CatalogState;
 use crate::ids::{NodeId, PartitionId, RangeId};
+use crate::machine::LogIndex;
 
 impl CatalogState {
     /// Whether the range is the parent or the child of a split in progress.
@@ -46,7 +47,7 @@ impl CatalogState {
     }
 
     /// Does nothing if the split is complete already.
-    pub(super) fn finish_split(&mut self, range: RangeId, child: RangeId, index: u64) {
+    pub(super) fn finish_split(&mut self, range: RangeId, child: RangeId, index: LogIndex) {
         let split = self.range(range).and_then(|row| row.split.clone());
         let Some(split) = split.filter(|split| split.child == child) else {
             return;

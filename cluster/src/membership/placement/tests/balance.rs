@@ -142,7 +142,11 @@ impl Store {
                 .ranges()
                 .find_map(|row| Some((row.id, row.split.as_ref()?.child)));
             if let Some((range, child)) = splitting {
-                self.apply(MemberCommand::FinishSplit { range, child, index: 1 });
+                self.apply(MemberCommand::FinishSplit {
+                    range,
+                    child,
+                    index: crate::machine::LogIndex(1),
+                });
             }
         }
     }
