@@ -110,10 +110,23 @@ impl LocalReader {
         let led = self.led_partition(topic, index)?;
         let read = self.read_within(&led, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         // `DiskAccess::Wait` always gives a result.
-        read.ok_or(AccessError::NotLeader)
+        let (marks, slice) = read.ok_or(AccessError::NotLeader)?;
+        self.count_sent(PartitionId { topic: topic.id, index }, slice.bytes);
+        Ok((marks, slice))
     }
 
-    /// Like [`Self::read`]. `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
+    /// Adds bytes of a fetch to the metrics and to the range's load. Call it when they are sent: a fetch that waits reads
+    /// the same batches several times.
+    pub fn count_sent(&self, id: PartitionId, bytes: usize) {
+        if bytes > 0
+            && let Some(log) = self.logs.get(id)
+        {
+            self.metrics.read_bytes.inc_by(bytes as u64);
+            log.traffic.read_bytes.fetch_add(bytes as u64, Relaxed);
+        }
+    }
+
+    /// Like [`Self::read`], but counts nothing. `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
     pub(super) fn read_within(
         &self,
         led: &ServedPartition,
@@ -130,10 +143,6 @@ impl LocalReader {
         };
         let Some(slice) = slice else { return Ok(None) };
         if slice.bytes > 0 {
-            self.metrics.read_bytes.inc_by(slice.bytes as u64);
-            if let Some(log) = &led.log {
-                log.traffic.read_bytes.fetch_add(slice.bytes as u64, Relaxed);
-            }
             marks.high_watermark = marks.high_watermark.max(slice.next);
             marks.log_end = marks.log_end.max(slice.next);
         }

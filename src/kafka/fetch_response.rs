@@ -6,6 +6,7 @@ use super::fetch_sessions::TopicKey;
 use super::response::{RequestError, begin};
 use super::table::Api;
 use bytes::{BufMut, BytesMut};
+use cluster::ids::PartitionId;
 use kafka_protocol::ResponseError;
 use partition_log::Piece;
 
@@ -27,6 +28,8 @@ pub(crate) struct PartitionAnswer {
     pub pieces: Vec<Piece>,
     /// Total size of the pieces.
     pub bytes: usize,
+    /// Set if the records are from this member's copy.
+    pub local: Option<PartitionId>,
 }
 
 impl PartitionAnswer {

@@ -148,7 +148,7 @@ impl MemberServer {
     /// ```
     async fn answer_fetch(&self, requested: RemoteFetchRequest, answer: &AnswerSender) -> Result<(), HandlerError> {
         if requested.wait.is_zero() {
-            return self.read_pass(&requested).await.send(answer).await;
+            return self.send(self.read_pass(&requested).await, &requested, answer).await;
         }
         let until = Instant::now() + requested.wait;
         // Subscribe before the first read, so that no append between them is missed.
@@ -158,7 +158,7 @@ impl MemberServer {
         let first = self.read_pass(&requested).await;
         let mut over = is_enough(&first);
         let mut reported = first.seen;
-        first.send(answer).await?;
+        self.send(first, &requested, answer).await?;
         while !over {
             tokio::select! {
                 () = subscription.changed() => {}
@@ -168,12 +168,28 @@ impl MemberServer {
             let pass = self.read_pass(&requested).await;
             over |= is_enough(&pass);
             if over && (pass.failed || pass.seen != reported) {
-                pass.send(answer).await?;
+                self.send(pass, &requested, answer).await?;
             } else if !over && pass.seen.available > reported.available {
                 // Keep the old marks: if they changed, the last pass must report them.
                 reported.available = pass.seen.available;
                 answer.send(Part::Available(reported.available as u64)).await;
             }
+        }
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        pass: ReadPass,
+        requested: &RemoteFetchRequest,
+        answer: &AnswerSender,
+    ) -> Result<(), HandlerError> {
+        let partitions = pass.answers.iter().map(encode).collect();
+        answer.send(Part::Partitions(PartitionAnswers { partitions })).await;
+        for ((place, fetched), (id, _)) in (0..).zip(pass.answers).zip(&requested.parts) {
+            let Ok(Fetched { slice, .. }) = fetched else { continue };
+            self.local.count_sent(*id, slice.bytes);
+            send_records(place, slice.pieces, answer).await?;
         }
         Ok(())
     }
@@ -248,18 +264,6 @@ struct ReadPass {
     seen: FetchProgress,
     /// Reads that were skipped because they would block on the disk.
     cold: Vec<ColdRead>,
-}
-
-impl ReadPass {
-    async fn send(self, answer: &AnswerSender) -> Result<(), HandlerError> {
-        let partitions = self.answers.iter().map(encode).collect();
-        answer.send(Part::Partitions(PartitionAnswers { partitions })).await;
-        for (partition, fetched) in (0..).zip(self.answers) {
-            let pieces = fetched.map_or_else(|_| Vec::new(), |fetched| fetched.slice.pieces);
-            send_records(partition, pieces, answer).await?;
-        }
-        Ok(())
-    }
 }
 
 async fn send_records(partition: u32, pieces: Vec<Piece>, answer: &AnswerSender) -> Result<(), HandlerError> {

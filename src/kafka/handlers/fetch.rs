@@ -140,6 +140,11 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     };
     call.check_user()?;
     let mut answers = pass.answers;
+    for answer in &answers {
+        if let Some(id) = answer.local {
+            call.broker().local.count_sent(id, answer.bytes);
+        }
+    }
     if session.is_some() {
         record_sent(&mut fetcher.wants, &mut answers, changed_only);
     }
@@ -280,6 +285,7 @@ impl Fetcher<'_> {
                 let preferred_replica = self.rack.preferred_replica(topic, index);
                 PartitionAnswer {
                     preferred_replica: preferred_replica.filter(|_| fetched.diverging.is_none()),
+                    local: Some(PartitionId { topic: topic.id, index }),
                     ..answer(wanted, fetched)
                 }
             }

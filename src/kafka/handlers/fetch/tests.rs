@@ -451,3 +451,22 @@ async fn a_bit_that_flipped_on_the_disk_is_not_served() {
     assert!(!bytes(&answer).contains_key(&index));
     test_port.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_a_fetch_reads_again_are_counted_once() {
+    let trio = SpreadCluster::new().await;
+    let topic = trio.topic("t").await;
+    for id in [1, 2] {
+        trio.append(&topic, trio.partition_of(&topic, id), &[1]).await;
+    }
+    let test_port = TestPort::open(&trio).await;
+    let mut client = test_port.client().await;
+    let counted = |id| trio.get(id).broker.metrics().read_bytes.get() as usize;
+    let (request, one) = (fetch(&topic, &BTreeMap::new()), batch_at(&[1]).len());
+    client.call(VERSION, &request).await;
+    assert_eq!([1, 2, 3].map(counted), [one, one, 0]);
+    let waits = request.with_min_bytes(1 << 20).with_max_wait_ms(50);
+    client.call(VERSION, &waits).await;
+    assert_eq!(counted(1), 2 * one);
+    test_port.close().await;
+}
