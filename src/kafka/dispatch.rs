@@ -10,7 +10,7 @@ use super::sign_in::Admission;
 use super::table::Api;
 use bytes::{Bytes, BytesMut};
 use connections::BytePermit;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt, err};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::Future;
@@ -75,78 +75,77 @@ pub(crate) async fn execute(
             let response = produce::submit(call, decode(version, body)?).await;
             return Ok(RequestProgress::Submitted(response));
         }
-        ApiKey::Fetch => Box::pin(fetch::fetch(&call, decode(version, body)?)).await?,
+        ApiKey::Fetch => fetch::fetch(&call, decode(version, body)?).boxed().await?,
         ApiKey::SaslHandshake => sasl::handshake(&call, &decode(version, body)?)?,
         ApiKey::SaslAuthenticate => Box::pin(sasl::authenticate(&call, decode(version, body)?)).await?,
-        _ => KafkaResponse::Whole(Box::pin(run(&call, body)).await?),
+        _ => KafkaResponse::Whole(run(&call, body).await?),
     }))
 }
 
-async fn answer<'a, Q, R, F>(
-    call: &'a KafkaCall,
-    body: Bytes,
-    handler: impl FnOnce(&'a KafkaCall, Q) -> F,
-) -> Result<BytesMut, RequestError>
+/// A response that is encoded at once. The box hides the handler's type, so an edit there does not rebuild the callers.
+pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestError>>;
+
+fn answer<'a, Q, F>(call: &'a KafkaCall, body: Bytes, handler: fn(&'a KafkaCall, Q) -> F) -> EncodedResponse<'a>
 where
-    Q: Decodable,
-    R: Encodable,
-    F: Future<Output = R>,
+    Q: Decodable + 'a,
+    F: Future<Output: Encodable> + Send + 'a,
 {
-    let request = decode(call.version, body)?;
-    let response = Box::pin(handler(call, request)).await;
-    call.encode(&response)
+    Box::pin(async move {
+        let response = handler(call, decode(call.version, body)?);
+        call.encode(&response.await)
+    })
 }
 
 /// Requests whose response is encoded at once. Those about consumer groups belong in [`run_group_request`].
-async fn run(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
+fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
-        ApiKey::ListOffsets => answer(call, body, list_offsets::list_offsets).await,
+        ApiKey::ListOffsets => answer(call, body, list_offsets::list_offsets),
         // Null means all topics from version 1 on. The codec also accepts it in version 0, Kafka does not.
         ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
-            Err(RequestError::Body("a null list of topics in version 0".to_owned()))
+            err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
         }
-        ApiKey::Metadata => answer(call, body, metadata::metadata).await,
-        ApiKey::FindCoordinator => answer(call, body, groups::find_coordinator).await,
-        ApiKey::ApiVersions => answer(call, body, api_versions::api_versions).await,
-        ApiKey::CreateTopics => answer(call, body, admin_topics::create_topics).await,
-        ApiKey::DeleteTopics => answer(call, body, admin_topics::delete_topics).await,
-        ApiKey::DeleteRecords => answer(call, body, admin_topics::delete_records).await,
-        ApiKey::InitProducerId => answer(call, body, producer_ids::init_producer_id).await,
-        ApiKey::OffsetForLeaderEpoch => answer(call, body, list_offsets::offset_for_leader_epoch).await,
-        ApiKey::DescribeAcls => answer(call, body, acls::describe_acls).await,
-        ApiKey::DescribeConfigs => answer(call, body, configs::describe_configs).await,
-        ApiKey::AlterConfigs => answer(call, body, configs::alter_configs).await,
-        ApiKey::DescribeLogDirs => answer(call, body, cluster_info::describe_log_dirs).await,
-        ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions).await,
-        ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs).await,
-        ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments).await,
-        ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas).await,
-        ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas).await,
-        ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).await,
-        ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster).await,
-        _ => run_group_request(call, body).await,
+        ApiKey::Metadata => answer(call, body, metadata::metadata),
+        ApiKey::FindCoordinator => answer(call, body, groups::find_coordinator),
+        ApiKey::ApiVersions => answer(call, body, api_versions::api_versions),
+        ApiKey::CreateTopics => answer(call, body, admin_topics::create_topics),
+        ApiKey::DeleteTopics => answer(call, body, admin_topics::delete_topics),
+        ApiKey::DeleteRecords => answer(call, body, admin_topics::delete_records),
+        ApiKey::InitProducerId => answer(call, body, producer_ids::init_producer_id),
+        ApiKey::OffsetForLeaderEpoch => answer(call, body, list_offsets::offset_for_leader_epoch),
+        ApiKey::DescribeAcls => answer(call, body, acls::describe_acls),
+        ApiKey::DescribeConfigs => answer(call, body, configs::describe_configs),
+        ApiKey::AlterConfigs => answer(call, body, configs::alter_configs),
+        ApiKey::DescribeLogDirs => answer(call, body, cluster_info::describe_log_dirs),
+        ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions),
+        ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs),
+        ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments),
+        ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas),
+        ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas),
+        ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials),
+        ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster),
+        _ => run_group_request(call, body),
     }
 }
 
 /// Requests about consumer groups. The coordinator of the group must answer them, so other members forward them.
 /// Members forward no other requests.
-pub(super) async fn run_group_request(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
+pub(super) fn run_group_request(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
-        ApiKey::OffsetCommit => forwarding::answer(call, body, groups::offset_commit).await,
-        ApiKey::OffsetFetch => forwarding::answer(call, body, groups::offset_fetch).await,
-        ApiKey::JoinGroup => forwarding::answer(call, body, groups::join_group).await,
-        ApiKey::Heartbeat => forwarding::answer(call, body, groups::heartbeat).await,
-        ApiKey::LeaveGroup => forwarding::answer(call, body, groups::leave_group).await,
-        ApiKey::SyncGroup => forwarding::answer(call, body, groups::sync_group).await,
-        ApiKey::DescribeGroups => forwarding::answer(call, body, groups::describe_groups).await,
-        ApiKey::DeleteGroups => forwarding::answer(call, body, groups::delete_groups).await,
-        ApiKey::OffsetDelete => forwarding::answer(call, body, groups::offset_delete).await,
-        ApiKey::ConsumerGroupHeartbeat => forwarding::answer(call, body, groups::consumer_group_heartbeat).await,
-        ApiKey::ConsumerGroupDescribe => forwarding::answer(call, body, groups::consumer_group_describe).await,
-        ApiKey::ListGroups => forwarding::list(call, body).await,
-        key => Err(RequestError::NotServed {
+        ApiKey::OffsetCommit => forwarding::answer(call, body, groups::offset_commit).boxed(),
+        ApiKey::OffsetFetch => forwarding::answer(call, body, groups::offset_fetch).boxed(),
+        ApiKey::JoinGroup => forwarding::answer(call, body, groups::join_group).boxed(),
+        ApiKey::Heartbeat => forwarding::answer(call, body, groups::heartbeat).boxed(),
+        ApiKey::LeaveGroup => forwarding::answer(call, body, groups::leave_group).boxed(),
+        ApiKey::SyncGroup => forwarding::answer(call, body, groups::sync_group).boxed(),
+        ApiKey::DescribeGroups => forwarding::answer(call, body, groups::describe_groups).boxed(),
+        ApiKey::DeleteGroups => forwarding::answer(call, body, groups::delete_groups).boxed(),
+        ApiKey::OffsetDelete => forwarding::answer(call, body, groups::offset_delete).boxed(),
+        ApiKey::ConsumerGroupHeartbeat => forwarding::answer(call, body, groups::consumer_group_heartbeat).boxed(),
+        ApiKey::ConsumerGroupDescribe => forwarding::answer(call, body, groups::consumer_group_describe).boxed(),
+        ApiKey::ListGroups => forwarding::list(call, body).boxed(),
+        key => Box::pin(err(RequestError::NotServed {
             key: key as i16,
             version: call.version,
-        }),
+        })),
     }
 }

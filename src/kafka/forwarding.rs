@@ -299,7 +299,7 @@ async fn run(call: KafkaCall, body: Bytes) -> Result<Bytes, RequestError> {
     if checked.memory > dispatch::SMALL_REQUEST_BYTES {
         call.shared.memory.grow(&mut held, checked.memory).await;
     }
-    let answer = Box::pin(dispatch::run_group_request(&call, body.slice(..checked.len))).await?;
+    let answer = dispatch::run_group_request(&call, body.slice(..checked.len)).await?;
     Ok(answer.freeze())
 }
 
