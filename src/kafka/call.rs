@@ -31,6 +31,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+/// Maximum size of a frame before sign-in, if the store has users.
+const MAX_FRAME_BEFORE_SIGN_IN: usize = 512 << 10;
+
 /// State shared by all connections of the port.
 pub(crate) struct KafkaContext {
     pub config: KafkaConfig,
@@ -100,7 +103,7 @@ impl KafkaContext {
         if self.is_authenticated(peer) {
             self.config.max_frame
         } else {
-            self.config.max_frame_before_sign_in
+            MAX_FRAME_BEFORE_SIGN_IN
         }
     }
 }

@@ -27,13 +27,9 @@ pub struct KafkaConfig {
     pub log_dir: String,
     /// Maximum size of a frame. Default 100 MiB, minimum 1 KiB.
     pub max_frame: usize,
-    /// Maximum size of a frame before sign-in, if the store has users. Default 512 KiB.
-    pub max_frame_before_sign_in: usize,
     /// Lifetime of a sign-in, after which the client must repeat it (KIP-368, `connections.max.reauth.ms`). Default:
     /// unlimited.
     pub session: Option<Duration>,
-    /// Delay of the response to a failed sign-in (`connection.failed.authentication.delay.ms`). Default 100 ms.
-    pub refusal_pause: Duration,
     /// Limits of the port's connections and of their memory.
     pub port: PortLimits,
     /// Maximum number of requests read ahead per connection. Default 64, minimum 1.
@@ -60,9 +56,7 @@ impl KafkaConfig {
             segment_bytes: 512 << 20,
             log_dir: "data".into(),
             max_frame: 100 << 20,
-            max_frame_before_sign_in: 512 << 10,
             session: None,
-            refusal_pause: Duration::from_millis(100),
             port: PortLimits::default(),
             pipeline: 64,
             pipeline_bytes: 128 << 20,

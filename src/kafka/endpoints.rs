@@ -78,21 +78,22 @@ impl Brokers {
     fn list<'m>(&mut self, joined: impl Iterator<Item = (NodeId, &'m Arc<Member>)>) {
         let mut alive = Vec::new();
         for (node, member) in joined {
-            let Some((host, port)) = member.kafka_address() else {
+            let Some(address) = member.kafka_address() else {
                 continue;
             };
-            let listed = self.listed.iter_mut().find(|e| e.host == *host && e.port == *port);
-            let broker = match listed {
-                Some(first) => {
-                    self.aliases.push(endpoint(member, (host.clone(), *port)));
-                    first.rack.take_if(|rack| Some(&**rack) != member.rack());
-                    first.broker
-                }
-                None => {
-                    self.listed.push(endpoint(member, (host.clone(), *port)));
-                    member.broker.0
-                }
-            };
+            let own = endpoint(member, address.clone());
+            let mut broker = own.broker;
+            if let Some(first) = self
+                .listed
+                .iter_mut()
+                .find(|e| e.host == own.host && e.port == own.port)
+            {
+                broker = first.broker;
+                first.rack.take_if(|rack| Some(&**rack) != member.rack());
+                self.aliases.push(own);
+            } else {
+                self.listed.push(own);
+            }
             self.at_address.insert(node, broker);
             if self.members.no_majority.is_some() || !self.members.unreachable.contains(&node) {
                 alive.push(broker);
@@ -120,10 +121,8 @@ impl Brokers {
             return None;
         }
         let at_address = self.at_address.get(&node);
-        match at_address.and_then(|broker| self.listed.iter().find(|e| e.broker == *broker)) {
-            Some(endpoint) => Some(endpoint),
-            None => self.listed.iter().max_by_key(|e| weight(range, e.broker)),
-        }
+        let own = at_address.and_then(|broker| self.listed.iter().find(|e| e.broker == *broker));
+        own.or_else(|| self.listed.iter().max_by_key(|e| weight(range, e.broker)))
     }
 }
 

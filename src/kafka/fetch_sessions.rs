@@ -20,9 +20,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Maximum memory of all sessions: about a million partitions.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// A request that names a longer topic gets no session. No topic has such a name.
-const LONGEST_NAME: usize = 3 * MAX_NAME + 2;
+const MAX_NAME_BYTES: usize = 3 * MAX_NAME + 2;
 /// A session unused for this long may be evicted.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
@@ -68,7 +68,7 @@ impl RequestedPartitions {
     /// The partitions of a request. If one is repeated, the last entry counts.
     pub(crate) fn new(topics: Vec<FetchTopic>) -> Self {
         let listed = Self::listed(topics);
-        if listed.is_plain() {
+        if listed.has_no_duplicates() {
             return listed;
         }
         let mut wants = Self::default();
@@ -79,8 +79,8 @@ impl RequestedPartitions {
     /// The memory that a session needs for them. More than all sessions may have, if a name is too long.
     fn bytes(&self) -> usize {
         let name = |topic: &TopicKey| {
-            if topic.name.len() > LONGEST_NAME {
-                MOST_BYTES
+            if topic.name.len() > MAX_NAME_BYTES {
+                MAX_TOTAL_BYTES
             } else {
                 topic.name.len()
             }
@@ -94,7 +94,7 @@ impl RequestedPartitions {
     }
 
     /// True if no partition is repeated. A quick check: it expects them in order, as clients send them.
-    fn is_plain(&self) -> bool {
+    fn has_no_duplicates(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.topics.len());
         self.topics.iter().all(|topic| seen.insert(topic))
             && self
@@ -141,11 +141,7 @@ impl RequestedPartitions {
                 .entry((wanted.topic, wanted.partition))
                 .or_insert(self.partitions.len());
             match self.partitions.get_mut(place) {
-                Some(there) => {
-                    wanted.sent_high_watermark = there.sent_high_watermark;
-                    wanted.sent_log_start = there.sent_log_start;
-                    *there = wanted;
-                }
+                Some(known) => known.from = wanted.from,
                 None => self.partitions.push(wanted),
             }
         }
@@ -188,7 +184,7 @@ struct SessionEntry {
 
 pub(crate) struct FetchSessions {
     kept: Mutex<Sessions>,
-    most: usize,
+    max_sessions: usize,
 }
 
 #[derive(Default)]
@@ -214,10 +210,10 @@ pub(crate) struct FetchSession<'a> {
 }
 
 impl FetchSessions {
-    pub(crate) fn new(most: usize) -> Self {
+    pub(crate) fn new(max_sessions: usize) -> Self {
         Self {
             kept: Mutex::default(),
-            most,
+            max_sessions,
         }
     }
 
@@ -244,7 +240,7 @@ impl FetchSessions {
                 kept.remove(number);
             }
             let number = match epoch {
-                0 => kept.reserve(owner, by_id, self.most, wants.bytes()),
+                0 => kept.reserve(owner, by_id, self.max_sessions, wants.bytes()),
                 _ => None,
             };
             drop(kept);
@@ -297,11 +293,11 @@ impl Sessions {
     }
 
     /// Creates a session in use, and evicts a stale session if necessary. `None` if there is no room.
-    fn reserve(&mut self, owner: Owner, by_id: bool, most: usize, bytes: usize) -> Option<i32> {
-        if bytes > MOST_BYTES {
+    fn reserve(&mut self, owner: Owner, by_id: bool, max_sessions: usize, bytes: usize) -> Option<i32> {
+        if bytes > MAX_TOTAL_BYTES {
             return None;
         }
-        while self.by_number.len() >= most || self.bytes + bytes > MOST_BYTES {
+        while self.by_number.len() >= max_sessions || self.bytes + bytes > MAX_TOTAL_BYTES {
             let free = self.by_number.iter().filter(|(_, entry)| entry.wants.is_some());
             let stale = free.filter(|(_, entry)| entry.used.elapsed() >= EVICTION_AGE);
             let (number, _) = stale.min_by_key(|(_, entry)| entry.used)?;
@@ -337,7 +333,7 @@ impl FetchSession<'_> {
             return;
         };
         let total = all - entry.bytes + bytes;
-        if total > MOST_BYTES {
+        if total > MAX_TOTAL_BYTES {
             return kept.remove(self.number);
         }
         entry.bytes = bytes;

@@ -25,8 +25,9 @@ use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
 use cluster::ids::{NodeId, SYSTEM_RANGE, UserId};
 use cluster::peer::proto::{self, KafkaRequest, peer_answer::Part, peer_request::Request};
 use connections::BytePermit;
-use consumer_groups::{GroupError as GroupRefusal, TopicEffect};
+use consumer_groups::{GroupError, TopicEffect};
 use futures::future::{BoxFuture, join_all};
+use itertools::Itertools;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use requests::{GroupRequest, RESPONSE_TIMEOUT};
@@ -79,7 +80,7 @@ async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Opt
     if call.is_forwarded || !call.broker().forward().reaches_others() {
         return Vec::new();
     }
-    let mut places = Vec::new();
+    let (coordinator, mut places) = (&call.shared.groups, Vec::new());
     for (group, topics) in request.groups(call.version) {
         let address = {
             let state = call.view();
@@ -87,15 +88,11 @@ async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Opt
             groups::address(call, &access, Q::ACTION, &group, topics.iter().map(String::as_str))
         };
         // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
-        places.push(match address {
-            Ok(address) => call
-                .shared
-                .groups
-                .remote_coordinator(&address, Q::TOPIC_EFFECT)
-                .await
-                .unwrap_or(None),
+        let place = match address {
+            Ok(address) => coordinator.remote_coordinator(&address, Q::TOPIC_EFFECT).await.ok(),
             Err(_) => None,
-        });
+        };
+        places.push(place.flatten());
     }
     places
 }
@@ -107,20 +104,22 @@ async fn split<Q: GroupRequest>(
     places: &[Option<NodeId>],
     handler: impl for<'c> Handler<'c, Q>,
 ) -> Result<Q::Answer, RequestError> {
-    let mut nodes: Vec<Option<NodeId>> = places.to_vec();
-    nodes.sort_unstable();
-    nodes.dedup();
-    let parts = nodes.into_iter().map(|node| async move {
-        let at: Vec<usize> = (0..places.len()).filter(|at| places[*at] == node).collect();
+    let parts = places.iter().copied().sorted().dedup().map(|node| async move {
+        let at: Vec<usize> = places.iter().positions(|place| *place == node).collect();
         let part = request
             .only(&at)
             .ok_or_else(|| RequestError::Answer("the request can't be split".into()))?;
         let answer = match node {
             None => handler.run(call, part).await,
-            Some(node) => match forward_part(call, node, &part).await? {
-                Ok(answer) => answer,
-                Err(_) => handler.run(&refused(call), part).await,
-            },
+            Some(node) => {
+                let mut body = BytesMut::new();
+                part.encode(&mut body, call.version)
+                    .map_err(|e| RequestError::Answer(e.to_string()))?;
+                match forward_and_decode(call, node, &body.freeze()).await {
+                    Ok(answer) => answer,
+                    Err(_) => handler.run(&refused(call), part).await,
+                }
+            }
         };
         Ok((at, answer))
     });
@@ -128,75 +127,55 @@ async fn split<Q: GroupRequest>(
     Q::join(parts).ok_or_else(|| RequestError::Answer("there is no partial response".into()))
 }
 
-async fn forward_part<Q: GroupRequest>(
-    call: &KafkaCall,
-    node: NodeId,
-    part: &Q,
-) -> Result<Result<Q::Answer, ForwardError>, RequestError> {
-    let mut body = BytesMut::new();
-    part.encode(&mut body, call.version)
-        .map_err(|e| RequestError::Answer(e.to_string()))?;
-    Ok(match forward_request(call, node, &body.freeze(), Q::TIMEOUT).await {
-        Ok(answer) => read(call, answer),
-        Err(error) => Err(error),
-    })
-}
-
 /// ListGroups: the groups of this node, and those of members that clients reach only through this node's address. So a
 /// tool that asks every listed broker gets each group once.
 pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
     let request: ListGroupsRequest = dispatch::decode(call.version, body.clone())?;
-    let others = if call.is_forwarded || !call.broker().forward().reaches_others() {
-        Ok(Default::default())
-    } else {
-        let state = call.view();
-        let scope = groups::scope(call, &Access::new(call, &state));
-        let brokers = call.brokers(&state);
-        let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
-        let here = broker_of(call.shared.node);
-        let others = call.shared.groups.other_coordinators(scope);
-        others.map(|nodes| {
-            nodes
-                .into_iter()
-                .filter(|node| broker_of(*node) == here)
-                .collect::<Vec<_>>()
-        })
-    };
+    let others = coordinators_behind_this_broker(call);
     let mut response = list_groups(call, request).await;
-    match others {
-        Ok(others) => {
-            let body = &body;
-            let lists = others.into_iter().map(|node| async move {
-                let answer = forward_request(call, node, body, RESPONSE_TIMEOUT).await;
-                answer.and_then(|answer| read::<ListGroupsResponse>(call, answer))
-            });
-            for list in join_all(lists).await {
-                match list {
-                    Ok(mut list) if list.error_code == 0 => response.groups.append(&mut list.groups),
-                    Ok(list) => response.error_code = list.error_code,
-                    Err(error) => {
-                        tracing::debug!(%error, "can't list the groups of a coordinator");
-                        response.error_code = groups::error(GroupRefusal::CoordinatorNotAvailable).code();
-                    }
-                }
+    let others = others.unwrap_or_else(|refusal| {
+        response.error_code = groups::error(refusal).code();
+        Vec::new()
+    });
+    let list_of = |node| forward_and_decode::<ListGroupsResponse>(call, node, &body);
+    for list in join_all(others.into_iter().map(list_of)).await {
+        match list {
+            Ok(mut list) if list.error_code == 0 => response.groups.append(&mut list.groups),
+            Ok(list) => response.error_code = list.error_code,
+            Err(error) => {
+                tracing::debug!(%error, "can't list the groups of a coordinator");
+                response.error_code = groups::error(GroupError::CoordinatorNotAvailable).code();
             }
         }
-        Err(refusal) => response.error_code = groups::error(refusal).code(),
     }
     call.encode(&response)
+}
+
+fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, GroupError> {
+    if call.is_forwarded || !call.broker().forward().reaches_others() {
+        return Ok(Vec::new());
+    }
+    let state = call.view();
+    let scope = groups::scope(call, &Access::new(call, &state));
+    let brokers = call.brokers(&state);
+    let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
+    let here = broker_of(call.shared.node);
+    let others = call.shared.groups.other_coordinators(scope)?;
+    Ok(others.into_iter().filter(|node| broker_of(*node) == here).collect())
 }
 
 /// A copy of the call that fails with NOT_COORDINATOR: the coordinator did not answer, or the client must contact it
 /// itself. Only the client may repeat the request.
 fn refused(call: &KafkaCall) -> KafkaCall {
     KafkaCall {
-        refused: Some(GroupRefusal::NotCoordinator),
+        refused: Some(GroupError::NotCoordinator),
         ..call.clone()
     }
 }
 
-/// Decodes the body of a framed response.
-fn read<T: Decodable>(call: &KafkaCall, mut answer: Bytes) -> Result<T, ForwardError> {
+/// Forwards a request that waits for no rebalance, and decodes the response.
+async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
+    let mut answer = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
     let unreadable = |why: String| ForwardError::Unknown(format!("the answer can't be read: {why}"));
     if answer.len() < header {
@@ -243,6 +222,7 @@ async fn forward_request(
 /// Makes a forwarded request a call of this node. `None` if this version does not know it.
 fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall, Bytes)> {
     let api = Api::of(request.api_key.try_into().ok()?)?;
+    let version = request.api_version.try_into().ok()?;
     let user = request.user.map(|user| Principal {
         name: user.name.into(),
         id: UserId(user.id),
@@ -254,18 +234,14 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
         shared,
         subject: user.map_or(Subject::Anonymous, Subject::User),
         api,
-        version: request
-            .api_version
-            .try_into()
-            .ok()
-            .filter(|version| api.decodes(*version))?,
+        version,
         correlation: request.correlation_id,
         client_id: request.client_id.map(StrBytes::from_string),
         throttle: Duration::ZERO,
         is_forwarded: true,
         refused: None,
     };
-    Some((call, request.body))
+    api.decodes(version).then_some((call, request.body))
 }
 
 /// Answers requests that other members forward to this node.

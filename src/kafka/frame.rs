@@ -81,7 +81,7 @@ impl FrameReader {
         let prefix = self.length(source, activity).await?;
         let length = i32::from_be_bytes(prefix);
         // With a high limit, a ClientHello could pass for a length.
-        let tls = std::mem::take(&mut self.first) && prefix.starts_with(&TLS);
+        let tls = std::mem::take(&mut self.first) && prefix.starts_with(&TLS_PREFIX);
         if length <= 0 || length as usize > limit || tls {
             let hint = hint(prefix);
             return Err(FrameError::Length { length, limit, hint });
@@ -177,17 +177,12 @@ impl FrameReader {
         }
         let at = self.taken;
         self.taken += 4;
-        Ok([
-            self.ahead[at],
-            self.ahead[at + 1],
-            self.ahead[at + 2],
-            self.ahead[at + 3],
-        ])
+        Ok(std::array::from_fn(|i| self.ahead[at + i]))
     }
 }
 
 /// The first bytes of a TLS client: a handshake record of version 3 (RFC 8446, section 5.1).
-const TLS: [u8; 2] = [0x16, 0x03];
+const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 
 /// The protocol that an invalid length indicates.
 fn hint(prefix: [u8; 4]) -> Option<&'static str> {

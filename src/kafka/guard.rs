@@ -69,16 +69,10 @@ pub(crate) fn header_rest(
     let flexible = false;
     let mut walk = FrameWalker::new(frame, version, flexible);
     walk.skip(8)?;
-    let len = walk.u16()? as i16;
-    let client = match len {
-        // As in Kafka, any negative length means null.
-        ..0 => None,
-        0.. => {
-            let at = walk.at;
-            walk.skip(len as usize)?;
-            Some(at..walk.at)
-        }
-    };
+    let len = i16::from_be_bytes(walk.take()?);
+    // As in Kafka, any negative length means null.
+    let client = usize::try_from(len).ok().map(|len| walk.at..walk.at + len);
+    walk.skip(client.as_ref().map_or(0, |client| client.len()))?;
     if api.is_flexible(version) {
         walk.tagged(&[])?;
     }
@@ -131,10 +125,6 @@ impl<'a> FrameWalker<'a> {
         Ok(*found)
     }
 
-    fn u16(&mut self) -> Result<u16, InvalidFrame> {
-        self.take().map(u16::from_be_bytes)
-    }
-
     fn varint(&mut self) -> Result<u32, InvalidFrame> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
@@ -166,7 +156,7 @@ impl<'a> FrameWalker<'a> {
         let len = if wide {
             i32::from_be_bytes(self.take()?)
         } else {
-            i32::from(self.u16()? as i16)
+            i16::from_be_bytes(self.take()?).into()
         };
         match len {
             -1 => Ok(0),

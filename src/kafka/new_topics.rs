@@ -17,11 +17,11 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 /// Most topics that one request creates. The client asks again for the others.
-const PER_REQUEST: usize = 100;
+const MAX_TOPICS_PER_REQUEST: usize = 100;
 /// How long a Metadata request waits for the catalog.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kafka keeps its own state in these topics. A tool that reads one must not find an empty topic instead.
-pub(crate) const INTERNAL: [&str; 4] = [
+pub(crate) const INTERNAL_TOPICS: [&str; 4] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
@@ -80,7 +80,7 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
     let (state, config) = (call.view(), &call.shared.config);
     let access = Access::new(call, &state);
     let is_missing = |name: &str| access.topic(Action::Describe, name) == Err(ResponseError::UnknownTopicOrPartition);
-    names.retain(|name| !INTERNAL.contains(&name.as_str()) && is_missing(name));
+    names.retain(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && is_missing(name));
     let Some(max) = config.auto_create_limit else {
         if let Some(name) = names.first() {
             log(call, name, "create it, or start the node with --kafka-auto-create");
@@ -105,7 +105,7 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         } else if state.topic_count() + created.len() >= max as usize {
             log(call, name, &too_many);
             not_created.insert(name.clone(), ResponseError::PolicyViolation);
-        } else if created.len() < PER_REQUEST {
+        } else if created.len() < MAX_TOPICS_PER_REQUEST {
             let spec = TopicSpec {
                 partitions: config.partitions,
                 ..TopicSpec::default()

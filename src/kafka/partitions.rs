@@ -74,38 +74,24 @@ impl<'a> LeaderLookup<'a> {
     pub(crate) fn replicas(&mut self, range: RangeId) -> ReplicaIds {
         let shown = self.of(range).map(|(broker, _)| broker);
         let leader = self.table.range(range).map(|leader| leader.node);
-        let voters = self
-            .state
-            .range(range)
-            .map(|row| self.table.members().replicas(row.id, &row.voters))
-            .unwrap_or_default();
-        let voters = voters
-            .iter()
-            .filter_map(|node| Some((*node, self.state.member(*node)?.broker.0)));
-        replicas(&voters.collect::<Vec<_>>(), leader.zip(shown), |node| {
-            let members = self.table.members();
-            (members.is_in_sync(range, node), members.unreachable.contains(&node))
-        })
+        let (members, row) = (self.table.members(), self.state.range(range));
+        let voters = row.into_iter().flat_map(|row| members.replicas(range, &row.voters));
+        let voters = voters.filter_map(|node| Some((node, self.state.member(node)?.broker.0)));
+        let is_in_sync = |node| members.is_in_sync(range, node);
+        let is_offline = |node| members.unreachable.contains(&node);
+        replicas(&voters.collect::<Vec<_>>(), leader.zip(shown), is_in_sync, is_offline)
     }
 
     /// KIP-392: the broker with a copy of the range that is in sync and in this rack, unless that is the leader's rack.
     pub(crate) fn replica_in(&self, rack: &str, range: RangeId) -> Option<i32> {
         let leader = self.brokers.shown(self.table.range(range)?.node, range)?;
-        let in_sync = self
-            .state
-            .range(range)?
-            .voters
-            .iter()
-            .filter(|node| self.table.members().is_in_sync(range, **node));
-        // A stand-in would only forward the requests.
-        let with_address = in_sync.filter(|node| {
-            self.state
-                .member(**node)
-                .is_some_and(|member| member.kafka_address().is_some())
-        });
         let is_near = |broker: &&Endpoint| broker.rack.as_deref() == Some(rack);
-        let near: Vec<&Endpoint> = with_address
-            .filter_map(|node| self.brokers.shown(*node, range))
+        let voters = self.state.range(range)?.voters.iter().copied();
+        let near: Vec<&Endpoint> = voters
+            .filter(|node| self.table.members().is_in_sync(range, *node))
+            // A stand-in would only forward the requests.
+            .filter(|node| self.state.member(*node).is_some_and(|m| m.kafka_address().is_some()))
+            .filter_map(|node| self.brokers.shown(node, range))
             .filter(is_near)
             .collect();
         let chosen = near
@@ -122,15 +108,15 @@ impl<'a> LeaderLookup<'a> {
     }
 }
 
-/// `voters`: nodes and their broker ids. `leader`: the leading node and the broker reported for it. `status`:
-/// whether a node is in sync, and whether it is unreachable.
+/// `voters`: nodes and their broker ids. `leader`: the leading node and the broker reported for it.
 ///
 /// If another broker is reported for the leader, the two swap their ids. So the leader is one of
 /// the replicas, and the counts stay correct.
 fn replicas(
     voters: &[(NodeId, i32)],
     leader: Option<(NodeId, i32)>,
-    status: impl Fn(NodeId) -> (bool, bool),
+    is_in_sync: impl Fn(NodeId) -> bool,
+    is_offline: impl Fn(NodeId) -> bool,
 ) -> ReplicaIds {
     let mut replicas = ReplicaIds::default();
     if let Some((_, shown)) = leader {
@@ -147,11 +133,10 @@ fn replicas(
             (Some((_, shown)), None) if *broker == shown => continue,
             _ => *broker,
         };
-        let (in_sync, offline) = status(*node);
         replicas.all.push(listed);
-        if offline {
+        if is_offline(*node) {
             replicas.offline.push(listed);
-        } else if in_sync {
+        } else if is_in_sync(*node) {
             replicas.in_sync.push(listed);
         }
     }
@@ -165,24 +150,28 @@ mod tests {
     const VOTERS: [(NodeId, i32); 3] = [(NodeId(10), 1), (NodeId(20), 2), (NodeId(30), 3)];
 
     /// Node 30 is dead.
-    fn status(node: NodeId) -> (bool, bool) {
-        (node != NodeId(30), node == NodeId(30))
+    fn is_dead(node: NodeId) -> bool {
+        node == NodeId(30)
+    }
+
+    fn is_live(node: NodeId) -> bool {
+        !is_dead(node)
     }
 
     #[test]
     fn a_dead_replica_is_offline_and_out_of_sync() {
-        let led = replicas(&VOTERS, Some((NodeId(20), 2)), status);
+        let led = replicas(&VOTERS, Some((NodeId(20), 2)), is_live, is_dead);
         assert_eq!(
             (led.all, led.in_sync, led.offline),
             (vec![2, 1, 3], vec![2, 1], vec![3])
         );
-        let leaderless = replicas(&VOTERS, None, status);
+        let leaderless = replicas(&VOTERS, None, is_live, is_dead);
         assert_eq!((leaderless.all, leaderless.offline), (vec![1, 2, 3], vec![3]));
     }
 
     #[test]
     fn a_replica_that_is_behind_is_out_of_sync_only() {
-        let behind = replicas(&VOTERS, Some((NodeId(10), 1)), |node| (node != NodeId(20), false));
+        let behind = replicas(&VOTERS, Some((NodeId(10), 1)), |node| node != NodeId(20), |_| false);
         assert_eq!((behind.in_sync, behind.offline), (vec![1, 3], vec![]));
     }
 
@@ -190,13 +179,13 @@ mod tests {
     #[test]
     fn a_broker_listed_instead_of_the_leader_changes_no_count() {
         // Broker 3 is reported for node 20. Node 30 is dead.
-        let led = replicas(&VOTERS, Some((NodeId(20), 3)), status);
+        let led = replicas(&VOTERS, Some((NodeId(20), 3)), is_live, is_dead);
         assert_eq!(
             (led.all, led.in_sync, led.offline),
             (vec![3, 1, 2], vec![3, 1], vec![2])
         );
         // Broker 3 holds no replica.
-        let led = replicas(&VOTERS[..2], Some((NodeId(20), 3)), status);
+        let led = replicas(&VOTERS[..2], Some((NodeId(20), 3)), is_live, is_dead);
         assert_eq!((led.all, led.in_sync), (vec![3, 1], vec![3, 1]));
     }
 }

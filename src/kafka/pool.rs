@@ -15,6 +15,7 @@ pub(crate) struct Pool {
     limit: usize,
 }
 
+#[derive(Default)]
 struct Classes {
     free: [Vec<Vec<u8>>; (MAX_SIZE_LOG2 - MIN_SIZE_LOG2 + 1) as usize],
     bytes: usize,
@@ -30,10 +31,7 @@ impl Pool {
     /// Keeps at most `limit` bytes of free buffers.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
-            classes: Mutex::new(Classes {
-                free: Default::default(),
-                bytes: 0,
-            }),
+            classes: Mutex::default(),
             limit,
         })
     }
@@ -47,10 +45,8 @@ impl Pool {
             classes.bytes -= kept.capacity();
             Some(kept)
         });
-        let buffer = kept.unwrap_or_else(|| match class {
-            Some(class) => Vec::with_capacity(1 << (class as u32 + MIN_SIZE_LOG2)),
-            None => Vec::with_capacity(capacity),
-        });
+        let buffer =
+            kept.unwrap_or_else(|| Vec::with_capacity(class.map_or(capacity, |_| capacity.next_power_of_two())));
         Pooled {
             buffer,
             pool: self.clone(),
@@ -59,7 +55,7 @@ impl Pool {
 
     fn put(&self, mut buffer: Vec<u8>) {
         let capacity = buffer.capacity();
-        let Some(class) = class_for(capacity).filter(|class| capacity == 1 << (*class as u32 + MIN_SIZE_LOG2)) else {
+        let Some(class) = class_for(capacity).filter(|_| capacity.is_power_of_two()) else {
             return;
         };
         buffer.clear();
@@ -76,8 +72,7 @@ fn class_for(capacity: usize) -> Option<usize> {
     if capacity <= 1 << (MIN_SIZE_LOG2 - 1) || capacity > 1 << MAX_SIZE_LOG2 {
         return None;
     }
-    let bits = usize::BITS - (capacity - 1).leading_zeros();
-    Some((bits.max(MIN_SIZE_LOG2) - MIN_SIZE_LOG2) as usize)
+    Some((capacity.next_power_of_two().ilog2() - MIN_SIZE_LOG2) as usize)
 }
 
 impl Pooled {

@@ -23,7 +23,7 @@ pub struct Api {
 }
 
 /// For requests without a flexible version.
-const NEVER: i16 = i16::MAX;
+const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16, layout: &'static [Field]) -> Api {
     Api {
@@ -74,7 +74,7 @@ pub const TABLE: &[Api] = &[
     ]),
     api(ApiKey::DescribeGroups, 0, 6, 5, &[TEXTS, I8.since(3)]),
     api(ApiKey::ListGroups, 0, 5, 3, &[TEXTS.since(4), TEXTS.since(5)]),
-    api(ApiKey::SaslHandshake, 0, 1, NEVER, &[TEXT]),
+    api(ApiKey::SaslHandshake, 0, 1, NEVER_FLEXIBLE, &[TEXT]),
     api(ApiKey::ApiVersions, 0, 4, 3, &[TEXT.since(3), TEXT.since(3)]),
     api(ApiKey::CreateTopics, 2, 7, 5, &[
         array(&[TEXT, I32, I16, array(&[I32, I32S]), array(&[TEXT, TEXT])]), I32, I8,
@@ -92,7 +92,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::DeleteGroups, 0, 2, 2, &[TEXTS]),
     api(ApiKey::IncrementalAlterConfigs, 0, 1, 1, &[array(&[I8, TEXT, array(&[TEXT, I8, TEXT])]), I8]),
     api(ApiKey::ListPartitionReassignments, 0, 0, 0, &[I32, array(&[TEXT, I32S])]),
-    api(ApiKey::OffsetDelete, 0, 0, NEVER, &[TEXT, array(&[TEXT, array(&[I32])])]),
+    api(ApiKey::OffsetDelete, 0, 0, NEVER_FLEXIBLE, &[TEXT, array(&[TEXT, array(&[I32])])]),
     api(ApiKey::DescribeClientQuotas, 0, 1, 1, &[array(&[TEXT, I8, TEXT]), I8]),
     api(ApiKey::AlterClientQuotas, 0, 1, 1, &[array(&[array(&[TEXT, TEXT]), array(&[TEXT, I64, I8])]), I8]),
     api(ApiKey::DescribeUserScramCredentials, 0, 0, 0, &[array(&[TEXT])]),
@@ -126,11 +126,7 @@ impl Api {
 
     /// Version of the response header. ApiVersions always uses 0, so that any client can decode it (KIP-511).
     pub fn response_header(&self, version: i16) -> i16 {
-        if self.is_flexible(version) && self.key != ApiKey::ApiVersions {
-            1
-        } else {
-            0
-        }
+        i16::from(self.is_flexible(version) && self.key != ApiKey::ApiVersions)
     }
 }
 

@@ -75,11 +75,7 @@ pub(crate) fn changes(before: &TopicSpec, after: &TopicSpec) -> Vec<TopicChange>
         let text = |key: &ConfigKey| {
             TopicChange::KafkaConfig(key.name.to_owned(), settings.kafka_configs.get(key.name).cloned())
         };
-        fields
-            .into_iter()
-            .chain(cleanup)
-            .chain(TOPIC_KEYS.iter().map(text))
-            .collect()
+        itertools::chain!(fields, cleanup, TOPIC_KEYS.iter().map(text)).collect()
     };
     let pairs = all(before).into_iter().zip(all(after));
     pairs.filter(|(old, new)| old != new).map(|(_, new)| new).collect()
@@ -166,7 +162,11 @@ pub(crate) fn topic_value(settings: &TopicSpec, config: &KafkaConfig, key: &Conf
 
 /// The default that applies to topics without a value of their own.
 pub(crate) fn node_value(config: &KafkaConfig, key: &ConfigKey) -> (String, ConfigSource) {
-    with_source(key, built_in(config, key))
+    match key.name {
+        MAX_BYTES => with_source(key, config.max_message_bytes.to_string()),
+        SEGMENT_BYTES => with_source(key, config.segment_bytes.to_string()),
+        _ => (key.default.to_owned(), ConfigSource::Default),
+    }
 }
 
 fn with_source(key: &ConfigKey, value: String) -> (String, ConfigSource) {
@@ -178,20 +178,9 @@ fn with_source(key: &ConfigKey, value: String) -> (String, ConfigSource) {
     (value, source)
 }
 
-fn built_in(config: &KafkaConfig, key: &ConfigKey) -> String {
-    match key.name {
-        MAX_BYTES => config.max_message_bytes.to_string(),
-        SEGMENT_BYTES => config.segment_bytes.to_string(),
-        _ => key.default.to_owned(),
-    }
-}
-
 pub(crate) fn find(name: &str) -> Result<&'static ConfigKey, AdminError> {
     let key = TOPIC_KEYS.iter().find(|k| k.name == name);
-    key.ok_or_else(|| {
-        let name: String = name.chars().take(200).collect();
-        invalid(format!("unknown topic config name: {name}"))
-    })
+    key.ok_or_else(|| invalid(format!("unknown topic config name: {name:.200}")))
 }
 
 /// The value of a broker key. `replicas` is the number for namespaces without a REPLICATION clause.

@@ -25,18 +25,15 @@ pub(crate) trait ResponseSink: AsyncWrite + Unpin + Send {
     /// Sends bytes of a file without copying them through this process; `None` if that is not possible.
     fn send_file(
         &self,
-        file: &Arc<dyn File>,
-        position: u64,
-        len: usize,
-    ) -> impl Future<Output = io::Result<Option<usize>>> + Send;
+        _file: &Arc<dyn File>,
+        _position: u64,
+        _len: usize,
+    ) -> impl Future<Output = io::Result<Option<usize>>> + Send {
+        async { Ok(None) }
+    }
 }
 
 impl ResponseSink for tcp::WriteHalf<'_> {
-    #[cfg(not(target_os = "linux"))]
-    async fn send_file(&self, _file: &Arc<dyn File>, _position: u64, _len: usize) -> io::Result<Option<usize>> {
-        Ok(None)
-    }
-
     #[cfg(target_os = "linux")]
     async fn send_file(&self, file: &Arc<dyn File>, position: u64, len: usize) -> io::Result<Option<usize>> {
         let Some(from) = file.descriptor() else { return Ok(None) };
@@ -54,11 +51,7 @@ impl ResponseSink for tcp::WriteHalf<'_> {
 }
 
 /// TLS must encrypt each byte in this process, so files are read in pieces of limited size.
-impl ResponseSink for WriteHalf<&mut TlsStream<TcpStream>> {
-    async fn send_file(&self, _file: &Arc<dyn File>, _position: u64, _len: usize) -> io::Result<Option<usize>> {
-        Ok(None)
-    }
-}
+impl ResponseSink for WriteHalf<&mut TlsStream<TcpStream>> {}
 
 /// Writes one buffer.
 pub(crate) async fn write_buffer<S: ResponseSink>(
@@ -66,11 +59,15 @@ pub(crate) async fn write_buffer<S: ResponseSink>(
     mut bytes: impl Buf,
     activity: &ConnectionActivity,
 ) -> io::Result<()> {
-    all(sink, &mut bytes, activity).await?;
-    done(sink, activity).await
+    write_all(sink, &mut bytes, activity).await?;
+    flush(sink, activity).await
 }
 
-async fn all<S: ResponseSink>(sink: &mut S, bytes: &mut impl Buf, activity: &ConnectionActivity) -> io::Result<()> {
+async fn write_all<S: ResponseSink>(
+    sink: &mut S,
+    bytes: &mut impl Buf,
+    activity: &ConnectionActivity,
+) -> io::Result<()> {
     while bytes.has_remaining() {
         activity.write_progress();
         match sink.write_buf(bytes).await? {
@@ -82,7 +79,7 @@ async fn all<S: ResponseSink>(sink: &mut S, bytes: &mut impl Buf, activity: &Con
 }
 
 /// Ends a response: flushes what the TLS session has buffered.
-async fn done<S: ResponseSink>(sink: &mut S, activity: &ConnectionActivity) -> io::Result<()> {
+async fn flush<S: ResponseSink>(sink: &mut S, activity: &ConnectionActivity) -> io::Result<()> {
     sink.flush().await?;
     activity.write_done();
     Ok(())
@@ -111,7 +108,7 @@ pub(crate) async fn pieces<S: ResponseSink>(
             }
         }
     }
-    done(sink, activity).await
+    flush(sink, activity).await
 }
 
 async fn vectored<S: ResponseSink>(
@@ -156,7 +153,7 @@ async fn send<S: ResponseSink>(
                     file.read_exact_at(&mut buffer, at).map(|()| buffer)
                 };
                 let buffer = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
-                all(sink, &mut &buffer[..], activity).await?;
+                write_all(sink, &mut &buffer[..], activity).await?;
                 want
             }
         };

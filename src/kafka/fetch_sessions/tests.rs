@@ -240,7 +240,7 @@ fn topic_names_count_towards_the_memory_of_sessions() {
     };
     assert_eq!(start(&sessions, named(32_000)), None);
     let kept = (0..1000).take_while(|_| start(&sessions, named(600)).is_some()).count();
-    assert!((1..MOST_BYTES / 600_000).contains(&kept), "{kept}");
+    assert!((1..MAX_TOTAL_BYTES / 600_000).contains(&kept), "{kept}");
 
     let sessions = FetchSessions::new(1);
     let number = start(&sessions, vec![topic("a", &[0])]).unwrap();

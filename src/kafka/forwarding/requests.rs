@@ -3,6 +3,7 @@
 use crate::call::KafkaPeer;
 use auth::Action;
 use consumer_groups::{TopicEffect, consumer_protocol};
+use itertools::Itertools;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use std::time::Duration;
@@ -21,7 +22,7 @@ type Parts<T> = Vec<(Vec<usize>, T)>;
 pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     type Answer: Decodable + Encodable + Send;
     /// The right it needs on the groups.
-    const ACTION: Action;
+    const ACTION: Action = Action::Read;
     /// The effect of the topics in the request on a group without a namespace.
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Nothing;
     const TIMEOUT: Duration = RESPONSE_TIMEOUT;
@@ -41,7 +42,7 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     }
 }
 
-fn alone(group: &GroupId) -> Vec<NamedGroup> {
+fn without_topics(group: &GroupId) -> Vec<NamedGroup> {
     vec![(group.0.clone(), Vec::new())]
 }
 
@@ -50,63 +51,55 @@ fn with_topics<'a>(group: &GroupId, topics: impl Iterator<Item = &'a TopicName>)
 }
 
 /// Merges lists in the order of the request.
-fn in_order<T>(parts: Parts<Vec<T>>) -> Vec<T> {
-    let mut all: Vec<(usize, T)> = parts.into_iter().flat_map(|(at, of)| at.into_iter().zip(of)).collect();
-    all.sort_by_key(|(at, _)| *at);
-    all.into_iter().map(|(_, answer)| answer).collect()
+fn in_order<A, T>(parts: Parts<A>, list: fn(A) -> Vec<T>) -> Vec<T> {
+    let all = parts.into_iter().flat_map(|(at, part)| at.into_iter().zip(list(part)));
+    all.sorted_by_key(|(at, _)| *at).map(|(_, group)| group).collect()
 }
 
-fn some<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
+fn select<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
     wanted.iter().filter_map(|at| of.get(*at).cloned()).collect()
 }
 
 impl GroupRequest for JoinGroupRequest {
     type Answer = JoinGroupResponse;
-    const ACTION: Action = Action::Read;
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         let consumes = &*self.protocol_type == consumer_protocol::CONSUMER;
-        let protocols = self.protocols.iter().filter(|_| consumes);
-        let topics = protocols
-            .map(|p| consumer_protocol::topics(&p.metadata))
-            .find_map(|topics| topics);
+        let mut protocols = self.protocols.iter().filter(|_| consumes);
+        let topics = protocols.find_map(|p| consumer_protocol::topics(&p.metadata));
         vec![(self.group_id.0.clone(), topics.into_iter().flatten().collect())]
     }
 }
 
 impl GroupRequest for SyncGroupRequest {
     type Answer = SyncGroupResponse;
-    const ACTION: Action = Action::Read;
     const TIMEOUT: Duration = REBALANCE_TIMEOUT;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        alone(&self.group_id)
+        without_topics(&self.group_id)
     }
 }
 
 impl GroupRequest for HeartbeatRequest {
     type Answer = HeartbeatResponse;
-    const ACTION: Action = Action::Read;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        alone(&self.group_id)
+        without_topics(&self.group_id)
     }
 }
 
 impl GroupRequest for LeaveGroupRequest {
     type Answer = LeaveGroupResponse;
-    const ACTION: Action = Action::Read;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        alone(&self.group_id)
+        without_topics(&self.group_id)
     }
 }
 
 impl GroupRequest for OffsetCommitRequest {
     type Answer = OffsetCommitResponse;
-    const ACTION: Action = Action::Read;
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
@@ -116,7 +109,6 @@ impl GroupRequest for OffsetCommitRequest {
 
 impl GroupRequest for OffsetDeleteRequest {
     type Answer = OffsetDeleteResponse;
-    const ACTION: Action = Action::Read;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
@@ -125,7 +117,6 @@ impl GroupRequest for OffsetDeleteRequest {
 
 impl GroupRequest for OffsetFetchRequest {
     type Answer = OffsetFetchResponse;
-    const ACTION: Action = Action::Read;
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Routed;
 
     fn groups(&self, version: i16) -> Vec<NamedGroup> {
@@ -139,30 +130,27 @@ impl GroupRequest for OffsetFetchRequest {
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
-        Some(self.clone().with_groups(some(&self.groups, groups)))
+        Some(self.clone().with_groups(select(&self.groups, groups)))
     }
 
     fn join(parts: Parts<OffsetFetchResponse>) -> Option<OffsetFetchResponse> {
-        let groups = parts.into_iter().map(|(at, answer)| (at, answer.groups));
-        Some(OffsetFetchResponse::default().with_groups(in_order(groups.collect())))
+        Some(OffsetFetchResponse::default().with_groups(in_order(parts, |part| part.groups)))
     }
 }
 
 impl GroupRequest for DescribeGroupsRequest {
     type Answer = DescribeGroupsResponse;
-    const ACTION: Action = Action::Read;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.groups.iter().flat_map(alone).collect()
+        self.groups.iter().flat_map(without_topics).collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
-        Some(self.clone().with_groups(some(&self.groups, groups)))
+        Some(self.clone().with_groups(select(&self.groups, groups)))
     }
 
     fn join(parts: Parts<DescribeGroupsResponse>) -> Option<DescribeGroupsResponse> {
-        let groups = parts.into_iter().map(|(at, answer)| (at, answer.groups));
-        Some(DescribeGroupsResponse::default().with_groups(in_order(groups.collect())))
+        Some(DescribeGroupsResponse::default().with_groups(in_order(parts, |part| part.groups)))
     }
 }
 
@@ -171,29 +159,22 @@ impl GroupRequest for DeleteGroupsRequest {
     const ACTION: Action = Action::Declare;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.groups_names.iter().flat_map(alone).collect()
+        self.groups_names.iter().flat_map(without_topics).collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
         // A repeated group is answered once, as in a request that is not split.
-        let mut names: Vec<GroupId> = Vec::new();
-        for name in some(&self.groups_names, groups) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
+        let names = select(&self.groups_names, groups).into_iter().unique().collect();
         Some(self.clone().with_groups_names(names))
     }
 
     fn join(parts: Parts<DeleteGroupsResponse>) -> Option<DeleteGroupsResponse> {
-        let results = parts.into_iter().map(|(at, answer)| (at, answer.results));
-        Some(DeleteGroupsResponse::default().with_results(in_order(results.collect())))
+        Some(DeleteGroupsResponse::default().with_results(in_order(parts, |part| part.results)))
     }
 }
 
 impl GroupRequest for ConsumerGroupHeartbeatRequest {
     type Answer = ConsumerGroupHeartbeatResponse;
-    const ACTION: Action = Action::Read;
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
@@ -209,18 +190,16 @@ impl GroupRequest for ConsumerGroupHeartbeatRequest {
 
 impl GroupRequest for ConsumerGroupDescribeRequest {
     type Answer = ConsumerGroupDescribeResponse;
-    const ACTION: Action = Action::Read;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
-        self.group_ids.iter().flat_map(alone).collect()
+        self.group_ids.iter().flat_map(without_topics).collect()
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
-        Some(self.clone().with_group_ids(some(&self.group_ids, groups)))
+        Some(self.clone().with_group_ids(select(&self.group_ids, groups)))
     }
 
     fn join(parts: Parts<ConsumerGroupDescribeResponse>) -> Option<ConsumerGroupDescribeResponse> {
-        let groups = parts.into_iter().map(|(at, answer)| (at, answer.groups));
-        Some(ConsumerGroupDescribeResponse::default().with_groups(in_order(groups.collect())))
+        Some(ConsumerGroupDescribeResponse::default().with_groups(in_order(parts, |part| part.groups)))
     }
 }

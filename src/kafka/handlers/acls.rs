@@ -24,7 +24,7 @@ const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
-const MOST_RESOURCE: i8 = 7;
+const MAX_RESOURCE_TYPE: i8 = 7;
 
 /// Kafka's pattern types.
 const MATCH: i8 = 2;
@@ -207,7 +207,7 @@ struct Filter<'r>(&'r DescribeAclsRequest);
 impl<'r> Filter<'r> {
     /// `None` if the filter contains unknown codes.
     fn new(request: &'r DescribeAclsRequest) -> Option<Self> {
-        let known = (ANY..=MOST_RESOURCE).contains(&request.resource_type_filter)
+        let known = (ANY..=MAX_RESOURCE_TYPE).contains(&request.resource_type_filter)
             && (ANY..=PREFIXED).contains(&request.pattern_type_filter)
             && (ANY..=operation::HIGHEST).contains(&request.operation)
             && (ANY..=ALLOW).contains(&request.permission_type);

@@ -14,6 +14,7 @@ use cluster::catalog::{
     TopicSpec,
 };
 use futures::future::join_all;
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -28,31 +29,16 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use partition_log::Offset;
-use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// Counts how often each key occurs.
-pub(super) fn counted<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashMap<K, usize> {
-    let mut counts = HashMap::new();
-    for key in keys {
-        *counts.entry(key).or_insert(0) += 1;
-    }
-    counts
-}
-
 /// Each topic of a request once, with an error if it is repeated.
 fn distinct<T, K: Hash + Eq>(topics: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, Result<(), AdminError>)> {
-    let mut counts = counted(topics.iter().map(&key));
-    let once = |topic: T| {
-        let checked = match counts.remove(&key(&topic))? {
-            1 => Ok(()),
-            _ => Err(AdminError::new(
-                ResponseError::InvalidRequest,
-                "the topic is named more than once",
-            )),
-        };
-        Some((topic, checked))
+    let mut counts = topics.iter().counts_by(&key);
+    let repeated = || AdminError::new(ResponseError::InvalidRequest, "the topic is named more than once");
+    let once = |topic: T| match counts.remove(&key(&topic))? {
+        1 => Some((topic, Ok(()))),
+        _ => Some((topic, Err(repeated()))),
     };
     topics.into_iter().filter_map(once).collect()
 }
@@ -232,9 +218,9 @@ fn assigned(
         return Err(AdminError::new(ResponseError::InvalidRequest, why));
     }
     let wrong = |why: &str| Err(AdminError::new(ResponseError::InvalidReplicaAssignment, why));
-    let mut indexes: Vec<i32> = requested.assignments.iter().map(|a| a.partition_index).collect();
-    indexes.sort_unstable();
-    if !indexes.iter().copied().eq(0..indexes.len() as i32) {
+    let count = requested.assignments.len();
+    let indexes = requested.assignments.iter().map(|a| a.partition_index);
+    if !indexes.sorted().eq(0..count as i32) {
         return wrong("partitions are numbered from 0 without gaps");
     }
     let each = requested.assignments[0].broker_ids.len();
@@ -245,7 +231,7 @@ fn assigned(
         }
     }
     replicas.check(each)?;
-    check_partitions(indexes.len())
+    check_partitions(count)
 }
 
 fn check_brokers(state: &CatalogState, brokers: &[BrokerId]) -> Result<(), AdminError> {
@@ -254,7 +240,7 @@ fn check_brokers(state: &CatalogState, brokers: &[BrokerId]) -> Result<(), Admin
         "a partition needs at least one replica"
     } else if !brokers.iter().all(known) {
         "unknown broker in an assignment"
-    } else if counted(brokers.iter()).values().any(|n| *n > 1) {
+    } else if !brokers.iter().all_unique() {
         "repeated broker in an assignment"
     } else {
         return Ok(());
@@ -392,15 +378,10 @@ async fn trim(
     }
     let to = match offset {
         -1 => None,
-        0.. => Some(offset),
+        0.. => Some(Offset(offset)),
         _ => return Err(ResponseError::OffsetOutOfRange),
     };
-    let trimmed = call
-        .shared
-        .broker
-        .deleter
-        .delete_records(topic, index, to.map(Offset))
-        .await;
+    let trimmed = call.broker().deleter.delete_records(topic, index, to).await;
     trimmed.map(|log_start| log_start.0).map_err(|e| errors::delete(&e))
 }
 

@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 /// The feature by which tools recognise a broker's release. Clients ignore it.
 const METADATA_VERSION: &str = "metadata.version";
 /// Its levels in Kafka 4.3: the oldest supported and the current one.
-const LEVELS: (i16, i16) = (7, 30);
+const METADATA_VERSION_LEVELS: (i16, i16) = (7, 30);
 
 /// Reports the whole table, but no other feature: a finalized `transaction.version` would change what producers send
 /// (KIP-890).
@@ -26,7 +26,7 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
     let library = || ClientLibrary::named(&request.client_software_name, &request.client_software_version);
     call.peer.library.get_or_init(library);
     let name = StrBytes::from_static_str(METADATA_VERSION);
-    let (oldest, current) = LEVELS;
+    let (oldest, current) = METADATA_VERSION_LEVELS;
     let supported = SupportedFeatureKey::default()
         .with_name(name.clone())
         .with_min_version(oldest)
@@ -46,13 +46,7 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
 pub(crate) fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())
-        .with_api_keys(
-            TABLE
-                .iter()
-                .filter(|api| api.key == ApiKey::ApiVersions)
-                .map(row)
-                .collect(),
-        )
+        .with_api_keys(Vec::from_iter(Api::of(ApiKey::ApiVersions as i16).map(row)))
 }
 
 fn row(api: &Api) -> ApiVersion {

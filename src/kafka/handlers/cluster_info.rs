@@ -5,7 +5,7 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::partitions::{self, LeaderLookup};
 use auth::Action;
-use cluster::catalog::{CatalogState, Topic};
+use cluster::catalog::Topic;
 use cluster::ids::NodeId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -41,29 +41,21 @@ pub(crate) async fn describe_cluster(call: &KafkaCall, request: DescribeClusterR
     let state = call.view();
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
-    let response = DescribeClusterResponse::default()
+    let brokers = leaders.brokers().listed().iter().map(|e| {
+        DescribeClusterBroker::default()
+            .with_broker_id(BrokerId(e.broker))
+            .with_host(StrBytes::from_string(e.host.clone()))
+            .with_rack(e.rack.clone().map(StrBytes::from_string))
+            .with_port(i32::from(e.port))
+    });
+    let mut response = DescribeClusterResponse::default()
         .with_cluster_id(StrBytes::from_string(call.shared.config.cluster_id.clone()))
         .with_controller_id(BrokerId(controller))
-        .with_brokers(
-            leaders
-                .brokers()
-                .listed()
-                .iter()
-                .map(|e| {
-                    DescribeClusterBroker::default()
-                        .with_broker_id(BrokerId(e.broker))
-                        .with_host(StrBytes::from_string(e.host.clone()))
-                        .with_rack(e.rack.clone().map(StrBytes::from_string))
-                        .with_port(i32::from(e.port))
-                })
-                .collect(),
-        );
+        .with_brokers(brokers.collect());
     if request.include_cluster_authorized_operations {
-        let operations = Access::new(call, &state).cluster_operations();
-        response.with_cluster_authorized_operations(operations)
-    } else {
-        response
+        response.cluster_authorized_operations = Access::new(call, &state).cluster_operations();
     }
+    response
 }
 
 /// Reports one log directory with the replicas of this member, whether it leads them or not. So the sum over all
@@ -96,7 +88,7 @@ pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirs
     let requested = request
         .topics
         .map(|topics| topics.into_iter().map(|one| (one.topic, one.partitions)));
-    let topics = selected(call, &access, &state, requested).into_iter().map(describe);
+    let topics = selected(call, &access, requested).into_iter().map(describe);
     DescribeLogDirsResponse::default().with_results(vec![
         DescribeLogDirsResult::default()
             .with_log_dir(StrBytes::from_string(call.shared.config.log_dir.clone()))
@@ -130,7 +122,7 @@ pub(crate) async fn list_partition_reassignments(
     let requested = request
         .topics
         .map(|topics| topics.into_iter().map(|one| (one.name, one.partition_indexes)));
-    let topics = selected(call, &access, &state, requested)
+    let topics = selected(call, &access, requested)
         .into_iter()
         .filter(|_| allowed.is_ok());
     let topics = topics.map(|(topic, name, partitions)| {
@@ -152,17 +144,12 @@ pub(crate) async fn list_partition_reassignments(
 /// The requested topics that exist, with their names and partitions. `None`: all that the client may see.
 fn selected<'s>(
     call: &KafkaCall,
-    access: &Access<'_>,
-    state: &'s CatalogState,
+    access: &Access<'s>,
     requested: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>,
 ) -> Vec<(&'s Topic, TopicName, Vec<i32>)> {
-    let whole = |topic: &'s Arc<Topic>| {
-        Some((
-            &**topic,
-            access.listed_name(topic)?,
-            (0..topic.partitions.len() as i32).collect(),
-        ))
-    };
+    let state = access.state();
+    let all_partitions = |topic: &Topic| (0..topic.partitions.len() as i32).collect();
+    let whole = |topic: &'s Arc<Topic>| Some((&**topic, access.listed_name(topic)?, all_partitions(topic)));
     let named =
         |(name, partitions): (TopicName, _)| Some((&**call.shared.names.topic(state, &name).ok()?, name, partitions));
     match requested {

@@ -2,9 +2,9 @@
 
 mod groups;
 
-use super::admin_topics::counted;
 use crate::access::Access;
 use crate::call::KafkaCall;
+use crate::endpoints::Endpoint;
 use crate::errors::AdminError;
 use crate::topic_configs::{
     BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check, check_cleanup, effective_settings,
@@ -12,6 +12,7 @@ use crate::topic_configs::{
 };
 use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -23,7 +24,6 @@ use kafka_protocol::messages::{
     incremental_alter_configs_response,
 };
 use kafka_protocol::protocol::StrBytes;
-use std::collections::HashSet;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -102,10 +102,13 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
         }
         BROKER => {
             access.cluster(Action::Describe)?;
-            if !names_broker(call, state, name, Accept::AnyListed)? {
+            if name.is_empty() {
                 // The configuration of all brokers is empty, as nothing can be set at run time.
                 return Ok(Vec::new());
             }
+            // Behind a load balancer, requests for another member may arrive here. All members should have the same
+            // configuration, so this node answers with its own.
+            check_broker(call, state, name, call.brokers(state).listed())?;
             let groups = call.shared.groups.config();
             let replicas = state.replicas(None);
             let topics = TOPIC_KEYS.iter();
@@ -118,38 +121,22 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
                 read_only: true,
                 synonyms: vec![value],
             });
-            let mut entries: Vec<_> = entries.collect();
-            entries.sort_by_key(|entry| entry.value.0);
-            Ok(entries)
+            Ok(entries.sorted_by_key(|entry| entry.value.0).collect())
         }
         GROUP => groups::entries(call, access, name),
         kind => Err(unknown_kind(kind)),
     }
 }
 
-/// The brokers that a request may name.
-#[derive(PartialEq, Eq)]
-enum Accept {
-    Own,
-    AnyListed,
-}
-
-/// True if the resource is this broker, false if it stands for all brokers. Behind a load balancer, requests for
-/// another member may arrive here. All members should have the same configuration, so this node
-/// answers with its own.
-fn names_broker(call: &KafkaCall, state: &CatalogState, name: &str, accept: Accept) -> Result<bool, AdminError> {
-    if name.is_empty() {
-        return Ok(false);
-    }
+/// Checks that `name` is this broker, one of `others`, or empty for all brokers.
+fn check_broker(call: &KafkaCall, state: &CatalogState, name: &str, others: &[Endpoint]) -> Result<(), AdminError> {
     let own = state.member(call.shared.node).map(|m| m.broker.0);
-    let listed = |id: i32| call.brokers(state).listed().iter().any(|e| e.broker == id);
-    match name.parse::<i32>() {
-        Ok(id) if Some(id) == own || accept == Accept::AnyListed && listed(id) => Ok(true),
-        _ => {
-            let own = own.unwrap_or(-1);
-            Err(invalid_request(format!("this is broker {own}, not {name:?}")))
-        }
+    let is_accepted = |id| Some(id) == own || others.iter().any(|other| other.broker == id);
+    if name.is_empty() || name.parse().is_ok_and(is_accepted) {
+        return Ok(());
     }
+    let own = own.unwrap_or(-1);
+    Err(invalid_request(format!("this is broker {own}, not {name:?}")))
 }
 
 fn describe(call: &KafkaCall, entry: ConfigEntry, synonyms: bool, docs: bool) -> DescribeConfigsResourceResult {
@@ -226,56 +213,48 @@ async fn alter_all(
     replace: bool,
 ) -> Vec<(i8, StrBytes, (i16, Option<StrBytes>))> {
     let id = |resource: &AlterConfigsResource| (resource.resource_type, resource.resource_name.clone());
-    let counts = counted(resources.iter().map(id));
+    let counts = resources.iter().counts_by(id);
     let mut outcomes = Vec::with_capacity(resources.len());
     for resource in resources {
         let repeated = counts[&id(&resource)] > 1;
-        let outcome = match check_names(&resource, repeated) {
-            Ok(()) => alter(call, &resource, validate_only, replace).await,
-            Err(error) => Err(error),
+        let outcome = match check_names(&resource, repeated).and_then(|()| alter_command(call, &resource, replace)) {
+            Ok(Some(command)) if !validate_only => {
+                let declared = call.broker().declarations.declare(command).await;
+                declared.map(drop).map_err(AdminError::from)
+            }
+            checked => checked.map(drop),
         };
-        outcomes.push((
-            resource.resource_type,
-            resource.resource_name,
-            AdminError::fields(outcome),
-        ));
+        let (kind, name) = id(&resource);
+        outcomes.push((kind, name, AdminError::fields(outcome)));
     }
     outcomes
 }
 
 fn check_names(resource: &AlterConfigsResource, repeated: bool) -> Result<(), AdminError> {
-    let mut seen = HashSet::new();
-    let mut names = resource.configs.iter().map(|config| &config.name);
-    let twice = names.find(|name| !seen.insert(*name));
+    let twice = resource.configs.iter().map(|config| &config.name).duplicates().next();
     match twice.or_else(|| repeated.then_some(&resource.resource_name)) {
         Some(name) => Err(invalid_request(format!("{name} is named more than once"))),
         None => Ok(()),
     }
 }
 
-async fn alter(
+/// The command that makes the requested changes; `None` if there are none.
+fn alter_command(
     call: &KafkaCall,
     resource: &AlterConfigsResource,
-    validate_only: bool,
     replace: bool,
-) -> Result<(), AdminError> {
+) -> Result<Option<CatalogCommand>, AdminError> {
     let state = call.view();
     let access = Access::new(call, &state);
     match resource.resource_type {
         TOPIC => {}
         BROKER => {
             access.cluster(Action::Administer)?;
-            names_broker(call, &state, &resource.resource_name, Accept::Own)?;
+            check_broker(call, &state, &resource.resource_name, &[])?;
             let why = "a broker's configuration can't be changed at run time";
             return Err(invalid_request(why.to_owned()));
         }
-        GROUP => {
-            let command = groups::alter(call, &access, resource, replace)?;
-            if !validate_only {
-                call.broker().declarations.declare(command).await?;
-            }
-            return Ok(());
-        }
+        GROUP => return groups::alter(call, &access, resource, replace).map(Some),
         kind => return Err(unknown_kind(kind)),
     }
     let topic = access.topic(Action::Declare, &resource.resource_name)?;
@@ -290,15 +269,8 @@ async fn alter(
     {
         check(&after, &state, namespace.replication)?;
     }
-    let changes = changes(&before, &after);
-    if !validate_only && !changes.is_empty() {
-        let topic = topic.id;
-        call.broker()
-            .declarations
-            .declare(CatalogCommand::AlterTopic { topic, changes })
-            .await?;
-    }
-    Ok(())
+    let (topic, changes) = (topic.id, changes(&before, &after));
+    Ok((!changes.is_empty()).then_some(CatalogCommand::AlterTopic { topic, changes }))
 }
 
 fn change(call: &KafkaCall, settings: &mut TopicSpec, change: &AlterableConfig) -> Result<(), AdminError> {

@@ -95,13 +95,9 @@ pub(crate) fn address<'a>(
 /// The namespace of the caller's groups: that of its user, or the one in which topic names without a prefix are
 /// resolved.
 pub(crate) fn scope(call: &KafkaCall, access: &Access<'_>) -> Option<NamespaceId> {
-    let bare = || {
-        call.shared
-            .names
-            .bare(access.state())
-            .map(|(namespace, _)| namespace.id)
-    };
-    access.scope().or_else(bare)
+    access
+        .scope()
+        .or_else(|| Some(call.shared.names.bare(access.state())?.0.id))
 }
 
 /// The group of a member's own request, which names these topics.
@@ -134,9 +130,12 @@ fn instance(instance: &Option<StrBytes>) -> Option<Arc<str>> {
     instance.as_ref().map(text)
 }
 
-/// Copies bytes out of the request, for the same reason as [`text`].
-fn copied(bytes: &Bytes) -> Bytes {
-    Bytes::copy_from_slice(bytes)
+fn claim(member_id: &StrBytes, instance_id: &Option<StrBytes>, generation: i32) -> MemberClaim {
+    MemberClaim {
+        member_id: text(member_id),
+        instance: instance(instance_id),
+        generation,
+    }
 }
 
 pub(super) fn string(text: &str) -> StrBytes {
@@ -268,17 +267,13 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
     }
     let address = own_group(call, &request.group_id, []);
     let sync = SyncRequest {
-        claim: MemberClaim {
-            member_id: text(&request.member_id),
-            instance: instance(&request.group_instance_id),
-            generation: request.generation_id,
-        },
+        claim: claim(&request.member_id, &request.group_instance_id, request.generation_id),
         protocol_type: request.protocol_type.as_ref().map(text),
         protocol: request.protocol_name.as_ref().map(text),
         assignments: request
             .assignments
             .iter()
-            .map(|a| (text(&a.member_id), copied(&a.assignment)))
+            .map(|a| (text(&a.member_id), Bytes::copy_from_slice(&a.assignment)))
             .collect(),
     };
     drop(request);
@@ -296,11 +291,7 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
 }
 
 pub(crate) async fn heartbeat(call: &KafkaCall, request: HeartbeatRequest) -> HeartbeatResponse {
-    let claim = MemberClaim {
-        member_id: text(&request.member_id),
-        instance: instance(&request.group_instance_id),
-        generation: request.generation_id,
-    };
+    let claim = claim(&request.member_id, &request.group_instance_id, request.generation_id);
     let answer = match own_group(call, &request.group_id, []) {
         Ok(address) => call.shared.groups.heartbeat(&address, &claim).await,
         Err(refusal) => Err(refusal),
@@ -308,21 +299,15 @@ pub(crate) async fn heartbeat(call: &KafkaCall, request: HeartbeatRequest) -> He
     HeartbeatResponse::default().with_error_code(code(&answer))
 }
 
-pub(crate) async fn leave_group(call: &KafkaCall, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    let leaving: Vec<LeavingMember> = if call.version >= 3 {
-        let members = request.members.iter();
-        members
-            .map(|m| LeavingMember {
-                member_id: text(&m.member_id),
-                instance: instance(&m.group_instance_id),
-            })
-            .collect()
-    } else {
-        vec![LeavingMember {
-            member_id: text(&request.member_id),
-            instance: None,
-        }]
-    };
+pub(crate) async fn leave_group(call: &KafkaCall, mut request: LeaveGroupRequest) -> LeaveGroupResponse {
+    if call.version < 3 {
+        request.members = vec![leave_group_request::MemberIdentity::default().with_member_id(request.member_id)];
+    }
+    let leaving = request.members.iter().map(|m| LeavingMember {
+        member_id: text(&m.member_id),
+        instance: instance(&m.group_instance_id),
+    });
+    let leaving: Vec<LeavingMember> = leaving.collect();
     let results = match own_group(call, &request.group_id, []) {
         Ok(address) => call.shared.groups.leave(&address, &leaving).await,
         Err(refusal) => Err(refusal),

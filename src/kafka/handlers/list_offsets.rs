@@ -6,6 +6,7 @@ use crate::errors;
 use crate::partitions::{self, NO_EPOCH};
 use auth::Action;
 use broker::{AccessError, OffsetQuery, OffsetQueryResult, PartitionQuery};
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -89,14 +90,10 @@ pub(crate) async fn list_offsets(call: &KafkaCall, request: ListOffsetsRequest) 
     });
     let query = |name: &TopicName, partition: &ListOffsetsPartition| {
         if is_repeated(name, partition) {
-            Err(ResponseError::InvalidRequest)
-        } else {
-            Ok((
-                partition.partition_index,
-                partition.current_leader_epoch,
-                query_for(call.version, partition.timestamp),
-            ))
+            return Err(ResponseError::InvalidRequest);
         }
+        let query = query_for(call.version, partition.timestamp);
+        Ok((partition.partition_index, partition.current_leader_epoch, query))
     };
     let results = query_partitions(call, topics.collect(), query).await;
     let topics = results.into_iter().map(|(name, partitions)| {
@@ -118,16 +115,15 @@ pub(crate) async fn list_offsets(call: &KafkaCall, request: ListOffsetsRequest) 
 }
 
 fn duplicates(topics: &[ListOffsetsTopic]) -> HashSet<(kafka_protocol::protocol::StrBytes, i32)> {
-    let mut seen = HashSet::new();
     topics
         .iter()
         .flat_map(|t| t.partitions.iter().map(|p| (t.name.0.clone(), p.partition_index)))
-        .filter(|key| !seen.insert(key.clone()))
+        .duplicates()
         .collect()
 }
 
 /// The first version that has this special timestamp.
-fn since(timestamp: i64) -> i16 {
+fn first_version(timestamp: i64) -> i16 {
     match timestamp {
         0.. | LATEST | EARLIEST => 0,
         MAX_TIMESTAMP => 7,
@@ -139,7 +135,7 @@ fn since(timestamp: i64) -> i16 {
 
 fn query_for(version: i16, timestamp: i64) -> OffsetQuery {
     match timestamp {
-        _ if version < since(timestamp) => OffsetQuery::Marks,
+        _ if version < first_version(timestamp) => OffsetQuery::Marks,
         EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
         0.. => OffsetQuery::ByTimestamp(timestamp),
@@ -153,7 +149,7 @@ fn found(
     result: &OffsetQueryResult,
 ) -> Result<FoundOffset, ResponseError> {
     let marks = &result.marks;
-    if version < since(requested.timestamp) {
+    if version < first_version(requested.timestamp) {
         return Err(ResponseError::UnsupportedVersion);
     }
     match requested.timestamp {
@@ -188,7 +184,7 @@ pub(crate) async fn offset_for_leader_epoch(
     let topics = results.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(requested, result)| {
             let response = EpochEndOffset::default().with_partition(requested.partition);
-            match result.and_then(|result| epoch_end(&requested, &result)) {
+            match result.map(|result| epoch_end(&requested, &result)) {
                 Ok((epoch, end)) => response.with_leader_epoch(epoch).with_end_offset(end),
                 Err(error) => response.with_error_code(error.code()),
             }
@@ -202,18 +198,17 @@ pub(crate) async fn offset_for_leader_epoch(
 
 /// The largest epoch up to the requested one, and its end offset. The current epoch ends at the log end. A future epoch
 /// has none (-1, -1). An epoch older than all known ones ends at the log start.
-fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -> Result<(i32, i64), ResponseError> {
+fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -> (i32, i64) {
     let marks = &result.marks;
     let epoch = requested.leader_epoch;
     if epoch == marks.leader_epoch {
-        return Ok((epoch, marks.log_end.0));
+        return (epoch, marks.log_end.0);
     }
     if epoch == NO_EPOCH || epoch > marks.leader_epoch {
-        return Ok((NO_EPOCH, -1));
+        return (NO_EPOCH, -1);
     }
-    let end = result.found.map(|(end, _, epoch)| (epoch, end));
-    let (epoch, end) = end.unwrap_or((epoch, marks.log_start));
-    Ok((epoch, end.0))
+    let end = result.found.map(|(end, _, epoch)| (epoch, end.0));
+    end.unwrap_or((epoch, marks.log_start.0))
 }
 
 #[cfg(test)]

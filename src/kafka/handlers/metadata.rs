@@ -2,10 +2,11 @@
 
 use crate::access::Access;
 use crate::call::KafkaCall;
-use crate::new_topics::{INTERNAL, NotCreated, create_missing};
+use crate::new_topics::{INTERNAL_TOPICS, NotCreated, create_missing};
 use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
 use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
@@ -13,7 +14,6 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use std::collections::HashSet;
 
 pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> MetadataResponse {
     if let Some(refused) = refused_whole(call, &request) {
@@ -28,11 +28,8 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
     let state = call.view();
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
-    let needs_aliases = call
-        .peer
-        .library
-        .get()
-        .is_some_and(|library| library.needs_aliases(&request));
+    let library = call.peer.library.get();
+    let needs_aliases = library.is_some_and(|library| library.needs_aliases(&request));
     let aliases = leaders.brokers().aliases().iter().filter(|_| needs_aliases);
     let brokers = leaders
         .brokers()
@@ -100,9 +97,7 @@ impl Topics<'_> {
     }
 
     fn requested(&mut self, requested: Vec<MetadataRequestTopic>) -> Vec<MetadataResponseTopic> {
-        let mut seen = HashSet::with_capacity(requested.len());
-        let requested = requested.into_iter();
-        let once = requested.filter(|t| seen.insert((t.name.clone(), t.topic_id)));
+        let once = requested.into_iter().unique_by(|t| (t.name.clone(), t.topic_id));
         once.map(|t| self.one(t)).collect()
     }
 
@@ -145,7 +140,10 @@ impl Topics<'_> {
             }
         });
         let response = MetadataResponseTopic::default()
-            .with_is_internal(name.as_ref().is_some_and(|name| INTERNAL.contains(&name.as_str())))
+            .with_is_internal(
+                name.as_ref()
+                    .is_some_and(|name| INTERNAL_TOPICS.contains(&name.as_str())),
+            )
             .with_name(name)
             .with_topic_id(topic.uuid)
             .with_partitions(partitions.collect());

@@ -1,12 +1,12 @@
 //! DescribeClientQuotas (48), AlterClientQuotas (49): KIP-546. Only the byte rates of users and client ids exist.
 
-use super::admin_topics::counted;
 use super::configs::invalid_request;
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use auth::{Action, Caller};
 use cluster::catalog::{CatalogCommand, CatalogError, QuotaEntity, QuotaKind, QuotaName, QuotaRates};
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{self as described, ValueData};
@@ -54,7 +54,7 @@ pub(crate) async fn describe_client_quotas(
 }
 
 fn check_filter(request: &DescribeClientQuotasRequest) -> Result<(), AdminError> {
-    let counts = counted(request.components.iter().map(|component| &component.entity_type));
+    let counts = request.components.iter().counts_by(|component| &component.entity_type);
     for component in &request.components {
         let kind = component.entity_type.as_str();
         let why = match (component.match_type, &component._match) {

@@ -5,17 +5,20 @@ use crate::plain;
 use crate::response::{KafkaResponse, RequestError};
 use crate::sign_in::Admission;
 use auth::{SignInError, Subject};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The only mechanism: the store keeps Argon2id hashes, and SCRAM would need a second secret per password.
 const PLAIN: &str = "PLAIN";
+/// Delay of the response to a failed sign-in (`connection.failed.authentication.delay.ms`).
+const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts PLAIN. For any other mechanism, the response lists PLAIN, and the connection closes, as in Kafka.
 pub(crate) fn handshake(call: &KafkaCall, request: &SaslHandshakeRequest) -> Result<KafkaResponse, RequestError> {
@@ -57,14 +60,9 @@ pub(crate) async fn authenticate(
 /// Checks a token without a request header (after a handshake of version 0). The response to PLAIN is empty.
 /// After an error, the connection closes without one.
 pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
-    match check(call, token).await {
-        Ok(_) => {
-            let mut empty = BytesMut::with_capacity(4);
-            empty.put_i32(0);
-            Ok(KafkaResponse::Whole(empty))
-        }
-        Err(_) => Err(RequestError::SignInRefused),
-    }
+    check(call, token).await.map_err(|_| RequestError::SignInRefused)?;
+    // A frame of length 0.
+    Ok(KafkaResponse::Whole(BytesMut::zeroed(4)))
 }
 
 /// Checks a token. Returns the lifetime of the sign-in in milliseconds, or the message of the refusal. That also covers
@@ -106,7 +104,7 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<i64, String> {
         sign_in.failed();
         if guessed {
             tokio::select! {
-                () = tokio::time::sleep(call.shared.config.refusal_pause) => {}
+                () = tokio::time::sleep(REFUSAL_DELAY) => {}
                 () = call.shared.stopping.cancelled() => {}
             }
         }

@@ -1,10 +1,10 @@
 //! DescribeUserScramCredentials (50): KIP-554. No user has such credentials. `kafka-configs` asks for them whenever it
 //! describes the quotas of users.
 
-use super::admin_topics::counted;
 use crate::access::Access;
 use crate::call::KafkaCall;
 use auth::Action;
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
@@ -18,10 +18,8 @@ pub(crate) async fn describe_credentials(
     if let Err(error) = Access::new(call, &call.view()).cluster(Action::Describe) {
         return response.with_error_code(error.code());
     }
-    let names = counted(request.users.iter().flatten().map(|user| &user.name));
-    let mut names: Vec<_> = names.into_iter().collect();
-    names.sort_unstable();
-    let results = names.into_iter().map(|(name, count)| {
+    let names = request.users.iter().flatten().counts_by(|user| &user.name);
+    let results = names.into_iter().sorted().map(|(name, count)| {
         let (error, why) = match count {
             1 => (ResponseError::ResourceNotFound, "the user has no SCRAM credentials"),
             _ => (ResponseError::DuplicateResource, "the user is named more than once"),

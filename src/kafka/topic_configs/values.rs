@@ -1,5 +1,7 @@
 //! The values that a configuration key takes, as in Kafka's `ConfigDef`.
 
+use itertools::Itertools;
+
 /// Longest value in bytes, as in Kafka.
 const MAX_VALUE: usize = i16::MAX as usize;
 
@@ -52,20 +54,14 @@ impl Values {
             Self::Long(min) => number(&|n| n >= min),
             Self::Ratio => text.parse().ok().filter(|n| (0.0..=1.0).contains(n)).map(ratio),
             Self::Policies => {
-                let mut policies = Vec::new();
-                for item in items() {
-                    Self::OneOf(&["compact", "delete"]).normalise(item)?;
-                    if !policies.contains(&item) {
-                        policies.push(item);
-                    }
-                }
-                Some(policies.join(","))
+                let is_valid = items().all(|item| matches!(item, "compact" | "delete"));
+                is_valid.then(|| items().unique().join(","))
             }
             Self::Replicas => {
                 let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
                 let is_replica = |item: &str| item.split_once(':').is_some_and(|(p, b)| is_number(p) && is_number(b));
                 let is_valid = text == "*" || items().all(|item| item.is_empty() || is_replica(item));
-                is_valid.then(|| items().collect::<Vec<_>>().join(","))
+                is_valid.then(|| items().join(","))
             }
         }
     }

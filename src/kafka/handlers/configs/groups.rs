@@ -26,17 +26,14 @@ pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Resu
         .state()
         .group_settings(coordinated(access.state(), &address), name);
     let entry = |(setting, key): &'static (GroupSetting, ConfigKey)| {
-        let own = settings
-            .get(setting)
-            .map(|value| (value.to_string(), ConfigSource::Group));
-        let value = own
-            .clone()
-            .unwrap_or_else(|| (key.default.to_owned(), ConfigSource::Default));
+        let own = settings.get(setting);
+        let own = own.map(|value| (key.name, (value.to_string(), ConfigSource::Group)));
+        let default = (key.name, (key.default.to_owned(), ConfigSource::Default));
         ConfigEntry {
             key,
-            value: (key.name, value),
+            value: own.clone().unwrap_or(default),
             read_only: false,
-            synonyms: own.into_iter().map(|own| (key.name, own)).collect(),
+            synonyms: Vec::from_iter(own),
         }
     };
     Ok(GROUP_KEYS.iter().map(entry).collect())

@@ -1,13 +1,14 @@
 //! Consumer groups: administrative requests.
 
 use super::offsets::{exists, partition};
-use super::{address, code, error, scope, string};
+use super::{address, error, scope, string};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
 use cluster::ids::{NamespaceId, TopicId};
-use consumer_groups::{GroupAddress, GroupError, GroupTopics, GroupType};
+use consumer_groups::{GroupAddress, GroupTopics, GroupType};
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -133,23 +134,19 @@ pub(crate) async fn list_groups(call: &KafkaCall, request: ListGroupsRequest) ->
 
 pub(crate) async fn delete_groups(call: &KafkaCall, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
-    let mut seen = HashSet::new();
-    for id in request.groups_names {
-        if !seen.insert(id.clone()) {
-            continue;
-        }
-        let state = call.view();
-        let access = Access::new(call, &state);
-        let code = match address(call, &access, Action::Declare, &id, []) {
-            Ok(address) => match may_delete(call, &access, &address).await {
-                Ok(()) => code(&call.shared.groups.delete(&address).await),
-                Err(error) => error.code(),
-            },
-            Err(error) => error.code(),
-        };
+    for id in request.groups_names.into_iter().unique() {
+        let code = delete_group(call, &id).await.map_or_else(|error| error.code(), |()| 0);
         results.push(DeletableGroupResult::default().with_error_code(code).with_group_id(id));
     }
     DeleteGroupsResponse::default().with_results(results)
+}
+
+async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let address = address(call, &access, Action::Declare, id, [])?;
+    may_delete(call, &access, &address).await?;
+    call.shared.groups.delete(&address).await.map_err(error)
 }
 
 /// Deleting a group deletes its positions, so the caller needs the right to declare where they are.
@@ -175,21 +172,20 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
 }
 
 pub(crate) async fn offset_delete(call: &KafkaCall, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    let refused = |refusal: GroupError| OffsetDeleteResponse::default().with_error_code(error(refusal).code());
+    let response = delete_offsets(call, request).await;
+    response.unwrap_or_else(|error| OffsetDeleteResponse::default().with_error_code(error.code()))
+}
+
+async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Result<OffsetDeleteResponse, ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
     let names = request.topics.iter().map(|t| t.name.as_str());
-    let address = match address(call, &access, Action::Declare, &request.group_id, names) {
-        Ok(address) => address,
-        Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
-    };
+    let address = address(call, &access, Action::Declare, &request.group_id, names)?;
     if request.group_id.is_empty() {
-        return refused(GroupError::InvalidGroupId);
+        return Err(ResponseError::InvalidGroupId);
     }
-    let subscribed = match call.shared.groups.subscribed(&address).await {
-        Ok(subscribed) => subscribed,
-        Err(refusal) => return refused(refusal),
-    };
+    let groups = &call.shared.groups;
+    let subscribed = groups.subscribed(&address).await.map_err(error)?;
     // Members may use another name of the topic.
     let read: HashSet<TopicId> = match &subscribed {
         GroupTopics::To(names) => names
@@ -225,8 +221,6 @@ pub(crate) async fn offset_delete(call: &KafkaCall, request: OffsetDeleteRequest
             .with_name(topic.name)
     });
     let topics = topics.collect();
-    match call.shared.groups.delete_offsets(&address, deleted).await {
-        Ok(()) => OffsetDeleteResponse::default().with_topics(topics),
-        Err(refusal) => refused(refusal),
-    }
+    groups.delete_offsets(&address, deleted).await.map_err(error)?;
+    Ok(OffsetDeleteResponse::default().with_topics(topics))
 }

@@ -45,24 +45,16 @@ async fn heartbeat(
 ) -> Result<ConsumerGroupHeartbeatResponse, AdminError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let names = request.subscribed_topic_names.iter().flatten();
-    let address = address(
-        call,
-        &access,
-        Action::Read,
-        &request.group_id,
-        names.clone().map(|name| name.as_str()),
-    )?;
+    let subscribed = request.subscribed_topic_names.as_ref();
+    let names = || subscribed.into_iter().flatten().map(|name| name.as_str());
+    let address = address(call, &access, Action::Read, &request.group_id, names())?;
     // A name without a topic is no error: the topic may be created later.
     let forbidden = ResponseError::TopicAuthorizationFailed;
-    if names
-        .clone()
-        .any(|name| access.topic(Action::Describe, name).err() == Some(forbidden))
-    {
+    if names().any(|name| access.topic(Action::Describe, name).err() == Some(forbidden)) {
         return Err(forbidden.into());
     }
     if let Some(problem) = malformed(&request, call.version) {
-        return Err(AdminError::new(ResponseError::InvalidRequest, problem.to_owned()));
+        return Err(AdminError::new(ResponseError::InvalidRequest, problem));
     }
     let heartbeat = ConsumerHeartbeat {
         member_id: match request.member_id.as_str() {
@@ -74,10 +66,7 @@ async fn heartbeat(
         rack: request.rack_id.as_ref().map(text),
         client: call.client(),
         rebalance_timeout: request.rebalance_timeout_ms.try_into().ok(),
-        topics: request
-            .subscribed_topic_names
-            .is_some()
-            .then(|| names.map(|name| name.to_string()).collect()),
+        topics: subscribed.map(|_| names().map(str::to_owned).collect()),
         assignor: request.server_assignor.as_deref().map(assignor).transpose()?,
         pattern: request.subscribed_topic_regex.as_deref().map(pattern).transpose()?,
         owned: request.topic_partitions.as_deref().map(|topics| owned(&state, topics)),
@@ -89,11 +78,7 @@ async fn heartbeat(
         .with_member_id(Some(string(&heartbeat.member_id)))
         .with_member_epoch(answer.epoch)
         .with_heartbeat_interval_ms(answer.interval as i32)
-        .with_assignment(
-            answer
-                .assignment
-                .map(|partitions| assignment(&call.view(), &partitions)),
-        ))
+        .with_assignment(answer.assignment.map(|ids| assignment(&call.view(), &ids))))
 }
 
 /// What is wrong with the form of a request, if anything.
@@ -103,38 +88,27 @@ fn malformed(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'
     let gets_id = version == 0 && is_join && request.member_id.is_empty();
     let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-    let problems = [
-        (
-            is_invalid(&request.member_id) && !gets_id,
-            "the member id is empty or too long",
-        ),
-        (is_invalid(&request.group_id), "the group id is empty or too long"),
-        (
-            request.instance_id.as_ref().is_some_and(is_invalid),
-            "the instance id is empty or too long",
-        ),
-        (
-            request.rack_id.as_ref().is_some_and(is_invalid),
-            "the rack is empty or too long",
-        ),
-        (
-            is_join && request.rebalance_timeout_ms < 0,
-            "a join needs a rebalance timeout",
-        ),
-        (is_join && !owns_nothing, "a join needs an empty list of partitions"),
-        (is_join && !has_subscription, "a join needs topic names or a pattern"),
-        (
-            request.member_epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
-            "only a static member can leave with epoch -2",
-        ),
-        (
-            request.member_epoch < STATIC_LEAVE_EPOCH,
-            "the member epoch is below -2",
-        ),
-    ];
-    problems
-        .into_iter()
-        .find_map(|(applies, problem)| applies.then_some(problem))
+    if is_invalid(&request.member_id) && !gets_id {
+        Some("the member id is empty or too long")
+    } else if is_invalid(&request.group_id) {
+        Some("the group id is empty or too long")
+    } else if request.instance_id.as_ref().is_some_and(is_invalid) {
+        Some("the instance id is empty or too long")
+    } else if request.rack_id.as_ref().is_some_and(is_invalid) {
+        Some("the rack is empty or too long")
+    } else if is_join && request.rebalance_timeout_ms < 0 {
+        Some("a join needs a rebalance timeout")
+    } else if is_join && !owns_nothing {
+        Some("a join needs an empty list of partitions")
+    } else if is_join && !has_subscription {
+        Some("a join needs topic names or a pattern")
+    } else if request.member_epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none() {
+        Some("only a static member can leave with epoch -2")
+    } else if request.member_epoch < STATIC_LEAVE_EPOCH {
+        Some("the member epoch is below -2")
+    } else {
+        None
+    }
 }
 
 fn assignor(name: &str) -> Result<Assignor, AdminError> {
@@ -195,12 +169,7 @@ async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<D
         return Err(refused(GroupError::InvalidGroupId));
     }
     // Tools send DescribeGroups after this error.
-    let not_found = || {
-        AdminError::new(
-            ResponseError::GroupIdNotFound,
-            "no group of type consumer has this id".to_owned(),
-        )
-    };
+    let not_found = || AdminError::new(ResponseError::GroupIdNotFound, "no group of type consumer has this id");
     let group = call.shared.groups.describe_consumers(&address).await;
     let group = group.map_err(refused)?.ok_or_else(not_found)?;
     let assigned = group

@@ -1,13 +1,13 @@
 //! Consumer groups: committed offsets.
 
-use super::{address, error};
+use super::{address, claim, error};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::partitions;
 use auth::{AccessTarget, Action};
 use broker::Position;
 use cluster::ids::{PartitionId, TopicId};
-use consumer_groups::{GroupError, MemberClaim, PartitionCommit};
+use consumer_groups::{GroupError, PartitionCommit};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::offset_fetch_response::{
@@ -18,7 +18,6 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use partition_log::Offset;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Finds a partition and checks the right to read it. An invalid topic name is treated like an unknown one.
 pub(super) fn partition(access: &Access<'_>, topic: &str, index: i32) -> Result<PartitionId, ResponseError> {
@@ -74,11 +73,8 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             None
         }
         Ok(address) if verdicts.iter().any(is_valid) => {
-            let claim = MemberClaim {
-                member_id: Arc::from(request.member_id.as_str()),
-                instance: request.group_instance_id.as_deref().map(Arc::from),
-                generation: request.generation_id_or_member_epoch,
-            };
+            let generation = request.generation_id_or_member_epoch;
+            let claim = claim(&request.member_id, &request.group_instance_id, generation);
             let outcome = call.shared.groups.commit(address, &claim, commits).await;
             outcome.err().map(|refusal| match refusal {
                 GroupError::UnknownGroup if call.version < 9 => ResponseError::IllegalGeneration,
@@ -130,13 +126,14 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
         topics.map(|topics| topics.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
     let names = requested.clone();
     match fetch(call, &request.group_id, requested).await {
-        Ok(found) => OffsetFetchResponse::default().with_topics(found.into_iter().map(single).collect()),
+        Ok(found) => OffsetFetchResponse::default().with_topics(found.into_iter().map(before_version_8).collect()),
         Err(error) => {
             let answer = OffsetFetchResponse::default().with_error_code(error.code());
             // In version 1, only partitions have an error code.
             let each = names.filter(|_| call.version < 2).into_iter().flatten();
-            let none = each.map(|(name, indexes)| found(name, indexes.into_iter().map(|i| offset(i, Err(error)))));
-            answer.with_topics(none.map(single).collect())
+            let none =
+                each.map(|(name, indexes)| topic_offsets(name, indexes.into_iter().map(|i| offset(i, Err(error)))));
+            answer.with_topics(none.map(before_version_8).collect())
         }
     }
 }
@@ -180,8 +177,7 @@ async fn read(
             };
             offset(index, position)
         });
-        let partitions: Vec<_> = partitions.collect();
-        found(name, partitions)
+        topic_offsets(name.clone(), partitions)
     });
     Ok(topics.collect())
 }
@@ -205,7 +201,7 @@ fn all_offsets(
         let short = names.short_name(topic).filter(|_| is_short);
         let name = short.map(str::to_owned).or_else(|| names.listed_name(topic))?;
         let partitions = positions.into_iter().map(|(index, p)| offset(index, Ok(Some(p))));
-        Some(found(TopicName(StrBytes::from_string(name)), partitions))
+        Some(topic_offsets(TopicName(StrBytes::from_string(name)), partitions))
     });
     let mut topics: Vec<_> = topics.collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -225,7 +221,7 @@ fn offset(index: i32, position: Result<Option<Position>, ResponseError>) -> Offs
     }
 }
 
-fn found(
+fn topic_offsets(
     name: TopicName,
     partitions: impl IntoIterator<Item = OffsetFetchResponsePartitions>,
 ) -> OffsetFetchResponseTopics {
@@ -235,7 +231,7 @@ fn found(
 }
 
 /// The same topic in the versions with one group per response.
-fn single(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+fn before_version_8(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(partition.partition_index)
