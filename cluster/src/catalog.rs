@@ -27,7 +27,7 @@ mod version;
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
-pub use handle::{Catalog, CatalogSource, CatalogStopped};
+pub use handle::{Catalog, CatalogSource};
 pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
 pub use model::{

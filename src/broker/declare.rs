@@ -149,10 +149,7 @@ impl Declarations {
     pub(super) async fn wait_until_applied(&self, declared: DeclarationTarget) -> bool {
         let DeclarationTarget { index, topics } = declared;
         let known = async {
-            if self.catalog.wait_applied(index).await.is_err() {
-                // The catalog has stopped, as the node is stopping.
-                return false;
-            }
+            self.catalog.wait_applied(index).await;
             let (mut leaders, mut versions) = (self.routes.changed(), self.catalog.changed());
             loop {
                 leaders.borrow_and_update();

@@ -19,11 +19,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a proposal that the leader has applied waits until this node has applied it, too.
 const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The node is stopping, and its catalog is no longer updated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the node is stopping")]
-pub struct CatalogStopped;
-
 /// A handle to the catalog. Cheap to clone.
 #[derive(Clone)]
 pub struct Catalog {
@@ -38,7 +33,7 @@ pub struct CatalogSource(Arc<PublishedCatalog>);
 impl CatalogMachine {
     /// The reading side of this state machine.
     pub fn source(&self) -> CatalogSource {
-        CatalogSource(self.shared())
+        CatalogSource(self.shared.clone())
     }
 }
 
@@ -111,11 +106,22 @@ impl Catalog {
         Ok(())
     }
 
-    /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log. Fails if the node stops
-    /// first.
-    pub async fn wait_applied(&self, index: LogIndex) -> Result<(), CatalogStopped> {
+    /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log.
+    pub async fn wait_applied(&self, index: LogIndex) {
         let mut applied = self.shared.applied.subscribe();
-        let has = applied.wait_for(|applied| *applied >= index.0).await;
-        has.map(drop).map_err(|_| CatalogStopped)
+        // This handle keeps the sender alive.
+        let _ = applied.wait_for(|applied| *applied >= index.0).await;
+    }
+
+    /// Waits until `find` returns something for [`Catalog::view`].
+    pub async fn wait_for<T>(&self, find: impl Fn(&CatalogState) -> Option<T>) -> T {
+        let mut changed = self.changed();
+        loop {
+            if let Some(found) = find(&self.view()) {
+                return found;
+            }
+            // This handle keeps the sender alive.
+            let _ = changed.changed().await;
+        }
     }
 }

@@ -33,12 +33,16 @@ pub(super) struct PublishedCatalog {
 /// Applies the system range's log.
 pub struct CatalogMachine {
     state: CatalogState,
-    shared: Arc<PublishedCatalog>,
+    pub(super) shared: Arc<PublishedCatalog>,
     meta: Arc<MetaStore>,
     marker: Option<Vec<u8>>,
     last: u64,
     /// The version last made durable, if known. An unchanged catalog is not written again.
     stored: Option<u64>,
+}
+
+fn encode_state(state: &CatalogState) -> serde_json::Result<Vec<u8>> {
+    serde_json::to_vec(&Rows::from(state))
 }
 
 /// Decodes the JSON of a checkpoint or a snapshot. Checks the store version first: this build would ignore the new
@@ -86,10 +90,6 @@ impl CatalogMachine {
     pub fn state(&self) -> &CatalogState {
         &self.state
     }
-
-    pub(super) fn shared(&self) -> Arc<PublishedCatalog> {
-        self.shared.clone()
-    }
 }
 
 impl Machine for CatalogMachine {
@@ -113,7 +113,7 @@ impl Machine for CatalogMachine {
     }
 
     fn digest(&self) -> Option<u64> {
-        let json = serde_json::to_vec(&Rows::from(&self.state)).ok()?;
+        let json = encode_state(&self.state).ok()?;
         Some(crc_fast::crc32_iscsi(&json).into())
     }
 
@@ -122,7 +122,7 @@ impl Machine for CatalogMachine {
     }
 
     fn snapshot(&mut self) -> io::Result<Bytes> {
-        Ok(serde_json::to_vec(&Rows::from(&self.state))?.into())
+        Ok(encode_state(&self.state)?.into())
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, _fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
@@ -140,11 +140,7 @@ impl Machine for CatalogMachine {
         Box::new(move || {
             let mut changes = vec![Change::put(TABLE, MARKER, marker)];
             if let Some(state) = state {
-                changes.push(Change::put(
-                    TABLE,
-                    STATE,
-                    serde_json::to_vec(&Rows::from(&state)).map_err(io::Error::other)?,
-                ));
+                changes.push(Change::put(TABLE, STATE, encode_state(&state)?));
             }
             meta.write_when_space(changes, &stop, &"the catalog")
         })

@@ -16,7 +16,7 @@ pub const MAX_NAMES: usize = 10_000;
 /// Most known clients. The one that signed in longest ago is evicted.
 const MAX_CLIENTS: usize = 10_000;
 /// A count expires after this time without a wrong password. Milliseconds.
-const FORGOTTEN_MS: i64 = 24 * 60 * 60 * 1000;
+const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// A user at an address that it has signed in from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ impl SignIns {
 /// The count after another wrong password.
 fn counted(before: Option<WrongPasswords>, now_ms: i64) -> WrongPasswords {
     let count = match before {
-        Some(before) if now_ms.saturating_sub(before.last_ms) < FORGOTTEN_MS => before.count.saturating_add(1),
+        Some(before) if now_ms.saturating_sub(before.last_ms) < EXPIRY_MS => before.count.saturating_add(1),
         _ => 1,
     };
     // Members' clocks differ, so the last time never goes back.

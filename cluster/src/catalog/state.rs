@@ -142,33 +142,29 @@ impl From<&CatalogState> for Rows {
     }
 }
 
+fn index<K: Ord + Clone, V>(rows: &[Arc<V>], key: fn(&V) -> K) -> OrdMap<K, Arc<V>> {
+    rows.iter().map(|row| (key(row), row.clone())).collect()
+}
+
 impl From<Rows> for CatalogState {
     fn from(r: Rows) -> Self {
         Self {
             store: r.store,
             store_version: r.store_version,
-            members: r.members.into_iter().map(|m| (m.broker, m)).collect(),
+            members: index(&r.members, |m| m.broker),
             banned: r.banned.into_iter().collect(),
-            namespaces: r.namespaces.into_iter().map(|n| (n.name.clone(), n)).collect(),
-            databases: r
-                .databases
-                .into_iter()
-                .map(|d| ((d.namespace, d.name.clone()), d))
-                .collect(),
-            topics_by_id: r.topics.iter().map(|t| (t.id, t.clone())).collect(),
-            topics_by_uuid: r.topics.iter().map(|t| (t.uuid, t.clone())).collect(),
-            topics: r
-                .topics
-                .into_iter()
-                .map(|t| ((t.database, t.name.clone()), t))
-                .collect(),
-            ranges: r.ranges.into_iter().map(|g| (g.id, g)).collect(),
+            namespaces: index(&r.namespaces, |n| n.name.clone()),
+            databases: index(&r.databases, |d| (d.namespace, d.name.clone())),
+            topics_by_id: index(&r.topics, |t| t.id),
+            topics_by_uuid: index(&r.topics, |t| t.uuid),
+            topics: index(&r.topics, |t| (t.database, t.name.clone())),
+            ranges: index(&r.ranges, |g| g.id),
             retired_term: r.retired_term,
             moves: r.moves,
             groups: r.groups.into_iter().collect(),
             group_settings: r.group_settings.into_iter().collect(),
             dropped: r.dropped,
-            users: r.users.into_iter().map(|u| (u.name.clone(), u)).collect(),
+            users: index(&r.users, |u| u.name.clone()),
             quotas: r.quotas.into_iter().collect(),
             sign_ins: r.sign_ins,
             next: r.next,
@@ -301,9 +297,7 @@ impl CatalogState {
     pub fn has_users_of(&self, other: &CatalogState) -> bool {
         self.users.ptr_eq(&other.users)
     }
-}
 
-impl CatalogState {
     /// Applies one command. If it is refused, the state does not change.
     pub fn apply(&mut self, command: CatalogCommand) -> Result<CatalogReply, CatalogError> {
         // A new version would wake all readers, and make the next checkpoint write the whole catalog.
@@ -406,13 +400,10 @@ impl CatalogState {
                     self.groups.remove(&group);
                 }
             }
-            CatalogCommand::OnBehalfOf { by, command } => {
-                if self.has_same_rights(by) {
-                    return self.apply_command(*command);
-                } else {
-                    return Err(CatalogError::RequesterChanged);
-                }
+            CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
+                return self.apply_command(*command);
             }
+            CatalogCommand::OnBehalfOf { .. } => return Err(CatalogError::RequesterChanged),
             CatalogCommand::Avoiding { members, command } => {
                 self.avoided = members;
                 let reply = self.apply_command(*command);

@@ -28,17 +28,12 @@ impl CatalogState {
     pub(super) fn users_on(&self, scope: Scope) -> impl Iterator<Item = &String> {
         self.users.values().filter(move |u| u.scope == scope).map(|u| &u.name)
     }
-}
 
-impl CatalogState {
     /// Whether the user still has the identity, password and rights of the moment when they were checked.
     pub(super) fn has_same_rights(&self, by: Requester) -> bool {
         match by {
             Requester::Anonymous => self.is_open(),
-            Requester::User { id, .. } => {
-                let user = self.users.values().find(|user| user.id == id);
-                user.is_some_and(|user| Requester::from(Some(&**user)) == by)
-            }
+            Requester::User { .. } => self.users().any(|user| Requester::from(Some(&**user)) == by),
         }
     }
 

@@ -35,12 +35,8 @@ impl CatalogState {
         let mut chosen = Vec::new();
         while chosen.len() < count {
             let key = |one: &Candidate<Rank>| {
-                (
-                    one.is_last_resort,
-                    self.in_rack_of(one.node, &chosen),
-                    one.rank,
-                    one.node,
-                )
+                let in_rack = self.in_rack_of(one.node, &chosen);
+                (one.is_last_resort, in_rack, one.rank, one.node)
             };
             let Some(best) = (0..candidates.len()).min_by_key(|at| key(&candidates[*at])) else {
                 break;

@@ -61,9 +61,7 @@ impl CatalogState {
             MemberCommand::Alter { name, change } => self.alter_replica(&name, change)?,
             MemberCommand::Drop { name } => {
                 let member = existing(self.replica(&name), &name)?;
-                if let Some(node) = member.node {
-                    self.banned.insert(node);
-                }
+                self.banned.extend(member.node);
                 match member.phase {
                     MemberPhase::Declared => drop(self.members.remove(&member.broker)),
                     _ => self.put_member(Member {
@@ -74,31 +72,21 @@ impl CatalogState {
                 }
             }
             MemberCommand::NodeRoles { node, roles } => self.change_roles(existing(self.member(node), node)?, roles)?,
-            MemberCommand::ReportAddresses { node, addresses } => self.put_member(Member {
-                reported: addresses,
-                ..existing(self.member(node), node)?
-            }),
+            MemberCommand::ReportAddresses { node, addresses } => self.member_mut(node)?.reported = addresses,
             MemberCommand::Bind { broker, node } => self.bind(broker, node)?,
             MemberCommand::Unbind { broker, node } => {
-                let member = existing(self.member(node), node)?;
+                let member = self.member_mut(node)?;
                 if member.broker != broker || member.phase == MemberPhase::Leaving {
                     return Err(unknown(ObjectKind::Replica, node));
                 }
-                self.banned.insert(node);
                 // The row keeps its broker id, name, addresses and roles.
-                self.put_member(Member {
-                    node: None,
-                    phase: MemberPhase::Declared,
-                    ..member
-                });
+                (member.node, member.phase) = (None, MemberPhase::Declared);
+                self.banned.insert(node);
             }
             MemberCommand::Joined { node } => {
-                let member = existing(self.member(node), node)?;
+                let member = self.member_mut(node)?;
                 if member.phase == MemberPhase::Declared {
-                    self.put_member(Member {
-                        phase: MemberPhase::Joined,
-                        ..member
-                    });
+                    member.phase = MemberPhase::Joined;
                 }
             }
             MemberCommand::Left { node } => {
@@ -162,6 +150,11 @@ impl CatalogState {
             phase,
             reported: ReportedAddresses::default(),
         }
+    }
+
+    fn member_mut(&mut self, node: NodeId) -> Result<&mut Member, CatalogError> {
+        let broker = existing(self.member(node), node)?.broker;
+        Ok(Arc::make_mut(&mut self.members[&broker]))
     }
 
     fn put_member(&mut self, member: Member) {
