@@ -134,7 +134,7 @@ impl Adoptions {
     }
 
     /// Checks rows that have not joined and members that are silent. Returns at once; the checks run in the background.
-    pub fn look(&self, store: &StoreHandles, me: NodeId, state: &CatalogState, seen: &ClusterView) {
+    pub fn check_members(&self, store: &StoreHandles, me: NodeId, state: &CatalogState, seen: &ClusterView) {
         let Some(id) = state.store() else { return };
         for member in state.members().filter(|member| member.phase != MemberPhase::Leaving) {
             let Some(at) = member.at.clone() else { continue };

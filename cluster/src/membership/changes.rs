@@ -53,7 +53,7 @@ impl Changes {
         }
         if self.is_due(range, &step, Instant::now()) {
             self.running
-                .insert(range, tokio::spawn(take(host.clone(), range, step)));
+                .insert(range, tokio::spawn(execute(host.clone(), range, step)));
         }
     }
 
@@ -90,7 +90,7 @@ impl Changes {
 }
 
 /// Executes a step. Returns whether it was a failed leader transfer.
-async fn take(host: RangeHost, range: RangeId, step: Step) -> bool {
+async fn execute(host: RangeHost, range: RangeId, step: Step) -> bool {
     let change = async {
         match step.clone() {
             Step::AddLearner(node) => host.add_learner(range, node).await,

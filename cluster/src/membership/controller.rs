@@ -157,13 +157,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     commands.extend(lost(state, seen).map(|range| MemberCommand::MarkLost { range }));
     commands.extend(useless(state, seen).map(|range| MemberCommand::RemoveRange { range }));
     let spare = state.spare_ranges().into_iter().filter(|_| state.spreads_ranges());
-    let retire = |range| {
-        Some(MemberCommand::RetireRange {
-            range,
-            term: seen.range(range)?.term,
-        })
-    };
-    commands.extend(spare.filter_map(retire));
+    let terms = spare.filter_map(|range| Some((range, seen.range(range)?.term)));
+    commands.extend(terms.map(|(range, term)| MemberCommand::RetireRange { range, term }));
     // Only recent reports count: a silent member may return with another build.
     commands.extend(state.version_to_raise(|node| Some(seen.recent(node)?.supported_store_version)));
     commands

@@ -28,12 +28,8 @@ async fn search(identity: &Identity, peers: &Peers) {
         return;
     }
     let declared = identity.declared.lock().clone();
-    let mut candidates: BTreeSet<&String> = identity
-        .seeds
-        .iter()
-        .chain(declared.values())
-        .chain(used.values())
-        .collect();
+    let mut candidates: BTreeSet<&String> = identity.seeds.iter().collect();
+    candidates.extend(declared.values().chain(used.values()));
     candidates.retain(|candidate| heard.iter().all(|(_, at)| at != candidate));
     let ask = |at: &'_ String| {
         let at = at.clone();

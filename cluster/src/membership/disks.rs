@@ -58,12 +58,8 @@ pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
     let mut diverged = BTreeSet::new();
     for ((range, ..), copies) in &hashes {
         let is_rare = |hash: &u64| copies.iter().filter(|(_, other)| other == hash).count() * 2 <= copies.len();
-        diverged.extend(
-            copies
-                .iter()
-                .filter(|(_, hash)| is_rare(hash))
-                .map(|(node, _)| (*node, *range)),
-        );
+        let rare = copies.iter().filter(|(_, hash)| is_rare(hash));
+        diverged.extend(rare.map(|(node, _)| (*node, *range)));
     }
     diverged
 }

@@ -152,11 +152,9 @@ pub struct ClusterView {
 
 impl Gossip {
     /// Stores a report of `node`.
-    pub fn put(&self, node: NodeId, status_report: StatusReport) {
+    pub fn put(&self, node: NodeId, report: StatusReport) {
         self.ended.lock().remove(&node);
-        self.reported
-            .lock()
-            .insert(node, (Arc::new(status_report), Instant::now()));
+        self.reported.lock().insert(node, (Arc::new(report), Instant::now()));
     }
 
     /// Notes that the process of `node` has ended.
@@ -196,10 +194,9 @@ impl Gossip {
     pub fn clocks(&self, me: NodeId) -> Vec<i64> {
         let reported = self.reported.lock();
         let others = reported.iter().filter(|(node, _)| **node != me);
-        let lately =
-            others.filter(|(_, (status_report, at))| status_report.clock_ms > 0 && at.elapsed() < SILENT_AFTER);
+        let lately = others.filter(|(_, (report, at))| report.clock_ms > 0 && at.elapsed() < SILENT_AFTER);
         lately
-            .map(|(_, (status_report, at))| status_report.clock_ms.saturating_add(at.elapsed().as_millis() as i64))
+            .map(|(_, (report, at))| report.clock_ms.saturating_add(at.elapsed().as_millis() as i64))
             .collect()
     }
 
@@ -238,12 +235,12 @@ impl ClusterView {
 
     /// The latest leader's report of a range, if it is recent.
     pub fn range(&self, range: RangeId) -> Option<&RangeReport> {
-        self.leader(range).map(|(report, _)| report)
+        self.reports.get(&self.leading(range)?)?.led.get(&range)
     }
 
     /// Why a declared member can't join, if known.
     pub fn join_error(&self, member: BrokerId) -> Option<&String> {
-        self.leader(SYSTEM_RANGE)?.1.join_errors.get(&member)
+        self.reports.get(&self.leading(SYSTEM_RANGE)?)?.join_errors.get(&member)
     }
 
     /// The member that has sent [`Self::range`].
@@ -251,15 +248,10 @@ impl ClusterView {
         self.leaders.get(&range).map(|(_, node)| *node)
     }
 
-    fn leader(&self, range: RangeId) -> Option<(&RangeReport, &StatusReport)> {
-        let report = self.reports.get(&self.leading(range)?)?;
-        Some((report.led.get(&range)?, report))
-    }
-
     /// Members that this node or any range's leader hears. A single broken link hides no member.
     pub fn heard(&self) -> BTreeSet<NodeId> {
         let live = self.live.iter().filter_map(|node| self.reports.get(node));
-        let reports = live.flat_map(|status_report| status_report.led.values());
+        let reports = live.flat_map(|report| report.led.values());
         let members = reports.flat_map(|report| &report.members);
         let heard = members.filter(|(_, member)| member.heard).map(|(node, _)| *node);
         heard.chain(self.live.iter().copied()).collect()
@@ -267,17 +259,12 @@ impl ClusterView {
 
     /// Whether the node reported that it is stopping.
     pub fn stopping(&self, node: NodeId) -> bool {
-        self.reports
-            .get(&node)
-            .is_some_and(|status_report| status_report.stopping)
+        self.reports.get(&node).is_some_and(|report| report.stopping)
     }
 
     /// The last report of a member, if it is recent.
     pub fn recent(&self, node: NodeId) -> Option<&StatusReport> {
-        self.reports
-            .get(&node)
-            .filter(|_| self.live.contains(&node))
-            .map(|report| &**report)
+        self.reports.get(self.live.get(&node)?).map(Arc::as_ref)
     }
 
     /// What a live member does and uses.

@@ -96,14 +96,14 @@ impl Identity {
         let mut pause = Duration::ZERO;
         loop {
             let sought = self.publish(&catalog.view(), &found);
-            let look = async {
+            let search = async {
                 tokio::time::sleep(pause).await;
-                look(peers, &sought).await
+                search(peers, &sought).await
             };
             tokio::select! {
                 changed = changed.changed() => if changed.is_err() { return },
                 _ = moved.changed() => {}
-                seen = look, if !sought.is_empty() => (found, pause) = (seen, SEARCH_INTERVAL),
+                seen = search, if !sought.is_empty() => (found, pause) = (seen, SEARCH_INTERVAL),
             }
         }
     }
@@ -156,7 +156,7 @@ fn set<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
 }
 
 /// The members that answer at the address where they are sought.
-async fn look(peers: &Peers, sought: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
+async fn search(peers: &Peers, sought: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
     let greetings = sought.iter().map(|(node, at)| async move {
         let greeting = peers.hello(at, Some(*node)).await;
         greeting.is_ok().then(|| (*node, at.clone()))
@@ -246,14 +246,14 @@ mod tests {
 
         let node_status = Identity::new(TWO, None).node_status();
         let serving = PeerServer::new(TWO, node_status, LeadershipFeed::default()).serve(listener, &Transport::Plain);
-        let found = look(&peers, &sought).await;
+        let found = search(&peers, &sought).await;
         assert_eq!(found, sought);
         identity.publish(&before, &found);
         assert_eq!(at(&identity), Some(there.clone()));
 
         drop(serving);
         let stranger = BTreeMap::from([(TWO, other_address.to_owned())]);
-        assert_eq!(look(&peers, &stranger).await, BTreeMap::new());
+        assert_eq!(search(&peers, &stranger).await, BTreeMap::new());
         identity.publish(&before, &BTreeMap::new());
         assert_eq!(at(&identity).as_deref(), Some(other_address), "it is where it was");
 

@@ -33,7 +33,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
     let mut required = Layout::new(state, seen);
     required.fill_copies();
     let (mut layout, mut split) = (required.clone(), None);
-    if may_balance(state, seen) && required.knows_bytes() {
+    if may_balance(state, seen) && required.knows_bytes {
         layout = balanced(required.clone());
         if let Some((range, partitions)) = best_split(state, seen, &layout, &required) {
             // A range that is moving is split once it has arrived.
@@ -48,27 +48,20 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
         }
     }
     layout.balance_leaders();
+    // Leaders that were chosen for the ranges before a split would soon change again.
+    let keeps_leaders = split.is_some() || is_splitting(state, seen);
     let place = |range| {
         let (voters, leader) = layout.nodes(range);
         let row: &RangeRow = range.row;
         // Ranges without a leader can't move; they wait until they have one.
-        let is_due = (voters != row.voters || leader != row.leader) && seen.range(row.id).is_some();
+        let is_due = (voters != row.voters || leader != row.leader && !keeps_leaders) && seen.range(row.id).is_some();
         is_due.then_some(MemberCommand::Place {
             range: row.id,
             voters,
             leader,
         })
     };
-    let places = layout.ranges.iter().filter_map(place);
-    // Leaders that were chosen for the ranges before a split would soon change again.
-    let is_needed = |command: &MemberCommand| match command {
-        MemberCommand::Place { range, voters, .. } if split.is_some() || is_splitting(state, seen) => {
-            state.range(*range).is_some_and(|row| row.voters != *voters)
-        }
-        _ => true,
-    };
-    let places: Vec<MemberCommand> = places.filter(is_needed).collect();
-    places.into_iter().chain(split).collect()
+    layout.ranges.iter().filter_map(place).chain(split).collect()
 }
 
 /// Whether a split is about to change the ranges.

@@ -240,11 +240,8 @@ impl Membership {
             MemberStatus::default()
         } else {
             let seen = self.inner.gossip.seen_within(HIDDEN_AFTER);
-            let voters = store
-                .host
-                .range(SYSTEM_RANGE)
-                .map(|range| range.voters())
-                .unwrap_or_default();
+            let system = store.host.range(SYSTEM_RANGE);
+            let voters = system.map(|range| range.voters()).unwrap_or_default();
             let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
             status.moved = self.inner.identity.moved.borrow().clone();
             // A leader would report it only after some seconds, and send consumers of its rack there meanwhile.
@@ -265,10 +262,7 @@ impl Membership {
         loop {
             tick.tick().await;
             let (state, live) = (store.catalog.view(), self.live());
-            let all_run = state
-                .members()
-                .filter_map(|member| member.node)
-                .all(|node| live.contains(&node));
+            let all_run = state.members().all(|m| m.node.is_none_or(|node| live.contains(&node)));
             if !all_run || store.host.disk_state() != DiskState::Sound {
                 cadence.note_change();
             }
@@ -283,7 +277,7 @@ impl Membership {
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
         let mut tick = clock::ticks(REPORT_INTERVAL);
-        let mut work = Work {
+        let mut work = LoopState {
             started,
             cadence: Cadence::new(),
             changes: Changes::default(),
@@ -299,11 +293,9 @@ impl Membership {
             self.inner.clock.set_has_peers(has_peers);
             if is_alone {
                 self.inner.clock.believe();
-                store
-                    .host
-                    .running_ranges()
-                    .iter()
-                    .for_each(|range| range.set_lacks_space(false));
+                for range in store.host.running_ranges() {
+                    range.set_lacks_space(false);
+                }
                 let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
                 if let Some(raise) = raise.filter(|_| work.proposals.is_empty()) {
                     work.proposals.spawn(propose(store.catalog.clone(), vec![raise]));
@@ -323,29 +315,22 @@ impl Membership {
         }
     }
 
-    fn round(&self, store: &StoreHandles, work: &mut Work) {
-        let Work {
-            started,
-            cadence,
-            changes,
-            controller,
-            proposals,
-        } = work;
+    fn round(&self, store: &StoreHandles, work: &mut LoopState) {
         let inner = &*self.inner;
         let me = self.me();
         let state = store.catalog.view();
         let led = led(store, me);
         if !led.keys().eq(inner.status_report.borrow().led.keys()) {
-            cadence.note_change();
+            work.cadence.note_change();
         }
         self.publish_status(report_of(store, &led));
         store.host.set_move_rate(state.moves().rate());
         let mut seen = inner.gossip.seen();
         if led.contains_key(&SYSTEM_RANGE) {
-            let controller = controller.get_or_insert_with(Controller::new);
-            seen.absent = controller.absent(&state, &inner.gossip, &seen, *started);
+            let controller = work.controller.get_or_insert_with(Controller::new);
+            seen.absent = controller.absent(&state, &inner.gossip, &seen, work.started);
         } else {
-            *controller = None;
+            work.controller = None;
         }
         for range in store.host.running_ranges() {
             range.set_lacks_space(disks::lacks_space(&seen, range.id()));
@@ -356,8 +341,8 @@ impl Membership {
         for (range, progress) in &led {
             let replicas = replicas(progress, &state, &seen);
             if let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
-                changes.hurry(*range);
-                changes.consider(&store.host, *range, Step::Transfer(successor));
+                work.changes.hurry(*range);
+                work.changes.consider(&store.host, *range, Step::Transfer(successor));
                 continue;
             }
             let goal = match *range {
@@ -377,17 +362,17 @@ impl Membership {
             let is_paused =
                 |step: &Step| matches!(step, Step::AddLearner(_)) && *range != SYSTEM_RANGE && state.moves().is_paused;
             if let Some(step) = step.filter(|step| !is_paused(step)) {
-                cadence.note_change();
-                changes.consider(&store.host, *range, step);
+                work.cadence.note_change();
+                work.changes.consider(&store.host, *range, step);
             }
         }
-        if let Some(controller) = controller {
-            inner.adoptions.look(store, me, &state, &seen);
+        if let Some(controller) = &mut work.controller {
+            inner.adoptions.check_members(store, me, &state, &seen);
             inner.gossip.retain(|node| node == me || state.member(node).is_some());
-            if proposals.is_empty() {
+            if work.proposals.is_empty() {
                 let commands = controller.commands(&state, &seen);
                 if !commands.is_empty() {
-                    proposals.spawn(propose(store.catalog.clone(), commands));
+                    work.proposals.spawn(propose(store.catalog.clone(), commands));
                 }
             }
         }
@@ -395,7 +380,7 @@ impl Membership {
 }
 
 /// What the control loop keeps between its rounds.
-struct Work {
+struct LoopState {
     started: Instant,
     cadence: Cadence,
     changes: Changes,
@@ -429,13 +414,9 @@ fn report_of(store: &StoreHandles, led: &BTreeMap<RangeId, RangeProgress>) -> St
         }
     }
     let report = |(range, progress): (&RangeId, _)| {
-        (
-            *range,
-            RangeReport {
-                usage: usage(*range),
-                ..RangeReport::of(progress)
-            },
-        )
+        let mut report = RangeReport::of(progress);
+        report.usage = usage(*range);
+        (*range, report)
     };
     StatusReport {
         led: led.iter().map(report).collect(),

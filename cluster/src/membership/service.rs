@@ -50,12 +50,12 @@ impl Gossip for Membership {
             }
             // Ends the stream of a caller that was dropped meanwhile. The error tells it so.
             node_status.borrow().admits(caller)?;
-            let status_report = proto::StatusReport {
+            let status = proto::StatusReport {
                 // The report may be older than this stream.
                 clock_ms: clock::own_ms(),
                 ..encode(&reports.borrow_and_update())
             };
-            Ok(Some((status_report, (reports, node_status))))
+            Ok(Some((status, (reports, node_status))))
         });
         Ok(Response::new(reports.boxed()))
     }
@@ -64,7 +64,8 @@ impl Gossip for Membership {
 #[tonic::async_trait]
 impl Adoption for Membership {
     async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<AdoptReply>, Status> {
-        let store = uuid(&request.into_inner().store)?;
+        let store = Uuid::from_slice(&request.into_inner().store)
+            .map_err(|_| Status::invalid_argument("a store id must have 16 bytes"))?;
         let node_status = self.inner.identity.node_status().borrow().clone();
         if node_status.store == Some(store) {
             return Ok(Response::new(AdoptReply {}));
@@ -103,15 +104,11 @@ impl Peers {
     ) -> Result<impl Stream<Item = Result<StatusReport, PeerError>> + Send + use<>, PeerError> {
         let mut client = GossipClient::new(self.channel(node, Class::Urgent)?);
         let reports = client.watch_status(WatchStatusRequest {}).await?.into_inner();
-        Ok(reports.map(|status_report| Ok(decode(status_report?)?)))
+        Ok(reports.map(|status| Ok(decode(status?)?)))
     }
 }
 
-fn uuid(bytes: &[u8]) -> Result<Uuid, Status> {
-    Uuid::from_slice(bytes).map_err(|_| Status::invalid_argument("a store id must have 16 bytes"))
-}
-
-fn encode(status_report: &StatusReport) -> proto::StatusReport {
+fn encode(status: &StatusReport) -> proto::StatusReport {
     let replica = |(node, report): (&NodeId, &ReplicaReport)| proto::ReplicaReport {
         node: node_bytes(*node),
         voter: report.voter,
@@ -127,47 +124,37 @@ fn encode(status_report: &StatusReport) -> proto::StatusReport {
         usage: Some(report.usage),
     };
     let digest = |&(RangeId(range), StateDigest { index, hash })| proto::RangeDigest { range, index, hash };
+    let ReportedAddresses { kafka, serve, rack } = status.client_addresses.clone();
+    let join_errors = status.join_errors.iter().map(|(member, why)| (member.0, why.clone()));
     proto::StatusReport {
-        kafka: status_report
-            .client_addresses
-            .kafka
-            .as_ref()
-            .map(|(host, port)| HostPort {
-                host: host.clone(),
-                port: u32::from(*port),
-            }),
-        serve: status_report.client_addresses.serve.clone().unwrap_or_default(),
-        led: status_report.led.iter().map(range).collect(),
-        stopping: status_report.stopping,
-        supported_store_version: status_report.supported_store_version,
-        clock_ms: status_report.clock_ms,
-        join_errors: status_report
-            .join_errors
-            .iter()
-            .map(|(member, why)| (member.0, why.clone()))
-            .collect(),
-        load: status_report.load.clone(),
-        disk: status_report.disk.into(),
-        catalog_version: status_report.catalog.version,
-        rights_version: status_report.catalog.rights_version,
-        digests: status_report.digests.iter().map(digest).collect(),
-        rack: status_report.client_addresses.rack.clone().unwrap_or_default(),
-        copied: status_report
-            .copied
-            .iter()
-            .map(|(range, bytes)| (range.0, *bytes))
-            .collect(),
-        fetch_rate: status_report.fetch_rate,
+        kafka: kafka.map(|(host, port)| HostPort {
+            host,
+            port: port.into(),
+        }),
+        serve: serve.unwrap_or_default(),
+        led: status.led.iter().map(range).collect(),
+        stopping: status.stopping,
+        supported_store_version: status.supported_store_version,
+        clock_ms: status.clock_ms,
+        join_errors: join_errors.collect(),
+        load: status.load.clone(),
+        disk: status.disk.into(),
+        catalog_version: status.catalog.version,
+        rights_version: status.catalog.rights_version,
+        digests: status.digests.iter().map(digest).collect(),
+        rack: rack.unwrap_or_default(),
+        copied: status.copied.iter().map(|(range, bytes)| (range.0, *bytes)).collect(),
+        fetch_rate: status.fetch_rate,
     }
 }
 
-fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
-    if status_report.led.len().max(status_report.digests.len()) > MAX_RANGES {
+fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
+    if status.led.len().max(status.digests.len()) > MAX_RANGES {
         return Err(Status::invalid_argument("too many ranges in a status report"));
     }
-    let disk = status_report.disk();
+    let disk = status.disk();
     let digest = |proto::RangeDigest { range, index, hash }| (RangeId(range), StateDigest { index, hash });
-    let kafka = status_report.kafka.map(|at| match u16::try_from(at.port) {
+    let kafka = status.kafka.map(|at| match u16::try_from(at.port) {
         Ok(port) => Ok((at.host, port)),
         Err(_) => Err(Status::invalid_argument("a port must be below 65536")),
     });
@@ -187,37 +174,33 @@ fn decode(status_report: proto::StatusReport) -> Result<StatusReport, Status> {
         Ok((RangeId(report.range), RangeReport { term, members, usage }))
     };
     Ok(StatusReport {
-        clock_ms: status_report.clock_ms,
+        clock_ms: status.clock_ms,
         client_addresses: ReportedAddresses {
             kafka: kafka.transpose()?,
-            serve: Some(status_report.serve).filter(|serve| !serve.is_empty()),
-            rack: Some(status_report.rack).filter(|rack| check_rack(rack).is_ok()),
+            serve: Some(status.serve).filter(|serve| !serve.is_empty()),
+            rack: Some(status.rack).filter(|rack| check_rack(rack).is_ok()),
         },
-        led: status_report
-            .led
-            .into_iter()
-            .map(range)
-            .collect::<Result<_, Status>>()?,
-        stopping: status_report.stopping,
-        supported_store_version: status_report.supported_store_version,
-        join_errors: status_report
+        led: status.led.into_iter().map(range).collect::<Result<_, Status>>()?,
+        stopping: status.stopping,
+        supported_store_version: status.supported_store_version,
+        join_errors: status
             .join_errors
             .into_iter()
             .map(|(member, why)| (BrokerId(member), why))
             .collect(),
-        load: status_report.load,
+        load: status.load,
         disk,
         catalog: CatalogProgress {
-            version: status_report.catalog_version,
-            rights_version: status_report.rights_version,
+            version: status.catalog_version,
+            rights_version: status.rights_version,
         },
-        digests: status_report.digests.into_iter().map(digest).collect(),
-        copied: status_report
+        digests: status.digests.into_iter().map(digest).collect(),
+        copied: status
             .copied
             .into_iter()
             .map(|(range, bytes)| (RangeId(range), bytes))
             .collect(),
-        fetch_rate: status_report.fetch_rate,
+        fetch_rate: status.fetch_rate,
     })
 }
 
@@ -275,8 +258,8 @@ mod tests {
                 ..proto::MemberLoad::default()
             }),
         };
-        for status_report in [full, StatusReport::default()] {
-            assert_eq!(decode(encode(&status_report)).unwrap(), status_report);
+        for status in [full, StatusReport::default()] {
+            assert_eq!(decode(encode(&status)).unwrap(), status);
         }
     }
 

@@ -37,17 +37,13 @@ pub(super) fn status(
         in_sync.retain(|node| seen.disk(*node) == DiskState::Sound || leads(*node));
         Some((range, in_sync))
     });
+    let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(|n| !alive(n)).collect(),
         in_sync: Some(in_sync.collect()),
         no_majority: no_majority(state, &catalog_voters, alive),
         catalog_voters,
-        full: seen
-            .live
-            .iter()
-            .copied()
-            .filter(|node| seen.disk(*node) == DiskState::Full)
-            .collect(),
+        full: seen.live.iter().copied().filter(is_full).collect(),
         move_time_left: time_left(seen, &moves),
         moves,
         steps_back: disks::steps_back(state, seen, me),
@@ -61,12 +57,8 @@ fn move_of(seen: &ClusterView, row: &RangeRow) -> Option<Move> {
     let report = seen
         .range(row.id)
         .filter(|report| !report.voters().eq(row.voters.iter().copied()))?;
-    let adding: Vec<NodeId> = row
-        .voters
-        .iter()
-        .copied()
-        .filter(|node| report.voters().all(|voter| voter != *node))
-        .collect();
+    let mut adding = row.voters.clone();
+    adding.retain(|node| report.voters().all(|voter| voter != *node));
     Some(Move {
         removing: report.voters().filter(|node| !row.voters.contains(node)).collect(),
         bytes: report.usage.bytes * adding.len() as u64,

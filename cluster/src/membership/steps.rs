@@ -72,7 +72,7 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     let without = |node: &NodeId| {
         let mut fewer = voters.clone();
         fewer.remove(node);
-        goes_on(&fewer, heard).then_some(fewer)
+        has_live_majority(&fewer, heard).then_some(fewer)
     };
 
     // A dead voter counts in every majority. If its successor were added first, one more silent voter could stop the
@@ -112,7 +112,7 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
 }
 
 /// Whether a majority of `voters` is live.
-fn goes_on(voters: &BTreeSet<NodeId>, heard: impl Fn(&NodeId) -> bool) -> bool {
+fn has_live_majority(voters: &BTreeSet<NodeId>, heard: impl Fn(&NodeId) -> bool) -> bool {
     voters.iter().filter(|node| heard(node)).count() * 2 > voters.len()
 }
 
@@ -317,7 +317,7 @@ mod tests {
             let mut steps = 0;
             while let Some(step) = next_step(sim.me, &goal, &sim.members) {
                 let before = sim.voters();
-                let live = |sim: &Sim| goes_on(&sim.voters(), |n| sim.members.get(n).is_some_and(|m| m.heard));
+                let live = |sim: &Sim| has_live_majority(&sim.voters(), |n| sim.members.get(n).is_some_and(|m| m.heard));
                 let went_on = live(&sim);
                 sim.take(&step);
                 // A node that is away stays away, even as a learner.

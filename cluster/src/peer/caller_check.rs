@@ -14,11 +14,11 @@ pub const PROTOCOL_OLDEST: u32 = 4;
 /// Newest version of the peer protocol that this program supports.
 pub const PROTOCOL_NEWEST: u32 = 4;
 
-const NEWEST: &str = "tessaridb-protocol";
-const OLDEST: &str = "tessaridb-protocol-oldest";
-const NODE: &str = "tessaridb-node";
-const TO: &str = "tessaridb-to";
-const STORE: &str = "tessaridb-store";
+const NEWEST_KEY: &str = "tessaridb-protocol";
+const OLDEST_KEY: &str = "tessaridb-protocol-oldest";
+const NODE_KEY: &str = "tessaridb-node";
+const TO_KEY: &str = "tessaridb-to";
+const STORE_KEY: &str = "tessaridb-store";
 
 /// The node's status in its store. Derived from the catalog and watched by the peer code.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,16 +67,16 @@ impl CallerCheck {
     }
 
     pub(super) fn check(&self, metadata: &MetadataMap) -> Result<CallingNode, Status> {
-        let newest: u32 = field(metadata, NEWEST)?
+        let newest: u32 = field(metadata, NEWEST_KEY)?
             .ok_or_else(|| Status::failed_precondition("the call states no protocol version"))?;
-        let oldest = field(metadata, OLDEST)?.unwrap_or(newest);
+        let oldest = field(metadata, OLDEST_KEY)?.unwrap_or(newest);
         if !self.allow_other_stores {
             common_version(oldest, newest)?;
         }
         let caller: NodeId =
-            field(metadata, NODE)?.ok_or_else(|| Status::failed_precondition("the call states no node id"))?;
-        let to: Option<NodeId> = field(metadata, TO)?;
-        let store: Option<Uuid> = field(metadata, STORE)?;
+            field(metadata, NODE_KEY)?.ok_or_else(|| Status::failed_precondition("the call states no node id"))?;
+        let to: Option<NodeId> = field(metadata, TO_KEY)?;
+        let store: Option<Uuid> = field(metadata, STORE_KEY)?;
         let node_status = self.node_status.borrow();
         let for_another = to.map_or(!self.allow_other_stores, |to| to != self.node);
         if store.is_some() && store != node_status.store && (for_another || !self.allow_other_stores) {
@@ -144,14 +144,14 @@ impl Interceptor for AddIdentity {
             metadata.insert(key, value);
             Ok::<_, Status>(())
         };
-        add(NEWEST, PROTOCOL_NEWEST.to_string())?;
-        add(OLDEST, PROTOCOL_OLDEST.to_string())?;
-        add(NODE, self.node.to_string())?;
+        add(NEWEST_KEY, PROTOCOL_NEWEST.to_string())?;
+        add(OLDEST_KEY, PROTOCOL_OLDEST.to_string())?;
+        add(NODE_KEY, self.node.to_string())?;
         if let Some(to) = self.to {
-            add(TO, to.to_string())?;
+            add(TO_KEY, to.to_string())?;
         }
         if let Some(store) = self.node_status.borrow().store {
-            add(STORE, store.to_string())?;
+            add(STORE_KEY, store.to_string())?;
         }
         Ok(request)
     }
@@ -165,11 +165,11 @@ mod tests {
     fn call(store: u128, to: Option<u128>) -> MetadataMap {
         let mut metadata = MetadataMap::new();
         let mut add = |key: &'static str, value: String| drop(metadata.insert(key, value.parse().unwrap()));
-        add(NEWEST, PROTOCOL_NEWEST.to_string());
-        add(NODE, NodeId(2).to_string());
-        add(STORE, Uuid::from_u128(store).to_string());
+        add(NEWEST_KEY, PROTOCOL_NEWEST.to_string());
+        add(NODE_KEY, NodeId(2).to_string());
+        add(STORE_KEY, Uuid::from_u128(store).to_string());
         if let Some(to) = to {
-            add(TO, NodeId(to).to_string());
+            add(TO_KEY, NodeId(to).to_string());
         }
         metadata
     }
@@ -206,8 +206,8 @@ mod tests {
         let caller_check = CallerCheck::new(NodeId(1), node_status);
         let call = |versions: &[(&'static str, u32)]| {
             let mut metadata = MetadataMap::new();
-            let to = [(NODE, NodeId(2).to_string()), (TO, NodeId(1).to_string())];
-            let store = (STORE, Uuid::from_u128(7).to_string());
+            let to = [(NODE_KEY, NodeId(2).to_string()), (TO_KEY, NodeId(1).to_string())];
+            let store = (STORE_KEY, Uuid::from_u128(7).to_string());
             let versions = versions.iter().map(|(key, version)| (*key, version.to_string()));
             for (key, value) in to.into_iter().chain([store]).chain(versions) {
                 metadata.insert(key, value.parse().unwrap());
@@ -215,12 +215,15 @@ mod tests {
             caller_check.check(&metadata).map(|CallingNode(node)| node)
         };
         let newer = PROTOCOL_NEWEST + 1;
-        assert_eq!(call(&[(NEWEST, newer), (OLDEST, PROTOCOL_NEWEST)]).unwrap(), NodeId(2));
-        assert_eq!(call(&[(NEWEST, PROTOCOL_NEWEST)]).unwrap(), NodeId(2));
+        assert_eq!(
+            call(&[(NEWEST_KEY, newer), (OLDEST_KEY, PROTOCOL_NEWEST)]).unwrap(),
+            NodeId(2)
+        );
+        assert_eq!(call(&[(NEWEST_KEY, PROTOCOL_NEWEST)]).unwrap(), NodeId(2));
         for apart in [
-            &[(NEWEST, newer), (OLDEST, newer)][..],
-            &[(NEWEST, newer)],
-            &[(NEWEST, 0)],
+            &[(NEWEST_KEY, newer), (OLDEST_KEY, newer)][..],
+            &[(NEWEST_KEY, newer)],
+            &[(NEWEST_KEY, 0)],
         ] {
             let refused = call(apart).unwrap_err();
             assert!(refused.message().contains("not supported"), "{refused}");

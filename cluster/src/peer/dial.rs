@@ -116,24 +116,22 @@ impl From<Status> for PeerError {
 /// The message of a status with its causes. The reason of a failed connection is deeply nested.
 fn describe(status: &Status) -> String {
     let mut text = status.message().to_string();
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
+    for error in std::iter::successors(std::error::Error::source(status), |error| error.source()) {
         let more = error.to_string();
         if !text.contains(&more) {
             text = format!("{text}: {more}");
         }
-        source = error.source();
     }
     text
 }
 
 /// A connection that adds the node's identity to each call.
-pub(crate) type PeerChannel = InterceptedService<Line, AddIdentity>;
+pub(crate) type PeerChannel = InterceptedService<Connection, AddIdentity>;
 
 #[cfg(not(feature = "testing"))]
-type Line = tonic::transport::Channel;
+type Connection = tonic::transport::Channel;
 #[cfg(feature = "testing")]
-type Line = super::simulated_network::PeerConnection;
+type Connection = super::simulated_network::PeerConnection;
 
 /// The node's connections to its peers. Cheap to clone; all clones share their state.
 #[derive(Clone)]
@@ -200,7 +198,7 @@ impl Peers {
         match links.get(&(node, class)) {
             Some(link) if link.address == address && is_current(link) => Ok(link.channel.clone()),
             _ => {
-                let channel = self.line(&address, Some(node), class)?;
+                let channel = self.dial(&address, Some(node), class)?;
                 let link = Link {
                     address,
                     credentials,
@@ -214,25 +212,25 @@ impl Peers {
 
     /// A connection to the node at `address`. If `node` is given, any other node refuses its calls.
     pub(crate) fn connection(&self, address: &str, node: Option<NodeId>) -> Result<PeerChannel, PeerError> {
-        self.line(address, node, Class::Urgent)
+        self.dial(address, node, Class::Urgent)
     }
 
     #[cfg_attr(not(feature = "testing"), allow(unused_variables))]
-    fn line(&self, address: &str, node: Option<NodeId>, class: Class) -> Result<PeerChannel, PeerError> {
+    fn dial(&self, address: &str, node: Option<NodeId>, class: Class) -> Result<PeerChannel, PeerError> {
         let introduce = AddIdentity {
             node: self.inner.node,
             to: node,
             node_status: self.inner.node_status.clone(),
         };
         #[cfg(feature = "testing")]
-        if let Transport::Simulated(carrier) = &self.inner.transport {
+        if let Transport::Simulated(network) = &self.inner.transport {
             let link = super::simulated_network::SimulatedLink {
-                carrier: carrier.clone(),
+                network: network.clone(),
                 from: self.inner.node,
                 to: address.to_owned(),
                 class,
             };
-            return Ok(InterceptedService::new(Line::Simulated(link), introduce));
+            return Ok(InterceptedService::new(Connection::Simulated(link), introduce));
         }
         let bad = |why: String| PeerError::Address {
             address: address.into(),
@@ -262,7 +260,7 @@ impl Peers {
         }
         let channel = endpoint.connect_lazy();
         #[cfg(feature = "testing")]
-        let channel = Line::Real(channel);
+        let channel = Connection::Real(channel);
         Ok(InterceptedService::new(channel, introduce))
     }
 
@@ -286,8 +284,8 @@ impl Peers {
 
     async fn listens(&self, address: &str) -> Option<bool> {
         #[cfg(feature = "testing")]
-        if let Transport::Simulated(carrier) = &self.inner.transport {
-            return carrier.listens(self.inner.node, address);
+        if let Transport::Simulated(network) = &self.inner.transport {
+            return network.listens(self.inner.node, address);
         }
         match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
             .await

@@ -84,11 +84,7 @@ impl Peers {
         let news = client.watch_leadership(WatchLeadershipRequest {}).await?.into_inner();
         Ok(news.map(|news| {
             let decode = |range: RangeLeader| {
-                let leader = if range.leader.is_empty() {
-                    None
-                } else {
-                    Some(node_id(&range.leader)?)
-                };
+                let leader = (!range.leader.is_empty()).then(|| node_id(&range.leader)).transpose()?;
                 Ok(LeaderReport {
                     range: RangeId(range.range),
                     term: range.term,

@@ -102,7 +102,7 @@ impl PeerServer {
     /// The services, for calls through a [`SimulatedNetwork`](super::SimulatedNetwork).
     #[cfg(feature = "testing")]
     pub fn simulated(self) -> super::SimulatedServer {
-        super::SimulatedServer::new(self.routes)
+        super::SimulatedServer(self.routes.prepare())
     }
 
     /// Serves on `listener` until the returned handle is stopped or dropped.

@@ -2,7 +2,7 @@
 
 use super::Class;
 use crate::ids::NodeId;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, TryFutureExt};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,20 +30,12 @@ pub trait SimulatedNetwork: Debug + Send + Sync {
 
 /// The services of a node.
 #[derive(Clone, Debug)]
-pub struct SimulatedServer {
-    routes: Routes,
-}
+pub struct SimulatedServer(pub(super) Routes);
 
 impl SimulatedServer {
-    pub(super) fn new(routes: Routes) -> Self {
-        Self {
-            routes: routes.prepare(),
-        }
-    }
-
     /// Handles a call, within the node's runtime.
     pub async fn answer(mut self, request: http::Request<Body>) -> http::Response<Body> {
-        let Ok(response) = self.routes.call(request).await;
+        let Ok(response) = self.0.call(request).await;
         response
     }
 }
@@ -57,7 +49,7 @@ pub(crate) enum PeerConnection {
 
 #[derive(Clone, Debug)]
 pub(crate) struct SimulatedLink {
-    pub carrier: Arc<dyn SimulatedNetwork>,
+    pub network: Arc<dyn SimulatedNetwork>,
     pub from: NodeId,
     pub to: String,
     pub class: Class,
@@ -79,14 +71,8 @@ impl Service<http::Request<Body>> for PeerConnection {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         match self {
-            Self::Real(channel) => {
-                let call = Service::call(channel, request);
-                Box::pin(async move { Ok(call.await?) })
-            }
-            Self::Simulated(link) => {
-                let call = link.carrier.call(link.from, &link.to, link.class, request);
-                Box::pin(async move { Ok(call.await?) })
-            }
+            Self::Real(channel) => Box::pin(Service::call(channel, request).err_into()),
+            Self::Simulated(link) => Box::pin(link.network.call(link.from, &link.to, link.class, request).err_into()),
         }
     }
 }

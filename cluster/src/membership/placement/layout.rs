@@ -14,7 +14,7 @@ const BYTES_SLACK: u64 = 32 << 20;
 /// A member is relieved if it has 1.5 times the average traffic, and at least this many bytes per second more.
 const TRAFFIC_SLACK: u64 = 1_000_000;
 /// Leaderships move for free, so a member may pass one on to make room for another.
-const LONGEST_CHAIN: usize = 4;
+const MAX_CHAIN_LENGTH: usize = 4;
 
 /// A member that has a node.
 #[derive(Clone, Copy)]
@@ -55,7 +55,7 @@ pub(super) struct Layout<'s> {
     sites: Vec<Site<'s>>,
     pub ranges: Vec<Placed<'s>>,
     /// Whether the usage of all ranges is known.
-    knows_bytes: bool,
+    pub knows_bytes: bool,
     knows_traffic: bool,
 }
 
@@ -121,10 +121,6 @@ impl<'s> Layout<'s> {
             sites,
             ranges,
         }
-    }
-
-    pub fn knows_bytes(&self) -> bool {
-        self.knows_bytes
     }
 
     /// The voters of a range, in order, and its leader.
@@ -312,18 +308,12 @@ impl<'s> Layout<'s> {
             if self.may_lead(range).all(|site| Some(site) != leader) {
                 leader.into_iter().for_each(|site| now.remove(range, site));
                 let load = |site: &usize| {
-                    (
-                        !self.sites[*site].is_live,
-                        now.loads[*site][1],
-                        now.loads[*site][4],
-                        *site,
-                    )
+                    let [_, partitions, _, _, ranges] = now.loads[*site];
+                    (!self.sites[*site].is_live, partitions, ranges, *site)
                 };
-                self.ranges[range].leader = self.may_lead(range).min_by_key(load);
-                self.ranges[range]
-                    .leader
-                    .into_iter()
-                    .for_each(|site| now.add(range, site));
+                let leader = self.may_lead(range).min_by_key(load);
+                leader.into_iter().for_each(|site| now.add(range, site));
+                self.ranges[range].leader = leader;
             }
         }
     }
@@ -336,7 +326,7 @@ impl<'s> Layout<'s> {
                 .collect()
         };
         let mut now = self.leaders();
-        now.balance(&targets, LONGEST_CHAIN);
+        now.balance(&targets, MAX_CHAIN_LENGTH);
         for (range, leader) in self.ranges.iter_mut().zip(now.members) {
             range.leader = leader.first().copied();
         }

@@ -144,15 +144,9 @@ impl<const D: usize> Spread<D> {
     fn shifts(&self, source: Option<usize>, targets: Targets<'_, D>) -> Vec<Shift> {
         let mut shifts = Vec::new();
         for (range, members) in self.members.iter().enumerate() {
-            for &from in members
-                .iter()
-                .filter(|from| source.is_none_or(|source| source == **from))
-            {
-                shifts.extend(
-                    targets(self, range, from)
-                        .into_iter()
-                        .map(|to| Shift { range, from, to }),
-                );
+            for &from in members.iter().filter(|from| source.is_none_or(|only| only == **from)) {
+                let targets = targets(self, range, from);
+                shifts.extend(targets.into_iter().map(|to| Shift { range, from, to }));
             }
         }
         shifts
@@ -182,16 +176,8 @@ impl<const D: usize> Spread<D> {
             let after = self.shift(shift, cost);
             self.undo(shift);
             // Of equal ones, the lightest range goes to the emptiest member.
-            (
-                (
-                    after,
-                    self.weights[shift.range],
-                    self.loads[shift.to],
-                    shift.range,
-                    shift.from,
-                ),
-                shift,
-            )
+            let Shift { range, from, to } = shift;
+            ((after, self.weights[range], self.loads[to], range, from), shift)
         });
         if let Some((_, shift)) = outcomes.filter(|(key, _)| key.0 < cost).min_by_key(|(key, _)| *key) {
             self.shift(shift, cost);
