@@ -57,7 +57,8 @@ use cluster::raft::{ProposeError, Range, RangeHost, Start};
 use cluster::routes::Routes;
 use consumer_groups::Coordinator;
 use folder::{Folder, identify};
-use folder_scrub::{FolderDamage, FolderScrubber};
+use folder_scrub::FolderScrubber;
+use http_api::NotReadyReason;
 use load::LoadMeter;
 use partition_log::Logs;
 use peering::{ClusterLinks, PeerPort, Peering};
@@ -97,27 +98,15 @@ struct Node {
     load: Arc<LoadMeter>,
     logs: Arc<Logs>,
     meta: Arc<MetaStore>,
-    ranges: JoinHandle<()>,
-    scrubber: JoinHandle<()>,
-    folder_damage: FolderDamage,
+    /// Background work, aborted when the node closes.
+    tasks: Vec<JoinHandle<()>>,
     cluster_links: Option<ClusterLinks>,
-    /// Runs until the store, which this node created, has other members.
-    recording_store: Option<JoinHandle<()>>,
     _lock: fs::Lock,
 }
 
 impl Node {
-    /// Opens the store at `config.path` without any network port.
-    async fn open(config: &Config) -> anyhow::Result<Self> {
-        Self::open_with_peers(config, None, &http_api::NotReadyReason::default()).await
-    }
-
-    /// Like [`Self::open`], but connects to the other members if `port` is given. `reason` says what it waits for.
-    async fn open_with_peers(
-        config: &Config,
-        port: Option<PeerPort>,
-        reason: &http_api::NotReadyReason,
-    ) -> anyhow::Result<Self> {
+    /// Opens the store, and connects to the other members if `port` is given. `reason` says what it waits for.
+    async fn open(config: &Config, port: Option<PeerPort>, reason: &NotReadyReason) -> anyhow::Result<Self> {
         let Folder { files, dir, lock } = Folder::claim(config)?;
         // First finish an interrupted adoption.
         let adopted = adoption::adopted(&*files, &dir)?;
@@ -165,27 +154,18 @@ impl Node {
             clock: clock.clone(),
             config: settings::broker(config),
         });
-        let mut links = peering.map(|peering| peering.serve(id, &host, &catalog, broker.routes(), broker.forward()));
+        let mut links = peering.map(|peering| peering.serve(&host, &broker));
         let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
         raise_version_if_alone(&catalog).await;
         let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
-        let ranges = tokio::spawn(ranges::follow_catalog(
-            host.clone(),
-            broker.clone(),
-            id,
-            membership.clone(),
-        ));
-        let mut recording_store = None;
+        let follow_catalog = ranges::follow_catalog(host.clone(), broker.clone(), id, membership.clone());
+        let mut tasks = vec![tokio::spawn(follow_catalog)];
         if let Some(links) = &mut links {
             links.start();
             if adopted.is_none() {
-                recording_store = Some(tokio::spawn(adoption::record_store(
-                    files.clone(),
-                    dir.clone(),
-                    catalog.clone(),
-                    id,
-                )));
+                let record_store = adoption::record_store(files.clone(), dir.clone(), catalog.clone(), id);
+                tasks.push(tokio::spawn(record_store));
             }
             tokio::select! {
                 caught_up = while_writing(&host, catch_up(&catalog, id, reason)) => caught_up?,
@@ -208,15 +188,9 @@ impl Node {
             config: settings::scrub(config),
             rounds: broker.metrics().folder_scrub_rounds.clone(),
         };
-        let scrubber = tokio::spawn(scrubber.run(report));
-        let load = LoadMeter::start(
-            host.clone(),
-            &logs,
-            clock,
-            &broker,
-            folder_damage.clone(),
-            settings::kafka_flags(config),
-        );
+        tasks.push(tokio::spawn(scrubber.run(report)));
+        let kafka_flags = settings::kafka_flags(config);
+        let load = LoadMeter::start(host.clone(), &logs, clock, &broker, folder_damage, kafka_flags);
         if let Some(membership) = &membership {
             membership.report_load(load.source());
         }
@@ -232,22 +206,15 @@ impl Node {
             load,
             logs,
             meta,
-            ranges,
-            scrubber,
-            folder_damage,
+            tasks,
             cluster_links: links,
-            recording_store,
             _lock: lock,
         })
     }
 
     /// Stops everything below the protocol servers. Acknowledged data is already durable.
     async fn close(self) {
-        self.ranges.abort();
-        self.scrubber.abort();
-        if let Some(recording) = self.recording_store {
-            recording.abort();
-        }
+        self.tasks.iter().for_each(JoinHandle::abort);
         if let Some(links) = self.cluster_links {
             links.stop().await;
         }
@@ -275,7 +242,7 @@ fn runtime() -> io::Result<tokio::runtime::Runtime> {
 
 /// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
 /// get outdated topics, addresses and rights.
-async fn catch_up(catalog: &Catalog, id: NodeId, reason: &http_api::NotReadyReason) -> anyhow::Result<()> {
+async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {
         // Joining again changes nothing. Once this command is applied here, so is everything before it.
@@ -334,7 +301,7 @@ async fn join(
     system: &Range,
     id: NodeId,
     adopted: bool,
-    reason: &http_api::NotReadyReason,
+    reason: &NotReadyReason,
 ) -> anyhow::Result<BrokerId> {
     let mut changed = catalog.changed();
     let mut leadership = system.leadership();
@@ -348,11 +315,11 @@ async fn join(
             return Ok(member.broker);
         }
         if !adopted && leadership.borrow_and_update().here {
-            let found = CatalogCommand::InitializeStore {
+            let initialize = CatalogCommand::InitializeStore {
                 store: Uuid::new_v4(),
                 producers_from: Some(first_producer_id()),
             };
-            catalog.propose(found).await?;
+            catalog.propose(initialize).await?;
             match catalog.propose(CatalogCommand::JoinNode { node: id }).await? {
                 CatalogReply::Broker(broker) => return Ok(broker),
                 other => anyhow::bail!("unexpected answer from the catalog to a join: {other:?}"),

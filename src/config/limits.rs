@@ -75,10 +75,3 @@ pub struct Limits {
           hide_short_help = true, value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,
 }
-
-impl Limits {
-    /// [`Self::send_buffer_bytes`]; `None` if the kernel decides.
-    pub fn send_buffer(&self) -> Option<usize> {
-        (self.send_buffer_bytes > 0).then_some(self.send_buffer_bytes as usize)
-    }
-}

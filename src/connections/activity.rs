@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// Times are milliseconds since the connection was accepted, plus one; 0 means that nothing is pending.
 pub struct ConnectionActivity {
-    made: Instant,
+    accepted: Instant,
     admitted: AtomicBool,
     frame: AtomicU64,
     /// Start of the incomplete frame, without the time it waited for memory, and the bytes received since.
@@ -32,7 +32,7 @@ impl ConnectionActivity {
     /// `admitted`: the client need not sign in.
     pub fn new(admitted: bool) -> Self {
         Self {
-            made: Instant::now(),
+            accepted: Instant::now(),
             admitted: AtomicBool::new(admitted),
             frame: AtomicU64::new(0),
             arriving: AtomicU64::new(0),
@@ -49,7 +49,7 @@ impl ConnectionActivity {
     }
 
     fn now(&self) -> u64 {
-        self.made.elapsed().as_millis() as u64 + 1
+        self.accepted.elapsed().as_millis() as u64 + 1
     }
 
     /// Time since `moment`; zero if nothing is pending.
@@ -175,7 +175,7 @@ impl ConnectionActivity {
         } else {
             limits.stall
         };
-        if is_idle && !self.is_admitted() && self.made.elapsed() > limits.sign_in {
+        if is_idle && !self.is_admitted() && self.accepted.elapsed() > limits.sign_in {
             Some(CloseReason::SignInTime)
         } else if self.since(&self.frame) > limits.stall || (pressure.requests && self.is_frame_too_slow()) {
             Some(CloseReason::HalfFrame)

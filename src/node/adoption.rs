@@ -10,7 +10,7 @@
 use super::folder::{META, META_ANCHOR, with_checksum};
 use super::storage::damage;
 use anyhow::Context;
-use cluster::catalog::Catalog;
+use cluster::catalog::{Catalog, CatalogState};
 use cluster::fs::{self, FileSystem};
 use cluster::ids::NodeId;
 use cluster::wal::Wal;
@@ -110,17 +110,8 @@ fn empty(files: &dyn FileSystem, folder: &Path) -> io::Result<()> {
 /// Writes the `cluster` file of a node that created its store, once the store has other members. Run it in its own
 /// task.
 pub(super) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catalog: Catalog, node: NodeId) {
-    let mut changed = catalog.changed();
-    let store = loop {
-        let view = catalog.view();
-        match view.store() {
-            Some(store) if view.members().any(|member| member.node != Some(node)) => break store,
-            _ => {}
-        }
-        if changed.changed().await.is_err() {
-            return;
-        }
-    };
+    let has_others = |view: &CatalogState| view.members().any(|member| member.node != Some(node));
+    let store = catalog.wait_for(|view| view.store().filter(|_| has_others(view))).await;
     let recorded = cluster::threads::blocking(move || record(&*files, &dir, store));
     if let Err(error) = recorded.await.map_err(io::Error::other).flatten() {
         tracing::error!(%error, "can't write the store's id to the node's folder");

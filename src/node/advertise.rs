@@ -9,12 +9,8 @@ use cluster::ids::NodeId;
 
 /// Logs a warning once this node has other members without knowing its own address. Run it in its own task.
 pub(super) async fn warn(catalog: Catalog, node: NodeId) {
-    let mut changed = catalog.changed();
-    while !lacks_kafka_address(&catalog.view(), node) {
-        if changed.changed().await.is_err() {
-            return;
-        }
-    }
+    let lacks_address = |view: &CatalogState| lacks_kafka_address(view, node).then_some(());
+    catalog.wait_for(lacks_address).await;
     tracing::warn!(
         "other members know no address at which Kafka clients reach this node: \
          start it with --kafka-advertise HOST:PORT, or set KAFKA AT 'HOST:PORT' with ALTER REPLICA"

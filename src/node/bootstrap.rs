@@ -11,7 +11,7 @@
 
 use super::adoption;
 use super::folder::{Folder, identify};
-use super::peering::{PeerPort, Peering, named};
+use super::peering::{PeerPort, Peering, wait_for_store};
 use crate::config::Config;
 use cluster::peer::{Greeting, PeerError, Peers};
 use futures::future::join_all;
@@ -40,11 +40,11 @@ pub(super) async fn settle(
         return Ok(());
     }
     let id = identify(files, dir, config.node_id)?;
-    let waiting = Peering::new(port.share()?, id, None).wait(id, |server| server);
+    let waiting = Peering::new(port.share()?, id, None).serve_unjoined(|server| server);
     let claim = async {
         match claimed {
             Some(store) => store,
-            None => named(waiting.claimed.clone()).await,
+            None => wait_for_store(waiting.claimed.clone()).await,
         }
     };
     let empty = async {
@@ -55,12 +55,12 @@ pub(super) async fn settle(
     };
     let store = tokio::select! {
         biased;
-        store = named(waiting.membership.wanted()) => Some(store),
+        store = wait_for_store(waiting.membership.wanted()) => Some(store),
         store = claim => {
             reason.set(format!(
                 "store {store} has this node as a member, but the node's folder is empty. It waits to join the store"
             ));
-            Some(named(waiting.membership.wanted()).await)
+            Some(wait_for_store(waiting.membership.wanted()).await)
         }
         () = empty => None,
     };

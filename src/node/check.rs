@@ -20,11 +20,8 @@ use std::sync::Arc;
 pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
     let folder = Folder::claim_existing(dir)?;
     runtime()?.block_on(async {
-        let mut faults = Vec::from_iter(
-            adoption::verify(&*folder.files, dir)
-                .err()
-                .map(|error| error.to_string()),
-        );
+        let store_file = adoption::verify(&*folder.files, dir).map_err(|error| error.to_string());
+        let mut faults = Vec::from_iter(store_file.err());
         match open_view(config, &folder).await {
             Ok(storage) => {
                 let found = stored_faults(&storage);
@@ -78,13 +75,8 @@ pub(super) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::
 /// The faults that do not prevent a start.
 fn stored_faults(storage: &Storage) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
-    let mut faults: Vec<String> = storage
-        .host
-        .extents()
-        .verify_lists()
-        .values()
-        .map(ToString::to_string)
-        .collect();
+    let damaged_lists = storage.host.extents().verify_lists();
+    let mut faults: Vec<String> = damaged_lists.values().map(ToString::to_string).collect();
     for log in storage.logs.all() {
         faults.extend(partition_faults(&log, &catalog));
     }

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Interval between two measurements.
-const INTERVAL: Duration = Duration::from_secs(15);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
 /// Measuring pauses if the metrics were not read for this long. Prometheus reads them every two minutes at least.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
 /// Most offsets that a measurement looks at.
@@ -74,7 +74,7 @@ async fn run(
         while read.borrow_and_update().is_some_and(|at| at.elapsed() < READ_TIMEOUT) {
             let measured = measure(&broker, by_partition).await;
             *latest.lock() = measured;
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(MEASURE_INTERVAL).await;
         }
         *latest.lock() = GroupMetrics::default();
     }
@@ -158,12 +158,8 @@ async fn ends(
     let committed = groups.iter().flat_map(|group| &group.offsets);
     let partitions: BTreeSet<PartitionId> = committed.map(|(id, _)| *id).collect();
     let query = |id: PartitionId| {
-        let query = PartitionQuery {
-            topic: catalog.topic_by_id(id.topic)?.clone(),
-            index: id.index,
-            query: OffsetQuery::Marks,
-        };
-        Some((id, query))
+        let topic = catalog.topic_by_id(id.topic)?;
+        Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Marks)))
     };
     let (ids, queries): (Vec<PartitionId>, Vec<PartitionQuery>) = partitions.into_iter().filter_map(query).unzip();
     let answers = ids.into_iter().zip(broker.queries.query_offsets(queries).await);

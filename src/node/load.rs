@@ -33,7 +33,7 @@ pub struct LoadMeter {
     metrics: BrokerMetrics,
     catalog: Catalog,
     scrub: Arc<ScrubProgress>,
-    folder_damage: FolderDamage,
+    pub folder_damage: FolderDamage,
     kafka_flags: Option<String>,
     /// Each certificate, with the peers that it is shown to: clients or members.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
@@ -166,12 +166,7 @@ impl LoadMeter {
             disk_slow: self.host.is_disk_slow(),
             kafka_flags: self.kafka_flags.clone(),
             catalog_lags: self.catalog.lags(),
-            certificate_expiry: self
-                .certificates
-                .lock()
-                .iter()
-                .map(|(_, expiry)| expiry.seconds())
-                .min(),
+            certificate_expiry: self.certificates().iter().map(|(_, expiry)| expiry.seconds()).min(),
         }
     }
 }

@@ -4,13 +4,12 @@ use super::folder_scrub::FolderDamage;
 use super::ports::bind;
 use super::serve::StopReason;
 use crate::config::Cluster;
-use cluster::catalog::{Catalog, ReportedAddresses};
-use cluster::forward::Forward;
+use broker::Broker;
+use cluster::catalog::ReportedAddresses;
 use cluster::ids::NodeId;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
 use cluster::peer::{LeadershipFeed, PeerServer, Peers, Serving};
 use cluster::raft::RangeHost;
-use cluster::routes::Routes;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -116,8 +115,12 @@ impl Peering {
     }
 
     /// Answers peers before the node has a store. `more` adds further services.
-    pub fn wait(self, node: NodeId, more: impl FnOnce(PeerServer) -> PeerServer) -> UnjoinedNode {
-        let server = PeerServer::new(node, self.identity.node_status(), LeadershipFeed::default());
+    pub fn serve_unjoined(self, more: impl FnOnce(PeerServer) -> PeerServer) -> UnjoinedNode {
+        let server = PeerServer::new(
+            self.peers.node(),
+            self.identity.node_status(),
+            LeadershipFeed::default(),
+        );
         let server = more(self.membership.serve(server));
         UnjoinedNode {
             claimed: server.claimed(),
@@ -128,16 +131,10 @@ impl Peering {
     }
 
     /// Answers peers. The node may get its catalog only this way.
-    pub fn serve(
-        self,
-        node: NodeId,
-        host: &RangeHost,
-        catalog: &Catalog,
-        routes: &Routes,
-        forward: &Forward,
-    ) -> ClusterLinks {
-        let server = PeerServer::new(node, self.identity.node_status(), host.feed());
-        let server = forward.serve(self.membership.serve(host.serve(server)));
+    pub fn serve(self, host: &RangeHost, broker: &Broker) -> ClusterLinks {
+        let catalog = broker.catalog();
+        let server = PeerServer::new(self.peers.node(), self.identity.node_status(), host.feed());
+        let server = broker.forward().serve(self.membership.serve(host.serve(server)));
         let claimed = server.claimed();
         let serving = server.serve(self.port.listener, &self.port.certificate.transport());
         ClusterLinks {
@@ -147,7 +144,7 @@ impl Peering {
                 catalog: catalog.clone(),
                 host: host.clone(),
                 peers: self.peers,
-                routes: routes.clone(),
+                routes: broker.routes().clone(),
             },
             claimed,
             serving,
@@ -167,7 +164,7 @@ impl ClusterLinks {
     pub async fn stop_reason(&self, damage: FolderDamage) -> anyhow::Result<StopReason> {
         tokio::select! {
             () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
-            store = named(self.membership.wanted()) => Ok(StopReason::Wanted(store)),
+            store = wait_for_store(self.membership.wanted()) => Ok(StopReason::Wanted(store)),
             store = self.claimed() => Ok(StopReason::Claimed(store)),
             () = self.dropped() => Err(super::dropped(self.store.peers.node())),
         }
@@ -186,7 +183,7 @@ impl ClusterLinks {
 
     /// Resolves when members of another store treat this node as their own, and it has no declarations.
     async fn claimed(&self) -> Uuid {
-        let store = named(self.claimed.clone()).await;
+        let store = wait_for_store(self.claimed.clone()).await;
         // A node that is declared there also gets such calls while its adoption request is under way.
         tokio::time::sleep(ADOPTION_GRACE).await;
         if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
@@ -213,7 +210,7 @@ impl ClusterLinks {
 }
 
 /// Waits until the channel contains a store.
-pub(super) async fn named(mut store: watch::Receiver<Option<Uuid>>) -> Uuid {
+pub(super) async fn wait_for_store(mut store: watch::Receiver<Option<Uuid>>) -> Uuid {
     match store.wait_for(Option::is_some).await.ok().and_then(|store| *store) {
         Some(store) => store,
         None => std::future::pending().await,

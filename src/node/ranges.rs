@@ -8,7 +8,7 @@ use broker::{Broker, forget_range, given_up};
 use cluster::catalog::RangeRow;
 use cluster::ids::{NodeId, RangeId};
 use cluster::membership::Membership;
-use cluster::meta::MetaStore;
+use cluster::meta::{MetaError, MetaStore};
 use cluster::raft::{HostError, RangeHost, Start};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +24,7 @@ pub async fn start_all(
     leaving: &BTreeSet<RangeId>,
 ) -> anyhow::Result<()> {
     let view = broker.catalog().view();
-    let mut known: BTreeSet<_> = host.ranges_in_log().into_iter().collect();
-    known.extend(broker.hosting.stored_ranges()?);
+    let known = local_ranges(host, broker)?;
     let stopped = |row: &RangeRow| host.range(row.id).is_none() && !leaving.contains(&row.id);
     for row in view.ranges().filter(|row| stopped(row)) {
         if !known.contains(&row.id) && !row.voters.contains(&node) || !splits::may_start(host, broker, &view, row)? {
@@ -42,6 +41,12 @@ pub async fn start_all(
             .with_context(|| format!("range {}", row.id))?;
     }
     Ok(())
+}
+
+/// The ranges with a log or a checkpoint on this node.
+fn local_ranges(host: &RangeHost, broker: &Broker) -> Result<BTreeSet<RangeId>, MetaError> {
+    let in_log = host.ranges_in_log().into_iter();
+    Ok(in_log.chain(broker.hosting.stored_ranges()?).collect())
 }
 
 /// How to start a range without local state. `left`: the node had the range before, and gave it up. After a crash the
@@ -90,7 +95,7 @@ async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, 
             _ = removals.tick(), if membership.is_some() => {}
         }
         if let Some(membership) = &membership
-            && let Err(e) = leaving.look(host, broker, membership).await
+            && let Err(e) = leaving.remove_settled(host, broker, membership).await
         {
             tracing::error!(
                 error = format!("{e:#}"),
@@ -126,14 +131,18 @@ impl MovedRanges {
         &self.removing | &self.kept
     }
 
-    async fn look(&mut self, host: &RangeHost, broker: &Arc<Broker>, membership: &Membership) -> anyhow::Result<()> {
+    async fn remove_settled(
+        &mut self,
+        host: &RangeHost,
+        broker: &Arc<Broker>,
+        membership: &Membership,
+    ) -> anyhow::Result<()> {
         let state = broker.catalog().view();
         let given_up = |id: &RangeId| {
             let term = host.range(*id).map(|range| range.leadership().borrow().term);
             state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
-        let local = host.ranges_in_log().into_iter().chain(broker.hosting.stored_ranges()?);
-        let given_up: BTreeSet<RangeId> = local.filter(given_up).collect();
+        let given_up: BTreeSet<RangeId> = local_ranges(host, broker)?.into_iter().filter(given_up).collect();
         // If the node becomes a replica again, it first receives an entry.
         self.settled
             .retain(|id, (_, last)| given_up.contains(id) && host.last(*id) == *last);

@@ -85,12 +85,7 @@ impl<'a> Recovery<'a> {
     fn lost(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
         let mut lost = BTreeSet::new();
         for member in members {
-            let id = match self
-                .catalog
-                .state()
-                .members()
-                .find(|row| row.name.as_ref() == Some(member))
-            {
+            let id = match self.catalog.state().replica(member) {
                 Some(row) => row
                     .node
                     .with_context(|| format!("{member} is declared, but has no node"))?,
@@ -112,13 +107,7 @@ impl<'a> Recovery<'a> {
         for range in self.host.ranges_in_log() {
             let marker = self.marker(range)?;
             let voters = self.host.surviving_replica(range, marker.as_deref())?.voters;
-            let others: Vec<NodeId> = voters
-                .iter()
-                .flatten()
-                .copied()
-                .filter(|voter| *voter != self.node)
-                .collect();
-            if let Some(other) = others.first() {
+            if let Some(other) = voters.iter().flatten().find(|voter| **voter != self.node) {
                 bail!(
                     "{} also has a replica on {}, so this is not the last copy. Start this node on an empty folder, or \
                      name the members that are lost for good with --lost. Nothing was changed",
@@ -136,22 +125,18 @@ impl<'a> Recovery<'a> {
     async fn continue_alone(&self, members: &[String]) -> anyhow::Result<String> {
         let lost = &self.lost(members)?;
         let mut report = format!("node {}\n", self.node);
-        let ranges: Vec<SurvivingReplica> = self
-            .host
-            .ranges_in_log()
-            .into_iter()
-            .map(|range| Ok(self.host.surviving_replica(range, self.marker(range)?.as_deref())?))
-            .collect::<anyhow::Result<_>>()?;
-        let voters: BTreeSet<NodeId> = ranges
-            .iter()
-            .flat_map(|range| range.voters.iter().flatten())
-            .copied()
-            .collect();
+        let mut ranges = Vec::new();
+        for range in self.host.ranges_in_log() {
+            ranges.push(self.host.surviving_replica(range, self.marker(range)?.as_deref())?);
+        }
         let state = self.catalog.state();
-        if let Some(stranger) = lost
-            .iter()
-            .find(|id| !voters.contains(id) && state.member(**id).is_none())
-        {
+        let votes = |id| {
+            ranges
+                .iter()
+                .flat_map(|range| &range.voters)
+                .any(|set| set.contains(id))
+        };
+        if let Some(stranger) = lost.iter().find(|id| !votes(*id) && state.member(**id).is_none()) {
             bail!("this node knows no member with node id {stranger}");
         }
         let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {

@@ -11,7 +11,7 @@
 
 use super::bootstrap::CLAIM_WAIT;
 use super::folder::{Folder, replace_node_id};
-use super::peering::{PeerPort, Peering, named};
+use super::peering::{PeerPort, Peering, wait_for_store};
 use super::{adoption, settings};
 use crate::config::Config;
 use broker::read_chunk;
@@ -41,11 +41,11 @@ pub(super) async fn rejoin(
     let (files, dir) = (&*folder.files, &*folder.dir);
     let id = NodeId::random();
     let (salvaged, source) = salvage_source();
-    let waiting = Peering::new(port.share()?, id, None).wait(id, |server| serve_salvage(server, source));
+    let waiting = Peering::new(port.share()?, id, None).serve_unjoined(|server| serve_salvage(server, source));
     let store = match adoption::adopted(files, dir)? {
         Some(store) => store,
         // The file with the store's id may be damaged, too. Then the members that call this node know it.
-        None => match timeout(CLAIM_WAIT, named(waiting.claimed.clone())).await {
+        None => match timeout(CLAIM_WAIT, wait_for_store(waiting.claimed.clone())).await {
             Ok(store) => adoption::record(files, dir, store).map(|()| store)?,
             Err(_) => return Err(damage),
         },

@@ -9,27 +9,17 @@ use std::sync::Arc;
 
 /// Runs TessariQL on the node at `--at`, or on the store at PATH.
 pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
-    let config::Script {
-        at,
-        tls_authority,
-        execute,
-        file,
-        format,
-        parameters,
-        user,
-        ..
-    } = &config.script;
+    let script = &config.script;
+    let user = script.user.as_deref();
     let run = |target| {
-        let shell = Shell::new(target, parameters.clone()).with_format(*format);
-        shell.run(execute.clone(), file.as_deref())
+        let shell = Shell::new(target, script.parameters.clone()).with_format(script.format);
+        shell.run(script.execute.clone(), script.file.as_deref())
     };
-    let password = config::password(user.as_deref(), can_ask())?;
-    if let Some(at) = at {
+    let password = config::password(user, can_ask())?;
+    if let Some(at) = &script.at {
         // If the node wants a password that is not known, the shell asks for it.
-        let user = user
-            .as_deref()
-            .map(|name| (name, password.as_deref().map(String::as_str)));
-        let node = Remote::new(at, tls_authority.as_deref(), user)?;
+        let user = user.map(|name| (name, password.as_deref().map(String::as_str)));
+        let node = Remote::new(at, script.tls_authority.as_deref(), user)?;
         return Ok(run(ScriptTarget::Remote(Arc::new(node))));
     }
     let user = match user {
@@ -40,7 +30,7 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
         }
     };
     let runtime = runtime()?;
-    let node = runtime.block_on(Node::open(config))?;
+    let node = runtime.block_on(Node::open(config, None, &http_api::NotReadyReason::default()))?;
     let origin = Origin {
         surface: Surface::Shell,
         remote: None,

@@ -36,6 +36,8 @@ pub(super) enum StopReason {
     Wanted(Uuid),
     /// Members of another store treat the node as their own.
     Claimed(Uuid),
+    /// Another store wanted or claimed the node, but it has declarations by now.
+    Declined,
     /// The member's folder is damaged.
     Damaged,
 }
@@ -45,11 +47,10 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
     let mut signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     let mut claimed = None;
     loop {
-        let (reason, has_declarations) = serve_once(config, claimed.take(), &mut signals).await?;
-        match reason {
+        match serve_once(config, claimed.take(), &mut signals).await? {
             StopReason::Signal => return Ok(()),
             StopReason::Damaged => {}
-            _ if has_declarations => tracing::warn!(
+            StopReason::Declined => tracing::warn!(
                 "another store requested this node, but it has declarations by now: it keeps its own store"
             ),
             StopReason::Claimed(store) => {
@@ -65,18 +66,14 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
     }
 }
 
-/// Serves until the node is stopped or must join another store. Also returns whether anything is declared in its store.
+/// Serves until the node is stopped or must join another store.
 /// `claimed`: a store that has the node as a member but has not adopted it yet.
-async fn serve_once(
-    config: &Config,
-    claimed: Option<Uuid>,
-    signals: &mut [Signal; 2],
-) -> anyhow::Result<(StopReason, bool)> {
+async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
     make_room_for_connections(config);
     let reason = NotReadyReason::default();
     // Bind the ports first, so that a port in use leaves no trace in the folder.
-    let ports = ClientPorts::bind(config, &reason).await?;
+    let mut ports = ClientPorts::bind(config, &reason).await?;
     let [http, kafka, _] = ports.addresses;
     let announced = announced_addresses(config, http, kafka);
     let lacks_address = kafka.is_some() && announced.kafka.is_none();
@@ -85,9 +82,9 @@ async fn serve_once(
     let member_certificate = port.as_ref().map(|port| port.certificate.clone());
     let node = tokio::select! {
         node = Box::pin(open(config, port, claimed, &reason)) => node?,
-        signal = next(signals) => {
+        signal = next_signal(signals) => {
             tracing::info!(signal, "stopped before the node was ready");
-            return Ok((StopReason::Signal, false));
+            return Ok(StopReason::Signal);
         }
     };
     // Only a new store gets the first owner from the environment, not one that the node joins.
@@ -105,7 +102,8 @@ async fn serve_once(
             .map(|certificate| ("members", certificate.expiry())),
     ];
     node.load.set_certificates(expiries.into_iter().flatten().collect());
-    let servers = ports.serve(config, &node)?;
+    let ready = watch::Sender::new(false);
+    let servers = ports.serve(config, &node, &ready)?;
     let mut tasks = JoinSet::new();
     tasks.spawn(name_check::warn(config.kafka.clone(), node.broker.catalog().view()));
     if lacks_address {
@@ -114,29 +112,33 @@ async fn serve_once(
 
     let links = node.cluster_links.as_ref();
     let end = tokio::select! {
-        signal = next(signals) => { tracing::info!(signal, "stopping"); Ok(StopReason::Signal) }
+        signal = next_signal(signals) => { tracing::info!(signal, "stopping"); Ok(StopReason::Signal) }
         why = node.host.failed() => Err(anyhow::anyhow!("this node no longer writes: {why}")),
-        Some(end) = OptionFuture::from(links.map(|links| links.stop_reason(node.folder_damage.clone()))) => end,
+        Some(end) = OptionFuture::from(links.map(|links| links.stop_reason(node.load.folder_damage.clone()))) => end,
     };
-    servers.ready.send_replace(false);
+    ready.send_replace(false);
     if let (Ok(StopReason::Signal | StopReason::Damaged), Some(links)) = (&end, links) {
         links.membership.transfer_leaderships(&links.store).await;
     }
-    servers.stop(&node).await;
+    node.engine.stop_waiting();
+    if kafka.is_some() {
+        // Close the groups first: members that wait for a rebalance would delay the stop.
+        node.groups.close();
+    }
+    join_all(servers.into_iter().map(Port::stop)).await;
     let has_declarations = has_declarations(&node.broker.catalog().view(), node.id);
     let is_member = links.is_some() && node.broker.catalog().view().members().nth(1).is_some();
     node.close().await;
-    if let Err(error) = &end
-        && is_member
-        && check::is_damaged(config).await?
-    {
-        tracing::error!("{error:#}");
-        return Ok((StopReason::Damaged, has_declarations));
+    match &end {
+        Err(error) if is_member && check::is_damaged(config).await? => {
+            tracing::error!("{error:#}");
+            return Ok(StopReason::Damaged);
+        }
+        Ok(StopReason::Wanted(_) | StopReason::Claimed(_)) if has_declarations => return Ok(StopReason::Declined),
+        Ok(StopReason::Signal) => tracing::info!("stopped"),
+        _ => {}
     }
-    if let Ok(StopReason::Signal) = end {
-        tracing::info!("stopped");
-    }
-    Ok((end?, has_declarations))
+    end
 }
 
 /// Opens the node. A member with a damaged folder first returns as a new node.
@@ -147,13 +149,12 @@ async fn open(
     reason: &NotReadyReason,
 ) -> anyhow::Result<Node> {
     let Some(port) = port else {
-        return Node::open_with_peers(config, None, reason).await;
+        return Node::open(config, None, reason).await;
     };
     bootstrap::settle(config, &port, claimed, reason).await?;
     loop {
-        match Box::pin(Node::open_with_peers(config, Some(port.share()?), reason)).await {
-            Err(error) if error.is::<Damaged>() => rejoin(config, &port, error, reason).await?,
-            Err(error) if is_disk_error(&error) && check::is_damaged(config).await? => {
+        match Box::pin(Node::open(config, Some(port.share()?), reason)).await {
+            Err(error) if error.is::<Damaged>() || is_disk_error(&error) && check::is_damaged(config).await? => {
                 rejoin(config, &port, error, reason).await?
             }
             opened => return opened,
@@ -161,7 +162,7 @@ async fn open(
     }
 }
 
-async fn next([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {
+async fn next_signal([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {
     tokio::select! {
         _ = terminate.recv() => "SIGTERM",
         _ = interrupt.recv() => "SIGINT",
@@ -208,13 +209,13 @@ impl ClientPorts {
         })
     }
 
-    /// Starts the protocol servers.
-    fn serve(self, config: &Config, node: &Node) -> anyhow::Result<ClientServers> {
+    /// Starts the protocol servers, and sets `ready`. A changed certificate is read again as long as `self` exists.
+    fn serve(&mut self, config: &Config, node: &Node, ready: &watch::Sender<bool>) -> anyhow::Result<Vec<Port>> {
         let tls = self.tls.as_ref();
         let (broker, engine, auth) = (&node.broker, &node.engine, &node.auth);
         let mut collectors = vec![node.collector(&self.budget)];
-        let (mut ports, has_kafka) = (Vec::new(), self.kafka.is_some());
-        if let Some(port) = self.kafka {
+        let mut ports = Vec::new();
+        if let Some(port) = self.kafka.take() {
             let server = KafkaServer::start(
                 listen(port)?,
                 acceptor(tls, None)?,
@@ -227,7 +228,7 @@ impl ClientPorts {
             collectors.push(server.collector());
             ports.push(server.port);
         }
-        if let Some(port) = self.resp {
+        if let Some(port) = self.resp.take() {
             let server = RespServer::start(
                 listen(port)?,
                 acceptor(tls, None)?,
@@ -241,8 +242,7 @@ impl ClientPorts {
         }
         let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
         all.for_each(|port| node.load.add_port(port.traffic()));
-        let ready = watch::Sender::new(false);
-        if let Some(server) = self.http {
+        if let Some(server) = self.http.take() {
             let readiness = node.readiness(ready.subscribe());
             let named = vec![node.named_collector(config.metrics_partitions)];
             let console = settings::console(config)?;
@@ -263,12 +263,7 @@ impl ClientPorts {
             "ready"
         );
         ready.send_replace(true);
-        Ok(ClientServers {
-            ports,
-            has_kafka,
-            ready,
-            _tls: self.tls,
-        })
+        Ok(ports)
     }
 }
 
@@ -295,42 +290,16 @@ impl Node {
     }
 }
 
-/// The running protocol servers.
-struct ClientServers {
-    ports: Vec<Port>,
-    has_kafka: bool,
-    /// What `/ready` answers.
-    ready: watch::Sender<bool>,
-    /// Reads a changed certificate again until it is dropped.
-    _tls: Option<NodeCertificate>,
-}
-
-impl ClientServers {
-    /// Closes the ports after the requests in progress.
-    async fn stop(self, node: &Node) {
-        node.engine.stop_waiting();
-        if self.has_kafka {
-            // Close the groups first: members that wait for a rebalance would delay the stop.
-            node.groups.close();
-        }
-        join_all(self.ports.into_iter().map(Port::stop)).await;
-    }
-}
-
 /// The addresses that the node announces to other members. Wildcard addresses are left out.
 fn announced_addresses(config: &Config, http: Option<SocketAddr>, kafka: Option<SocketAddr>) -> ReportedAddresses {
     let reachable = |address: SocketAddr| {
         let ip = address.ip().to_canonical();
         (!ip.is_unspecified()).then(|| SocketAddr::new(ip, address.port()))
     };
-    let kafka = kafka.and_then(reachable);
+    let kafka = kafka.and_then(reachable).map(|at| (at.ip().to_string(), at.port()));
     ReportedAddresses {
         rack: config.cluster.rack.clone().filter(|rack| !rack.is_empty()),
-        kafka: config
-            .kafka
-            .kafka_advertise
-            .clone()
-            .or_else(|| kafka.map(|address| (address.ip().to_string(), address.port()))),
+        kafka: config.kafka.kafka_advertise.clone().or(kafka),
         serve: http.and_then(reachable).map(|address| address.to_string()),
     }
 }

@@ -124,22 +124,16 @@ pub fn kafka_flags(config: &Config) -> Option<String> {
 
 pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig {
     let cluster_id = node.broker.catalog().view().store().unwrap_or_default();
-    let limits = &config.limits;
+    let (flags, limits) = (&config.kafka, &config.limits);
     KafkaConfig {
-        advertise: config.kafka.kafka_advertise.clone(),
+        advertise: flags.kafka_advertise.clone(),
         names: names(config),
-        auto_create_limit: config
-            .kafka
-            .kafka_auto_create
-            .then_some(config.kafka.kafka_auto_create_limit),
-        partitions: config.kafka.kafka_partitions,
-        walk_records: config.kafka.kafka_validate == Validate::Records,
-        max_message_bytes: config.kafka.max_message_bytes,
+        auto_create_limit: flags.kafka_auto_create.then_some(flags.kafka_auto_create_limit),
+        partitions: flags.kafka_partitions,
+        walk_records: flags.kafka_validate == Validate::Records,
+        max_message_bytes: flags.max_message_bytes,
         segment_bytes: config.storage.segment_bytes,
-        log_dir: config
-            .path
-            .as_ref()
-            .map_or_else(String::new, |path| path.display().to_string()),
+        log_dir: config.path.clone().unwrap_or_default().display().to_string(),
         max_frame: limits.max_request_bytes as usize,
         port: PortLimits {
             per_address: limits.max_connections_per_address,
@@ -147,7 +141,7 @@ pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig
         },
         pipeline: limits.max_queued_requests,
         pipeline_bytes: limits.max_inflight_bytes_per_connection as usize,
-        session: unless_zero(config.kafka.kafka_session_seconds.into()),
+        session: unless_zero(flags.kafka_session_seconds.into()),
         ..KafkaConfig::new(cluster_id.simple().to_string())
     }
 }
@@ -184,7 +178,7 @@ fn port(config: &Config, budget: &MemoryBudget, connections: usize) -> PortLimit
         sign_in: Duration::from_secs(limits.sign_in_seconds),
         idle: Duration::from_secs(limits.idle_seconds),
         stall: Duration::from_secs(limits.stall_seconds),
-        send_buffer: limits.send_buffer(),
+        send_buffer: Some(limits.send_buffer_bytes as usize).filter(|bytes| *bytes > 0),
         budget: budget.clone(),
         ..PortLimits::default()
     }

@@ -75,13 +75,10 @@ impl Storage {
 /// # Errors
 /// Those of `step`. Or the node has stopped writing, because a sync failed: the step would then wait for ever.
 pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let mut fatal = host.fatal();
     tokio::select! {
         biased;
         done = step => done,
-        Ok(why) = fatal.wait_for(Option::is_some) => {
-            anyhow::bail!("this node no longer writes: {}", why.as_deref().unwrap_or_default())
-        }
+        why = host.failed() => anyhow::bail!("this node no longer writes: {why}"),
     }
 }
 
@@ -105,11 +102,8 @@ fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyh
             range => range_marker(meta, range)?,
         };
         if !host.continues(range, marker.as_deref())? {
-            return Err(damage(format!(
-                "{} is older than the write-ahead log",
-                dir.join(META).display()
-            ))
-            .into());
+            let why = format!("{} is older than the write-ahead log", dir.join(META).display());
+            return Err(damage(why).into());
         }
     }
     Ok(())

@@ -10,13 +10,13 @@
 //!
 //! The partitions are not served from the second step to the last. Any leader of the parent can repeat the steps.
 
+use super::local_ranges;
 use broker::Broker;
 use cluster::catalog::{CatalogState, RangeRow, Split};
 use cluster::ids::RangeId;
 use cluster::meta::MetaError;
 use cluster::raft::RangeHost;
 use futures::future::join_all;
-use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -81,24 +81,19 @@ pub(super) fn may_start(
     view: &CatalogState,
     row: &RangeRow,
 ) -> Result<bool, MetaError> {
-    let local = || {
-        let mut ranges: BTreeSet<RangeId> = broker.hosting.stored_ranges()?;
-        ranges.extend(host.ranges_in_log());
-        Ok::<_, MetaError>(ranges)
-    };
     let has_log = host.ranges_in_log().contains(&row.id) && host.last(row.id).is_some();
     if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
         return Ok(true);
     }
     // A new copy must know the last split of its range, if the child is here. An outdated catalog does not tell it.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
-    if local()?.iter().any(is_unknown) {
+    if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);
     }
     // The copy of an ancestor may still have the partitions. The oldest first, because it may create the next one.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
-        if local()?.contains(parent) && !broker.hosting.has_passed(*parent, *child) {
+        if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_passed(*parent, *child) {
             return Ok(false);
         }
     }
