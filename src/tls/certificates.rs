@@ -13,10 +13,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Maximum size of a PEM file in bytes.
-pub const MAX_FILE: u64 = 1 << 20;
+pub const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Why a certificate and its key can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +23,7 @@ pub enum CertificateError {
     /// A file can't be read.
     #[error("{}: {}", .0.display(), .1)]
     Read(PathBuf, io::Error),
-    /// A file is larger than [`MAX_FILE`].
+    /// A file is larger than [`MAX_FILE_BYTES`].
     #[error("{} is larger than 1 MiB, too large for certificates or a key in PEM", .0.display())]
     TooLarge(PathBuf),
     /// No certificate in PEM.
@@ -68,7 +67,12 @@ pub(super) trait FromFiles: Sized + Send + Sync + 'static {
 impl FromFiles for CertifiedKey {
     fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError> {
         let (certificate, key) = (paths[0].clone(), paths[1].clone());
-        pair(&CertificatePaths { certificate, key }, &contents[0], &contents[1])
+        let chain = chain(&certificate, &contents[0])?;
+        let der = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|_| CertificateError::NoKey(key.clone()))?;
+        Self::from_der(chain, der, &super::provider()).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => CertificateError::Mismatch(CertificatePaths { certificate, key }),
+            error => error.into(),
+        })
     }
 }
 
@@ -92,8 +96,6 @@ pub(super) struct Certificates<T> {
     hashes: Mutex<FileHashes>,
     /// Files are compared by hash, so that no copy of the key stays in memory.
     hasher: RandomState,
-    replaced: AtomicU64,
-    refused: AtomicU64,
 }
 
 /// Hashes of the files' contents.
@@ -105,6 +107,17 @@ struct FileHashes {
     suspect: Option<u64>,
     /// Unusable and logged.
     reported: Option<u64>,
+}
+
+/// What a read of the files found.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reload {
+    Unchanged,
+    Replaced,
+    /// They are unusable, and should be read again soon.
+    Suspect,
+    /// They are still unusable, which was logged now.
+    Refused,
 }
 
 impl<T: FromFiles> Certificates<T> {
@@ -121,38 +134,36 @@ impl<T: FromFiles> Certificates<T> {
                 ..FileHashes::default()
             }),
             hasher,
-            replaced: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
         })
     }
 
-    /// Reads the files and installs changed ones. True if they are unusable and should be read again soon. Blocks.
-    pub(super) fn reload(&self) -> bool {
-        let (at_hand, contents) = read(&self.paths, &self.hasher);
+    /// Reads the files and installs changed ones. Blocks.
+    pub(super) fn reload(&self) -> Reload {
+        let (hash, contents) = read(&self.paths, &self.hasher);
         let mut seen = self.hashes.lock();
-        if at_hand == seen.active {
-            (seen.suspect, seen.reported) = (None, None);
-            return false;
+        let was_suspect = seen.suspect.take() == Some(hash);
+        if hash == seen.active {
+            seen.reported = None;
+            return Reload::Unchanged;
         }
         match contents.and_then(|contents| self.install(&contents)) {
             Ok(()) => {
-                *seen = FileHashes {
-                    active: at_hand,
-                    ..FileHashes::default()
-                };
-                self.replaced.fetch_add(1, Relaxed);
+                (seen.active, seen.reported) = (hash, None);
                 tracing::info!(certificate = %self.paths[0].display(), "a new certificate is in use");
+                Reload::Replaced
             }
             // The contents seen in between may have been a partly written file.
-            Err(_) if seen.reported == Some(at_hand) => seen.suspect = None,
-            Err(error) if seen.suspect == Some(at_hand) => {
-                (seen.suspect, seen.reported) = (None, Some(at_hand));
-                self.refused.fetch_add(1, Relaxed);
+            Err(_) if seen.reported == Some(hash) => Reload::Unchanged,
+            Err(error) if was_suspect => {
+                seen.reported = Some(hash);
                 tracing::warn!(%error, "the new certificate can't be used; the former one stays in use");
+                Reload::Refused
             }
-            Err(_) => seen.suspect = Some(at_hand),
+            Err(_) => {
+                seen.suspect = Some(hash);
+                Reload::Suspect
+            }
         }
-        seen.suspect.is_some()
     }
 
     fn install(&self, contents: &[Vec<u8>]) -> Result<(), CertificateError> {
@@ -161,10 +172,6 @@ impl<T: FromFiles> Certificates<T> {
         self.current.store(Arc::new(new));
         self.expiry.update(contents);
         Ok(())
-    }
-
-    pub(super) fn reloads(&self) -> (u64, u64) {
-        (self.replaced.load(Relaxed), self.refused.load(Relaxed))
     }
 }
 
@@ -188,8 +195,8 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let failed = |error| CertificateError::Read(path.to_owned(), error);
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(failed)?;
-    file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(failed)?;
-    if bytes.len() as u64 > MAX_FILE {
+    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(failed)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(CertificateError::TooLarge(path.to_owned()));
     }
     Ok(bytes)
@@ -202,13 +209,4 @@ pub(super) fn chain(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'stati
         .ok()
         .filter(|chain| !chain.is_empty())
         .ok_or_else(|| CertificateError::NoCertificate(path.to_owned()))
-}
-
-fn pair(files: &CertificatePaths, certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, CertificateError> {
-    let chain = chain(&files.certificate, certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| CertificateError::NoKey(files.key.clone()))?;
-    CertifiedKey::from_der(chain, key, &super::provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => CertificateError::Mismatch(files.clone()),
-        error => error.into(),
-    })
 }

@@ -115,14 +115,8 @@ impl Authority {
                 written.push(write(certificate, &new.pem(), 0o644)?);
                 (new.der().clone(), pair)
             }
-            (has_certificate, _) => {
-                let (existing, missing) = if has_certificate {
-                    (certificate, key)
-                } else {
-                    (key, certificate)
-                };
-                return Err(IssueError::IncompleteAuthority(existing.clone(), missing.clone()));
-            }
+            (true, false) => return Err(IssueError::IncompleteAuthority(certificate.clone(), key.clone())),
+            (false, true) => return Err(IssueError::IncompleteAuthority(key.clone(), certificate.clone())),
         };
         Ok(Self {
             files,
@@ -133,16 +127,12 @@ impl Authority {
 
     /// Verifies a certificate as a client does that trusts this authority only.
     fn verify(&self, certificate: &CertificateDer<'_>, node: &str) -> Result<(), IssueError> {
-        let proven = || -> Result<(), rustls::Error> {
+        let proven = || -> Result<(), Box<dyn std::error::Error>> {
             let mut roots = RootCertStore::empty();
             roots.add(self.der.clone())?;
-            let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), super::provider())
-                .build()
-                .map_err(|error| rustls::Error::General(error.to_string()))?;
-            let name = ServerName::try_from(node).map_err(|error| rustls::Error::General(error.to_string()))?;
-            verifier
-                .verify_server_cert(certificate, &[], &name, &[], UnixTime::now())
-                .map(drop)
+            let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), super::provider()).build()?;
+            verifier.verify_server_cert(certificate, &[], &ServerName::try_from(node)?, &[], UnixTime::now())?;
+            Ok(())
         };
         proven().map_err(|_| IssueError::Foreign(self.files.clone()))
     }

@@ -18,10 +18,10 @@ pub mod issue;
 mod tests;
 
 pub use acceptor::{AcceptError, Acceptor, ClientStream, send_close_notify, speaks_tls};
-pub use certificates::{CertificateError, CertificatePaths, MAX_FILE};
+pub use certificates::{CertificateError, CertificatePaths, MAX_FILE_BYTES};
 pub use expiry::Expiry;
 
-use certificates::{Certificates, FromFiles};
+use certificates::{Certificates, FromFiles, Reload};
 use cluster::peer::{PeerCredentials, Transport};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
@@ -38,10 +38,22 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval after SIGHUP if the files were unusable then: they may still be in the middle of being replaced.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The certificate of a node, reloaded on change. All ports share it. Dropping it stops the reloading.
-pub struct NodeCertificate {
-    certificates: Arc<Certificates<CertifiedKey>>,
+/// Certificates that are reloaded when their files change. Dropping this stops the reloading.
+pub struct Watched<T> {
+    certificates: Arc<Certificates<T>>,
     _watching: AbortOnDropHandle<()>,
+}
+
+/// The certificate of a node. All client ports share it.
+pub type NodeCertificate = Watched<CertifiedKey>;
+/// The certificate and the authority for connections between members.
+pub type MemberCertificate = Watched<PeerCredentials>;
+
+impl<T> Watched<T> {
+    /// When the certificate or the authority expires.
+    pub fn expiry(&self) -> Expiry {
+        self.certificates.expiry.clone()
+    }
 }
 
 impl NodeCertificate {
@@ -53,11 +65,7 @@ impl NodeCertificate {
     /// # Errors
     /// The pair can't be used now.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
-        let certificates = Arc::new(Certificates::open(&[certificate, key])?);
-        Ok(Self {
-            _watching: AbortOnDropHandle::new(tokio::spawn(watch(certificates.clone()))),
-            certificates,
-        })
+        Certificates::open(&[certificate, key]).map(watched)
     }
 
     /// The acceptor for a port. `protocol` is the port's name in ALPN, if it has one.
@@ -75,22 +83,6 @@ impl NodeCertificate {
         config.ticketer = ring::Ticketer::new()?;
         Ok(Acceptor(Some(TlsAcceptor::from(Arc::new(config)))))
     }
-
-    /// When it expires.
-    pub fn expiry(&self) -> Expiry {
-        self.certificates.expiry.clone()
-    }
-
-    /// How often the pair was replaced while running, and how often a new pair was unusable.
-    pub fn reloads(&self) -> (u64, u64) {
-        self.certificates.reloads()
-    }
-}
-
-/// The certificate and the authority for connections between members. They are reloaded like a [`NodeCertificate`].
-pub struct MemberCertificate {
-    certificates: Arc<Certificates<PeerCredentials>>,
-    _watching: AbortOnDropHandle<()>,
 }
 
 impl MemberCertificate {
@@ -99,21 +91,12 @@ impl MemberCertificate {
     /// # Errors
     /// They can't be used now.
     pub fn open(certificate: &Path, key: &Path, authority: &Path) -> Result<Self, CertificateError> {
-        let certificates = Arc::new(Certificates::open(&[certificate, key, authority])?);
-        Ok(Self {
-            _watching: AbortOnDropHandle::new(tokio::spawn(watch(certificates.clone()))),
-            certificates,
-        })
+        Certificates::open(&[certificate, key, authority]).map(watched)
     }
 
     /// Mutual TLS with whatever is current.
     pub fn transport(&self) -> Transport {
         Transport::Tls(self.certificates.current.clone())
-    }
-
-    /// When the certificate or the authority expires.
-    pub fn expiry(&self) -> Expiry {
-        self.certificates.expiry.clone()
     }
 }
 
@@ -129,6 +112,14 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
+fn watched<T: FromFiles>(certificates: Certificates<T>) -> Watched<T> {
+    let certificates = Arc::new(certificates);
+    Watched {
+        _watching: AbortOnDropHandle::new(tokio::spawn(watch(certificates.clone()))),
+        certificates,
+    }
+}
+
 async fn watch(certificates: Arc<Certificates<impl FromFiles>>) {
     use tokio::signal::unix::{SignalKind, signal};
     let mut hangup = signal(SignalKind::hangup())
@@ -142,19 +133,19 @@ async fn watch(certificates: Arc<Certificates<impl FromFiles>>) {
             _ = round.tick() => false,
             Some(()) = async { hangup.as_mut()?.recv().await } => true,
         };
-        if reload(&certificates).await && requested {
+        if reload(&certificates).await == Reload::Suspect && requested {
             tokio::time::sleep(RETRY_INTERVAL).await;
             reload(&certificates).await;
         }
     }
 }
 
-/// Checks the files once. True if they should be checked again soon ([`Certificates::reload`]).
-async fn reload(certificates: &Arc<Certificates<impl FromFiles>>) -> bool {
+/// Checks the files once, on a blocking thread.
+async fn reload(certificates: &Arc<Certificates<impl FromFiles>>) -> Reload {
     let certificates = certificates.clone();
     let looked = tokio::task::spawn_blocking(move || certificates.reload()).await;
     looked.unwrap_or_else(|_| {
         tracing::error!("checking the certificate files failed; trying again later");
-        false
+        Reload::Unchanged
     })
 }

@@ -131,27 +131,22 @@ async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
 
     // Half replaced: not logged at the first read, logged at the second, and only once.
     copy("b", &pem);
-    tls.certificates.reload();
-    assert_eq!(tls.reloads(), (0, 0));
-    for _ in 0..3 {
-        tls.certificates.reload();
-        assert_eq!(tls.reloads(), (0, 1));
-    }
+    assert_eq!(tls.certificates.reload(), Reload::Suspect);
+    assert_eq!(tls.certificates.reload(), Reload::Refused);
+    assert_eq!(tls.certificates.reload(), Reload::Unchanged);
+    assert_eq!(tls.certificates.reload(), Reload::Unchanged);
     assert_eq!(shown(&server_tls, dir.path(), "localhost").await.unwrap(), der("a"));
     copy("b", &key);
-    tls.certificates.reload();
-    assert_eq!(tls.reloads(), (1, 1));
+    assert_eq!(tls.certificates.reload(), Reload::Replaced);
     assert_eq!(shown(&server_tls, dir.path(), "localhost").await.unwrap(), der("b"));
 
     // Missing; restored; broken again, which counts as a new change.
-    for reported in [2, 3] {
+    for _ in 0..2 {
         fs::write(&key, "").unwrap();
-        assert!(tls.certificates.reload());
-        assert!(!tls.certificates.reload());
-        assert_eq!(tls.reloads(), (1, reported));
+        assert_eq!(tls.certificates.reload(), Reload::Suspect);
+        assert_eq!(tls.certificates.reload(), Reload::Refused);
         copy("b", &key);
-        assert!(!tls.certificates.reload());
-        assert_eq!(tls.reloads(), (1, reported));
+        assert_eq!(tls.certificates.reload(), Reload::Unchanged);
     }
 }
 
@@ -164,24 +159,18 @@ async fn half_written_files_are_not_reported() {
     let (whole, other) = (fs::read(&pem).unwrap(), fs::read(dir.path().join("b.pem")).unwrap());
     for half in 0..3 {
         fs::write(&pem, &whole[..half * 40]).unwrap();
-        assert!(tls.certificates.reload(), "another look is due");
+        assert_eq!(tls.certificates.reload(), Reload::Suspect, "another look is due");
     }
     fs::write(&pem, &other).unwrap();
-    assert!(tls.certificates.reload());
-    assert!(!tls.certificates.reload());
-    assert_eq!(
-        tls.reloads(),
-        (0, 1),
-        "reported: the key belongs to another certificate"
-    );
+    assert_eq!(tls.certificates.reload(), Reload::Suspect);
+    assert_eq!(tls.certificates.reload(), Reload::Refused);
     // A half-written file in between does not log the same error again.
     fs::write(&pem, "").unwrap();
-    assert!(tls.certificates.reload());
+    assert_eq!(tls.certificates.reload(), Reload::Suspect);
     fs::write(&pem, &other).unwrap();
-    assert!(!tls.certificates.reload());
+    assert_eq!(tls.certificates.reload(), Reload::Unchanged);
     fs::write(&pem, "").unwrap();
-    assert!(tls.certificates.reload());
-    assert_eq!(tls.reloads(), (0, 1));
+    assert_eq!(tls.certificates.reload(), Reload::Suspect);
 }
 
 #[tokio::test]
@@ -193,7 +182,7 @@ async fn a_pair_that_does_not_match_is_refused_at_the_start() {
     assert!(matches!(refused("a.key", "a.key"), CertificateError::NoCertificate(_)));
     assert!(matches!(refused("a.pem", "a.pem"), CertificateError::NoKey(_)));
     assert!(matches!(refused("c.pem", "a.key"), CertificateError::Read { .. }));
-    fs::write(at("large"), vec![b'x'; MAX_FILE as usize + 1]).unwrap();
+    fs::write(at("large"), vec![b'x'; MAX_FILE_BYTES as usize + 1]).unwrap();
     assert!(matches!(refused("large", "a.key"), CertificateError::TooLarge(_)));
 }
 
