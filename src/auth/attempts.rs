@@ -13,11 +13,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// How long a sign-in waits until the catalog has recorded a wrong password. Until then this node counts it.
-const RECORD_TIME: Duration = Duration::from_secs(5);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// An address stays known for this long after a sign-in. Connections may last for weeks.
-const KNOWN_MS: i64 = 90 * DAY_MS;
+const KNOWN_LIFETIME_MS: i64 = 90 * DAY_MS;
 
 /// The count that a wrong password adds to.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ impl Attempts {
     /// Whether the client has signed in before, on any member.
     pub fn is_known(&self, client: &SignInClient) -> bool {
         let now_ms = (self.clock)();
-        let is_recent = |known: KnownClient| now_ms.saturating_sub(known.signed_in_ms) < KNOWN_MS;
+        let is_recent = |known: KnownClient| now_ms.saturating_sub(known.signed_in_ms) < KNOWN_LIFETIME_MS;
         self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
     }
 
@@ -127,7 +127,7 @@ impl Attempts {
 
 /// Returns false and logs `failure` if the catalog did not take the command in time.
 async fn propose(catalog: Catalog, command: CatalogCommand, failure: &'static str) -> bool {
-    let error = match tokio::time::timeout(RECORD_TIME, catalog.propose(command)).await {
+    let error = match tokio::time::timeout(RECORD_TIMEOUT, catalog.propose(command)).await {
         Ok(Ok(_)) => return true,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer in time".to_owned(),

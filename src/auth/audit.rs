@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// Maximum number of denials logged per second, as any client can cause them.
-const REFUSALS_A_SECOND: u32 = 100;
+const MAX_REFUSALS_PER_SECOND: u32 = 100;
 
 /// Writes the audit log.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl RateLimit {
             self.since = Some(now);
             self.written = 0;
         }
-        if self.written >= REFUSALS_A_SECOND {
+        if self.written >= MAX_REFUSALS_PER_SECOND {
             self.passed_over += 1;
             return None;
         }
@@ -58,12 +58,10 @@ fn remote(origin: &Origin) -> String {
 impl Audit {
     pub(super) fn sign_in(&self, user: &str, origin: &Origin, outcome: &'static str) {
         let passed_over = match outcome {
-            "good" => 0,
-            _ => match self.refusals.lock().take(Instant::now()) {
-                Some(passed_over) => passed_over,
-                None => return,
-            },
+            "good" => Some(0),
+            _ => self.refusals.lock().take(Instant::now()),
         };
+        let Some(passed_over) = passed_over else { return };
         tracing::info!(
             target: "audit",
             event = "sign-in",
@@ -113,7 +111,7 @@ mod tests {
     #[test]
     fn logged_denials_are_rate_limited_and_suppressed_ones_counted() {
         let (mut bound, start) = (RateLimit::default(), Instant::now());
-        for _ in 0..REFUSALS_A_SECOND {
+        for _ in 0..MAX_REFUSALS_PER_SECOND {
             assert_eq!(bound.take(start), Some(0));
         }
         assert_eq!(bound.take(start), None);

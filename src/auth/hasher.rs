@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// Length of the queue for known clients, relative to that for strangers.
-const KNOWN_FOR_EACH: usize = 8;
+const KNOWN_QUEUE_FACTOR: usize = 8;
 
 pub(super) struct Hasher {
     state: Arc<Mutex<HasherState>>,
@@ -50,7 +50,7 @@ impl Hasher {
     pub(super) fn new(config: &AuthConfig) -> Self {
         let state = HasherState {
             idle: config.parallel.max(1),
-            queue: Queue::new(config.waiting.saturating_mul(KNOWN_FOR_EACH), config.waiting),
+            queue: Queue::new(config.waiting.saturating_mul(KNOWN_QUEUE_FACTOR), config.waiting),
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -97,7 +97,7 @@ impl Hasher {
     }
 
     /// A client has signed in: others with its name and address now wait as known clients.
-    pub(super) fn know(&self, client: &SignInClient) {
+    pub(super) fn mark_known(&self, client: &SignInClient) {
         self.state.lock().queue.mark_known(client);
     }
 }

@@ -29,7 +29,7 @@ pub use audit::Audit;
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
 pub use quotas::{AboveQuota, QuotaClient, Quotas};
-pub use sessions::{LoginSession, SESSION_TIME};
+pub use sessions::{LoginSession, SESSION_LIFETIME};
 pub use sign_in::{Auth, AuthConfig, FirstUserError, SignInError, WallClock};
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use argon2::password_hash::{PasswordHash as Phc, PasswordHasher, PasswordVerifier, SaltString};
 use argon2::{Algorithm, Argon2, Params, Version};
 use cluster::catalog::PasswordHash;
-use rand::RngCore;
 
 /// Maximum length of a password in bytes.
 pub const MAX_PASSWORD: usize = 4096;
@@ -11,14 +10,14 @@ pub const MAX_PASSWORD: usize = 4096;
 const MEMORY_KIB: u32 = 19_456;
 const PASSES: u32 = 2;
 const PARALLELISM: u32 = 1;
-const NEW_HASH: Cost = (MEMORY_KIB, PASSES, PARALLELISM);
+const DEFAULT_COST: Cost = (MEMORY_KIB, PASSES, PARALLELISM);
 /// Maximum cost of an imported hash. A check takes this much memory, and time in proportion to memory times passes.
 const MAX_MEMORY_KIB: u32 = 65_536;
 const MAX_PASSES: u32 = 8;
 const MAX_PARALLELISM: u32 = 8;
 const MAX_WORK_KIB: u32 = 262_144;
 /// Maximum length of a PHC string in bytes.
-const MAX_PHC: usize = 256;
+const MAX_PHC_BYTES: usize = 256;
 
 /// A hash that is not accepted. The error does not contain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +52,7 @@ pub fn parse_hash(phc: &str) -> Result<PasswordHash, InvalidHash> {
 }
 
 fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
-    if phc.len() > MAX_PHC {
+    if phc.len() > MAX_PHC_BYTES {
         return Err(InvalidHash);
     }
     let hash = Phc::new(phc).map_err(|_| InvalidHash)?;
@@ -78,10 +77,8 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
 }
 
 pub(super) fn hash(password: &[u8]) -> Option<PasswordHash> {
-    let mut salt = [0; 16];
-    rand::rng().fill_bytes(&mut salt);
-    let salt = SaltString::encode_b64(&salt).ok()?;
-    let hash = argon2(NEW_HASH)?.hash_password(password, &salt).ok()?;
+    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).ok()?;
+    let hash = argon2(DEFAULT_COST)?.hash_password(password, &salt).ok()?;
     Some(PasswordHash::new(hash.to_string()))
 }
 
@@ -91,7 +88,7 @@ pub(super) type Cost = (u32, u32, u32);
 /// The cost of `hash`; without one, that of a hash made here.
 pub(super) fn cost(hash: Option<&PasswordHash>) -> Cost {
     let parsed = hash.and_then(|hash| parsed(hash.expose()).ok());
-    parsed.map_or(NEW_HASH, |(_, params)| {
+    parsed.map_or(DEFAULT_COST, |(_, params)| {
         (params.m_cost(), params.t_cost(), params.p_cost())
     })
 }

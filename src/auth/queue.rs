@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Above this number of waiting clients of one address, the newest goes first.
-const CROWDED_ADDRESS: usize = 16;
+const LIFO_THRESHOLD: usize = 16;
 /// One of this many checks is for strangers.
 const STRANGER_INTERVAL: u8 = 4;
 
@@ -114,7 +114,7 @@ impl<T> Queue<T> {
                 tickets.push(waiter.ticket);
             }
         }
-        let next = if tickets.len() > CROWDED_ADDRESS {
+        let next = if tickets.len() > LIFO_THRESHOLD {
             tickets.into_iter().max()
         } else {
             tickets.into_iter().min()
@@ -151,7 +151,7 @@ impl<T> Queue<T> {
             .map(|same| (same[0], same.len()))
             .max_by_key(|(_, count)| *count)?;
         let tickets = self.of(class).filter(|w| w.client.address == longest).map(|w| w.ticket);
-        let last = if count > CROWDED_ADDRESS {
+        let last = if count > LIFO_THRESHOLD {
             tickets.min()
         } else {
             tickets.max()

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A client that was quiet may send the bytes of this time at once.
-const BURST: Duration = Duration::from_secs(1);
+const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// Shorter delays add up first, so that small requests still come in batches.
 const MIN_DELAY: Duration = Duration::from_millis(10);
 /// The longest wait, and the largest debt at which a request is served. librdkafka gives up on one after 60 s.
@@ -126,7 +126,7 @@ impl Quotas {
 }
 
 struct Buckets {
-    /// When the debt of each is repaid. A bucket is full [`BURST`] after that, and so is a missing one.
+    /// When the debt of each is repaid. A bucket is full [`BURST_WINDOW`] after that, and so is a missing one.
     repaid: HashMap<u64, Instant>,
     swept: Instant,
 }
@@ -142,7 +142,7 @@ impl Buckets {
     /// Returns the time until the bucket has no debt.
     fn charge(&mut self, limit: Limit, bytes: usize) -> Duration {
         let now = Instant::now();
-        let full = now.checked_sub(BURST).unwrap_or(now);
+        let full = now.checked_sub(BURST_WINDOW).unwrap_or(now);
         if self.swept < full {
             self.repaid.retain(|_, repaid| *repaid > full);
             self.swept = now;

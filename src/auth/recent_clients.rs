@@ -5,7 +5,7 @@ use super::queue::SignInClient;
 use std::collections::HashMap;
 
 /// How long a successful sign-in is remembered: longer than a session lasts.
-const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1_000;
+const LIFETIME_MS: i64 = 24 * 60 * 60 * 1_000;
 /// The time of a sign-in is updated at most this often.
 const REFRESH_MS: i64 = 60 * 1_000;
 /// Maximum number of clients remembered.
@@ -37,7 +37,7 @@ impl RecentClients {
 
     pub(super) fn has(&self, client: &SignInClient, now_ms: i64) -> bool {
         let at = self.0.get(client);
-        at.is_some_and(|at| now_ms.saturating_sub(*at) < REMEMBERED_MS)
+        at.is_some_and(|at| now_ms.saturating_sub(*at) < LIFETIME_MS)
     }
 }
 
@@ -50,8 +50,8 @@ mod tests {
         let mut known = RecentClients::default();
         let client = |n: usize| SignInClient::new(None, &n.to_string());
         known.add(client(0), 0);
-        assert!(known.has(&client(0), REMEMBERED_MS - 1));
-        assert!(!known.has(&client(0), REMEMBERED_MS));
+        assert!(known.has(&client(0), LIFETIME_MS - 1));
+        assert!(!known.has(&client(0), LIFETIME_MS));
         assert!(!known.has(&client(1), 0));
         for n in 0..MAX_CLIENTS + 5 {
             known.add(client(n), n as i64);

@@ -11,12 +11,12 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// Lifetime of a session.
-pub const SESSION_TIME: Duration = Duration::from_secs(12 * 60 * 60);
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// Maximum number of sessions per user. A further one ends the oldest.
 const MAX_PER_USER: usize = 64;
 const MAX_SESSIONS: usize = 100_000;
 /// Length of a token: 32 bytes in base64.
-const TOKEN: usize = 43;
+const TOKEN_LENGTH: usize = 43;
 
 /// A new session. Only its hash is kept, so the token can't be read again.
 #[derive(derive_more::Debug)]
@@ -46,14 +46,14 @@ fn digest_of(token: &str) -> Digest {
 }
 
 impl Auth {
-    /// Opens a session for a user who signed in. It ends after [`SESSION_TIME`], when the user changes, or by
+    /// Opens a session for a user who signed in. It ends after [`SESSION_LIFETIME`], when the user changes, or by
     /// [`Auth::end_session`].
     pub fn open_session(&self, principal: Principal) -> LoginSession {
         let mut bytes = Zeroizing::new([0; 32]);
         rand::rng().fill_bytes(&mut *bytes);
         let token = Zeroizing::new(URL_SAFE_NO_PAD.encode(*bytes));
         let now_ms = self.now_ms();
-        let expires_ms = now_ms.saturating_add(SESSION_TIME.as_millis() as i64);
+        let expires_ms = now_ms.saturating_add(SESSION_LIFETIME.as_millis() as i64);
         let mut sessions = self.sessions.lock();
         sessions.make_room(&principal, now_ms);
         sessions
@@ -65,7 +65,7 @@ impl Auth {
     /// The user of a session; `None` if it is unknown or expired. [`super::access_rights`] checks that the user has not
     /// changed.
     pub fn session(&self, token: &str) -> Option<Principal> {
-        if token.len() != TOKEN {
+        if token.len() != TOKEN_LENGTH {
             return None;
         }
         let sessions = self.sessions.lock();

@@ -164,8 +164,7 @@ impl Auth {
         password: &[u8],
         origin: &Origin,
     ) -> Result<Principal, SignInError> {
-        let again = false;
-        self.sign_in_and_audit(name, password, origin, again).await
+        self.sign_in_as(ClientClass::Stranger, name, password, origin).await
     }
 
     /// The same for a client that is signed in under this name already: it does not wait behind others.
@@ -178,19 +177,19 @@ impl Auth {
         password: &[u8],
         origin: &Origin,
     ) -> Result<Principal, SignInError> {
-        let again = true;
-        self.sign_in_and_audit(name, password, origin, again).await
+        self.sign_in_as(ClientClass::Known, name, password, origin).await
     }
 
-    async fn sign_in_and_audit(
+    /// A client that has signed in before counts as known, whatever `class` says.
+    async fn sign_in_as(
         self: &Arc<Self>,
+        class: ClientClass,
         name: &str,
         password: &[u8],
         origin: &Origin,
-        again: bool,
     ) -> Result<Principal, SignInError> {
         let client = SignInClient::new(origin.remote.map(|remote| remote.ip()), truncated(name));
-        let result = self.check(name, password, &client, again).await;
+        let result = self.check(name, password, &client, class).await;
         let (outcome, logged) = match &result {
             Ok(_) => ("good", "good"),
             Err(SignInError::Refused) => ("refused", "refused"),
@@ -207,14 +206,12 @@ impl Auth {
         name: &str,
         password: &[u8],
         client: &SignInClient,
-        again: bool,
+        mut class: ClientClass,
     ) -> Result<Principal, SignInError> {
         self.attempts.admit(client)?;
-        let class = if again || self.attempts.is_known(client) {
-            ClientClass::Known
-        } else {
-            ClientClass::Stranger
-        };
+        if self.attempts.is_known(client) {
+            class = ClientClass::Known;
+        }
         // Waiting clients must not take more memory than their requests, so no more is copied than shows that a name or
         // a password is too long.
         let owned: String = name.chars().take(MAX_NAME + 1).collect();
@@ -225,7 +222,7 @@ impl Auth {
             let count = auth.attempts.admit(&from)?;
             let principal = auth.check_password(&owned, &password);
             match principal {
-                Some(_) => auth.hasher.know(&from),
+                Some(_) => auth.hasher.mark_known(&from),
                 None => auth.attempts.note_failure(&from, count),
             }
             Ok((principal, count))

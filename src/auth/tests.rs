@@ -380,7 +380,7 @@ async fn a_session_stands_for_its_user_until_it_ends() {
     assert!(store.auth.end_session(&first.token));
     assert!(!store.auth.end_session(&first.token));
     assert_eq!(store.auth.session(&first.token), None);
-    store.pass(SESSION_TIME - Duration::from_millis(1));
+    store.pass(SESSION_LIFETIME - Duration::from_millis(1));
     assert_eq!(store.auth.session(&second.token), Some(ada.clone()));
     store.pass(Duration::from_millis(1));
     assert_eq!(store.auth.session(&second.token), None);

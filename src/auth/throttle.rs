@@ -7,8 +7,8 @@ use std::time::Duration;
 /// Wrong passwords in a row without a delay.
 const FREE_FAILURES: u32 = 3;
 /// The first delay in milliseconds. Each further wrong password doubles it.
-const FIRST_MS: i64 = 1_000;
-const LONGEST_MS: i64 = 5 * 60 * 1_000;
+const MIN_DELAY_MS: i64 = 1_000;
+const MAX_DELAY_MS: i64 = 5 * 60 * 1_000;
 /// Maximum number of names in [`UnrecordedFailures`].
 const MAX_NAMES: usize = 10_000;
 
@@ -16,15 +16,9 @@ const MAX_NAMES: usize = 10_000;
 /// the full delay, even if the members' clocks differ.
 pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
     let doublings = wrong.count.checked_sub(FREE_FAILURES)?;
-    let whole = FIRST_MS
-        .checked_shl(doublings.min(20))
-        .unwrap_or(LONGEST_MS)
-        .min(LONGEST_MS);
+    let whole = (MIN_DELAY_MS << doublings.min(20)).min(MAX_DELAY_MS);
     let left = wrong.last_ms.saturating_add(whole).saturating_sub(now_ms).min(whole);
-    match u64::try_from(left) {
-        Ok(left) if left > 0 => Some(Duration::from_millis(left)),
-        _ => None,
-    }
+    (left > 0).then(|| Duration::from_millis(left.unsigned_abs()))
 }
 
 /// Failures that the catalog has not recorded yet. Without them, a store that lost its majority would allow unlimited

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use zeroize::Zeroizing;
 
 /// How long a password is recognised after its check, in milliseconds. Using it does not extend that.
-const REMEMBERED_MS: i64 = 5 * 60 * 1000;
+const LIFETIME_MS: i64 = 5 * 60 * 1000;
 
 pub(super) struct VerifiedPasswords {
     key: hmac::Key,
@@ -60,6 +60,6 @@ impl VerifiedPasswords {
 
 impl Verified {
     fn is_recent(&self, now_ms: i64) -> bool {
-        (0..REMEMBERED_MS).contains(&now_ms.saturating_sub(self.at_ms))
+        (0..LIFETIME_MS).contains(&now_ms.saturating_sub(self.at_ms))
     }
 }
