@@ -4,45 +4,20 @@ use super::grammar;
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
 
-/// Each command with the kind of its argument, for completion, and its line in `\?`.
-static COMMANDS: [(&str, Option<&str>, &str); 12] = [
-    (
-        "\\d",
-        Some("<topic>"),
-        "\\d [TOPIC]     topics, or the partitions of one",
-    ),
-    (
-        "\\dg",
-        Some("<group>"),
-        "\\dg [GROUP]    consumer groups, or the lag of one in each partition",
-    ),
-    ("\\du", None, "\\du            users"),
-    ("\\l", None, "\\l             namespaces and their databases"),
-    (
-        "\\c",
-        Some("<namespace>"),
-        "\\c NS[.DB]     select a namespace, or a database",
-    ),
-    (
-        "\\status",
-        None,
-        "\\status        is the store healthy, and what to do if not",
-    ),
-    ("\\x", None, "\\x             lists instead of tables, or back"),
-    (
-        "\\a",
-        None,
-        "\\a             TessariQL instead of tables, or back: exact, and with all ids",
-    ),
-    ("\\h", None, "\\h [WORDS]     the form of statements: \\h ALTER TOPIC"),
-    ("\\q", None, "\\q             leave, as do exit and Ctrl-D"),
-    ("\\?", None, ""),
-    ("\\dt", None, ""),
-];
-
+/// The text of `\?`. Completion takes the names of the commands from it.
 const HELP: &str = "\
 Statements end with a semicolon and may span lines. Tab completes, Ctrl-C drops the input or ends a wait.
   READ FROM payments LAST 10;   READ FROM payments FOLLOW;   INFO FOR TOPIC payments;
+  \\d [TOPIC]     topics, or the partitions of one
+  \\dg [GROUP]    consumer groups, or the lag of one in each partition
+  \\du            users
+  \\l             namespaces and their databases
+  \\c NS[.DB]     select a namespace, or a database
+  \\status        is the store healthy, and what to do if not
+  \\x             lists instead of tables, or back
+  \\a             TessariQL instead of tables, or back: exact, and with all ids
+  \\h [WORDS]     the form of statements: \\h ALTER TOPIC
+  \\q             leave, as do exit and Ctrl-D
 ";
 
 /// A command.
@@ -98,8 +73,7 @@ fn select(place: &str) -> String {
 
 fn help(words: &str) -> String {
     if words.is_empty() {
-        let commands = COMMANDS.iter().filter(|(.., help)| !help.is_empty());
-        return HELP.to_owned() + &commands.map(|(.., help)| format!("  {help}\n")).collect::<String>();
+        return HELP.to_owned();
     }
     let forms: String = grammar::forms(words).map(|form| format!("  {form}\n")).collect();
     if forms.is_empty() {
@@ -111,14 +85,19 @@ fn help(words: &str) -> String {
 
 /// The names of all commands.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    COMMANDS.iter().map(|(name, ..)| *name)
+    let words = HELP.lines().filter_map(|line| line.split_whitespace().next());
+    words.filter(|word| word.starts_with('\\')).chain(["\\?", "\\dt"])
 }
 
 /// If the line holds a command: the kind of its argument, if it has one.
 pub(super) fn argument(line: &str) -> Option<Option<&'static str>> {
     let name = line.split_whitespace().next().filter(|name| name.starts_with('\\'))?;
-    let command = COMMANDS.iter().find(|(other, ..)| *other == name);
-    Some(command.and_then(|(_, kind, _)| *kind))
+    Some(match name {
+        "\\d" => Some("<topic>"),
+        "\\dg" => Some("<group>"),
+        "\\c" => Some("<namespace>"),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

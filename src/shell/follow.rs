@@ -15,9 +15,9 @@ use std::time::Duration;
 /// How long the node waits for a message before it answers without one.
 const WAIT: &str = "WAIT 25s";
 /// What is shown at first if the statement does not say where to begin.
-const FIRST: &str = "LAST 10";
+const DEFAULT_START: &str = "LAST 10";
 /// Pause after an error that may pass.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 const CLAUSES: [&str; 9] = [
     "PARTITION",
@@ -72,7 +72,7 @@ impl Follow {
         let begin = if has_reader || has(&["AFTER", "SINCE", "LAST"]) {
             String::new()
         } else {
-            format!(" {FIRST}")
+            format!(" {DEFAULT_START}")
         };
         let blanks = " ".repeat(follow.end - follow.start);
         let first = format!(
@@ -128,7 +128,7 @@ fn clauses<'w>(script: &str, statement: &'w [SourceWord]) -> Option<Vec<&'w [Sou
 }
 
 impl Shell {
-    /// Shows messages until Ctrl-C, or until the output is closed.
+    /// Shows messages until the output is closed. Ctrl-C ends it with [`StoreError::Interrupted`].
     pub(super) fn follow(
         &mut self,
         follow: &Follow,
@@ -139,10 +139,7 @@ impl Shell {
             remote.open_session();
         }
         // Only JSON has the positions where the next read continues.
-        let mut answer = match self.execute_with(JSON, &follow.first) {
-            Err(StoreError::Interrupted) => return Ok(()),
-            answer => answer?,
-        };
+        let mut answer = self.execute(JSON, &follow.first)?;
         loop {
             let unknown =
                 || StoreError::Failed("the node sent an answer that this shell does not understand".to_owned());
@@ -153,10 +150,7 @@ impl Shell {
             }
             let next = follow.continued_at(&read.next.ok_or_else(unknown)?);
             for script in std::iter::once(&next).chain(&follow.take) {
-                answer = match self.until_answered(script, errors) {
-                    Err(StoreError::Interrupted) => return Ok(()),
-                    answer => answer?,
-                };
+                answer = self.until_answered(script, errors)?;
             }
         }
     }
@@ -165,7 +159,7 @@ impl Shell {
     fn until_answered(&mut self, script: &str, errors: &mut impl Write) -> Result<String, StoreError> {
         let mut reported = false;
         loop {
-            let error = match self.execute_with(JSON, script) {
+            let error = match self.execute(JSON, script) {
                 Err(error @ (StoreError::Temporary(_) | StoreError::Unusable(_))) => error,
                 // Its place would be one in `script`, which the user does not know.
                 Err(StoreError::Failed(message)) => {
@@ -179,8 +173,10 @@ impl Shell {
                 reported = true;
             }
             match &self.interrupts {
-                Some(interrupts) => interrupts.run(|| thread::sleep(PAUSE)).ok_or(StoreError::Interrupted)?,
-                None => thread::sleep(PAUSE),
+                Some(interrupts) => interrupts
+                    .run(|| thread::sleep(RETRY_PAUSE))
+                    .ok_or(StoreError::Interrupted)?,
+                None => thread::sleep(RETRY_PAUSE),
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The forms of all statements: for completion, for hints and for `\h`.
 
 use ql::{SourceWord, SourceWordKind};
+use std::collections::HashSet;
 
 /// Each line is a form. Words in upper case are keywords, with `|` between alternatives. `<kind>` is a name that
 /// exists. Anything else is an example. In brackets, at the end, are clauses in any order.
@@ -117,13 +118,8 @@ pub(super) fn expected(script: &str, statement: &[SourceWord]) -> Vec<&'static s
         let clauses = open.into_iter().filter_map(|clause| clause.split(' ').next());
         found.extend(clauses.flat_map(alternatives));
     }
-    let mut seen = Vec::new();
-    found.retain(|next| {
-        !seen.contains(next) && {
-            seen.push(*next);
-            true
-        }
-    });
+    let mut seen = HashSet::new();
+    found.retain(|next| seen.insert(*next));
     found
 }
 

@@ -4,6 +4,7 @@ use super::command::{self, Command};
 use super::editor::Assistant;
 use super::interrupt::Interrupts;
 use super::names::Names;
+use super::store::TEXT;
 use super::text::{harmless, shown};
 use super::{ScriptTarget, Shell, ShellOutcome, StoreError, answer};
 use cluster::catalog::identifier::Identifier;
@@ -14,15 +15,10 @@ use rustyline::{ColorMode, CompletionType, Config, Editor};
 use std::io::{self, Write, stderr, stdout};
 use std::path::PathBuf;
 
-/// Reads and runs statements until the end of the input.
-pub(super) fn run(shell: &mut Shell) -> ShellOutcome {
-    match shell.greeting() {
-        Ok(greeting) => println!("{greeting}\nType \\? for help, \\q to leave."),
-        Err(error) => {
-            eprintln!("{}", shell.view.error("", &error));
-            return ShellOutcome::Unusable;
-        }
-    }
+/// Reads and runs statements until the end of the input. Fails if the store or the terminal can't be used.
+pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
+    let greeting = shell.greeting().map_err(|error| shell.view.error("", &error))?;
+    println!("{greeting}\nType \\? for help, \\q to leave.");
     // See no-color.org.
     let colors = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let config = Config::builder()
@@ -34,13 +30,8 @@ pub(super) fn run(shell: &mut Shell) -> ShellOutcome {
             ColorMode::Disabled
         })
         .build();
-    let mut editor = match Editor::<Assistant, DefaultHistory>::with_config(config) {
-        Ok(editor) => editor,
-        Err(error) => {
-            eprintln!("can't use the terminal: {error}");
-            return ShellOutcome::Unusable;
-        }
-    };
+    let mut editor = Editor::<Assistant, DefaultHistory>::with_config(config)
+        .map_err(|error| format!("can't use the terminal: {error}"))?;
     let history = history_file();
     if let Some(history) = &history {
         // The file does not exist on the first run.
@@ -67,10 +58,7 @@ pub(super) fn run(shell: &mut Shell) -> ShellOutcome {
                 continue;
             }
             Err(ReadlineError::Eof) => break,
-            Err(error) => {
-                eprintln!("can't read from the terminal: {error}");
-                return ShellOutcome::Unusable;
-            }
+            Err(error) => return Err(format!("can't read from the terminal: {error}")),
         };
         let command = command::parse(&line).filter(|_| !in_string(&before));
         if !before.is_empty() && command.is_some() {
@@ -93,7 +81,9 @@ pub(super) fn run(shell: &mut Shell) -> ShellOutcome {
             break;
         }
         shell.interrupts = Some(Interrupts::catch());
-        shell.input(&input, command);
+        if let Err(error) = shell.run_command(command.unwrap_or(Command::Run(input))) {
+            eprintln!("{}", shell.view.error("", &error));
+        }
         shell.interrupts = None;
     }
     if let Some(history) = &history
@@ -101,7 +91,7 @@ pub(super) fn run(shell: &mut Shell) -> ShellOutcome {
     {
         eprintln!("{}: {error}", history.display());
     }
-    ShellOutcome::Done
+    Ok(ShellOutcome::Done)
 }
 
 impl Shell {
@@ -133,37 +123,27 @@ impl Shell {
         matches!(user, Some(Value::Object(user)) if user.contains_key("on") || user.contains_key("grants"))
     }
 
-    /// Runs what was typed. `command` is the command in it, if it is one.
-    fn input(&mut self, input: &str, command: Option<Command>) {
+    fn run_command(&mut self, command: Command) -> Result<(), StoreError> {
         match command {
-            None => self.script(input),
-            Some(Command::Run(script)) => self.script(&script),
-            Some(Command::Say(text)) => print!("{text}"),
-            Some(Command::Databases) => match self.databases() {
-                Ok(answer) => print!("{}", self.view.show(&answer)),
-                Err(error) => eprintln!("{}", self.view.error("", &error)),
-            },
-            Some(Command::Status) => match self.health() {
-                Ok(health) => print!("{}", health.text),
-                Err(error) => eprintln!("{}", self.view.error("", &error)),
-            },
-            Some(Command::ToggleLists) => {
+            Command::Run(script) => self.script(&script),
+            Command::Say(text) => print!("{text}"),
+            Command::Databases => print!("{}", self.view.show(&self.databases()?)),
+            Command::Status => print!("{}", self.health()?.text),
+            Command::ToggleLists => {
                 self.view.expanded = !self.view.expanded;
                 println!("{}", if self.view.expanded { "lists" } else { "tables" });
             }
-            Some(Command::ToggleTables) => {
+            Command::ToggleTables => {
                 self.view.tables = !self.view.tables;
                 println!("{}", if self.view.tables { "tables" } else { "TessariQL" });
             }
-            Some(Command::Exit) => {}
+            Command::Exit => {}
         }
+        Ok(())
     }
 
     fn script(&mut self, script: &str) {
-        let mut out = Output {
-            out: stdout(),
-            is_used: false,
-        };
+        let mut out = Output { is_used: false };
         if self.once(script, &mut out, &mut stderr()) == ShellOutcome::Done && !out.is_used {
             let words = source_words(script);
             let last = words
@@ -184,25 +164,24 @@ impl Shell {
         for name in namespaces.iter().filter_map(Value::as_str) {
             script += &format!("USE NAMESPACE {}; INFO FOR NAMESPACE; ", Identifier(name));
         }
-        let answer = self.ask(&script)?;
+        let answer = self.ask(TEXT, &script)?;
         Ok(format!("{}\n", Value::Array(answer::values(&answer).collect())))
     }
 }
 
-/// Remembers whether anything was written.
+/// Standard output that remembers whether anything was written.
 struct Output {
-    out: io::Stdout,
     is_used: bool,
 }
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.is_used |= !bytes.is_empty();
-        self.out.write(bytes)
+        stdout().write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
+        stdout().flush()
     }
 }
 

@@ -11,13 +11,19 @@ use std::time::{Duration, Instant};
 /// How often a wait looks whether it should end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether Ctrl-C was pressed, and whether it ends the process.
-static FLAGS: LazyLock<(Arc<AtomicBool>, Arc<AtomicBool>)> = LazyLock::new(|| {
-    let (pressed, ends_process) = <(Arc<_>, Arc<_>)>::default();
+/// The flags that the handlers of Ctrl-C share.
+#[derive(Default)]
+struct Flags {
+    pressed: Arc<AtomicBool>,
+    ends_process: Arc<AtomicBool>,
+}
+
+static FLAGS: LazyLock<Flags> = LazyLock::new(|| {
+    let flags = Flags::default();
     // If that fails, Ctrl-C ends the process.
-    let _ = flag::register_conditional_default(SIGINT, Arc::clone(&ends_process));
-    let _ = flag::register(SIGINT, Arc::clone(&pressed));
-    (pressed, ends_process)
+    let _ = flag::register_conditional_default(SIGINT, flags.ends_process.clone());
+    let _ = flag::register(SIGINT, flags.pressed.clone());
+    flags
 });
 
 /// While this exists, Ctrl-C ends waits and not the process. There is one at a time.
@@ -25,14 +31,14 @@ pub(super) struct Interrupts(());
 
 impl Interrupts {
     pub(super) fn catch() -> Self {
-        FLAGS.0.store(false, Ordering::Relaxed);
-        FLAGS.1.store(false, Ordering::Relaxed);
+        FLAGS.pressed.store(false, Ordering::Relaxed);
+        FLAGS.ends_process.store(false, Ordering::Relaxed);
         Self(())
     }
 
     /// Runs `work`, unless Ctrl-C was or is pressed. Then this returns `None`, and nobody waits for `work` any more.
     pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let interrupted = || FLAGS.0.load(Ordering::Relaxed);
+        let interrupted = || FLAGS.pressed.load(Ordering::Relaxed);
         let result = if interrupted() {
             None
         } else {
@@ -48,7 +54,7 @@ impl Interrupts {
 
 impl Drop for Interrupts {
     fn drop(&mut self) {
-        FLAGS.1.store(true, Ordering::Relaxed);
+        FLAGS.ends_process.store(true, Ordering::Relaxed);
     }
 }
 

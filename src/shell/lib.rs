@@ -45,9 +45,9 @@ use store::{ParameterSources, TEXT};
 use view::View;
 
 /// How often a wrong password can be corrected.
-const SIGN_INS: usize = 3;
+const MAX_SIGN_IN_ATTEMPTS: usize = 3;
 /// How long the first answer may take. A frozen node accepts connections, and never answers.
-const CONTACT_TIME: Duration = Duration::from_secs(10);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a run, as the exit status of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,36 +91,34 @@ impl Shell {
     /// Runs `script`, or else the script in `file`. Without both, or with `-`, the script comes from standard input; a
     /// terminal gets an interactive shell. Prints results to standard output and errors to standard error.
     pub fn run(mut self, script: Option<String>, file: Option<&Path>) -> ShellOutcome {
-        let script = match (script, file) {
-            (Some(script), _) => Ok(script),
-            (None, Some(path)) if path.as_os_str() != "-" => {
-                std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
-            }
-            (None, None) if io::stdin().is_terminal() => {
-                let outcome = interactive::run(&mut self);
-                self.close();
-                return outcome;
-            }
-            _ => io::read_to_string(io::stdin()).map_err(|error| format!("standard input: {error}")),
+        let mut run_script = |script: String| self.once(&script, &mut io::stdout(), &mut io::stderr());
+        let outcome = match (script, file) {
+            (Some(script), _) => Ok(run_script(script)),
+            (None, Some(path)) if path.as_os_str() != "-" => std::fs::read_to_string(path)
+                .map(run_script)
+                .map_err(|error| format!("{}: {error}", path.display())),
+            (None, None) if io::stdin().is_terminal() => interactive::run(&mut self),
+            _ => io::read_to_string(io::stdin())
+                .map(run_script)
+                .map_err(|error| format!("standard input: {error}")),
         };
-        match script {
-            Ok(script) => {
-                let outcome = self.once(&script, &mut io::stdout(), &mut io::stderr());
-                self.close();
-                outcome
-            }
-            Err(message) => {
-                eprintln!("{message}");
-                ShellOutcome::Unusable
-            }
+        if let Err(message) = &outcome {
+            eprintln!("{message}");
         }
+        if let ScriptTarget::Remote(remote) = &self.store {
+            remote.close_session();
+        }
+        outcome.unwrap_or(ShellOutcome::Unusable)
     }
 
     /// Runs a script and writes its results, or its error.
     fn once(&mut self, script: &str, out: &mut impl Write, errors: &mut impl Write) -> ShellOutcome {
         let done = match Follow::find(script) {
-            Some(follow) => follow.and_then(|follow| self.follow(&follow, out, errors)),
-            None => self.execute(script).map(|answer| {
+            Some(follow) => match follow.and_then(|follow| self.follow(&follow, out, errors)) {
+                Err(StoreError::Interrupted) => Ok(()),
+                ended => ended,
+            },
+            None => self.execute(TEXT, script).map(|answer| {
                 // Ignore write errors: the reader of the output may have exited, but the script was executed.
                 let _ = out
                     .write_all(self.view.show(&answer).as_bytes())
@@ -138,13 +136,9 @@ impl Shell {
     }
 
     /// Runs a script with the selection of the previous one.
-    fn execute(&mut self, script: &str) -> Result<String, StoreError> {
-        self.execute_with(TEXT, script)
-    }
-
-    fn execute_with(&mut self, accept: &'static str, script: &str) -> Result<String, StoreError> {
+    fn execute(&mut self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         let prefix = self.selected.prefix();
-        let answer = self.ask_with(accept, &format!("{prefix}{script}"));
+        let answer = self.ask(accept, &format!("{prefix}{script}"));
         if answer.is_ok() {
             self.selected.follow(script, &self.parameters);
         }
@@ -158,9 +152,15 @@ impl Shell {
     /// Waits until the store answers, and signs in if it wants that.
     fn contact(&self) -> Result<(), StoreError> {
         let store = self.store.clone();
-        match run_within(CONTACT_TIME, move || store.execute(TEXT, "", &ParameterSources::new())) {
+        match run_within(CONTACT_TIMEOUT, move || {
+            store.execute(TEXT, "", &ParameterSources::new())
+        }) {
             None => {
-                let message = format!("{}: no answer in {} seconds", self.store.name(), CONTACT_TIME.as_secs());
+                let message = format!(
+                    "{}: no answer in {} seconds",
+                    self.store.name(),
+                    CONTACT_TIMEOUT.as_secs()
+                );
                 Err(StoreError::Unusable(message))
             }
             Some(answer) => self.signed_in(answer, TEXT, "").map(drop),
@@ -169,15 +169,11 @@ impl Shell {
 
     /// The answer to an `INFO` statement.
     fn info(&self, script: &str) -> Result<ql::Value, StoreError> {
-        Ok(answer::values(&self.ask(script)?).next().unwrap_or_default())
+        Ok(answer::values(&self.ask(TEXT, script)?).next().unwrap_or_default())
     }
 
     /// Runs a script as it is. Asks for a password if the store wants one and there is a terminal.
-    fn ask(&self, script: &str) -> Result<String, StoreError> {
-        self.ask_with(TEXT, script)
-    }
-
-    fn ask_with(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
+    fn ask(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         self.signed_in(self.send(accept, script), accept, script)
     }
 
@@ -188,14 +184,11 @@ impl Shell {
         accept: &'static str,
         script: &str,
     ) -> Result<String, StoreError> {
-        for _ in 0..SIGN_INS {
-            let Err(StoreError::NotSignedIn(why)) = &answer else {
-                break;
-            };
-            if !self.sign_in(why) {
-                break;
+        for _ in 0..MAX_SIGN_IN_ATTEMPTS {
+            match &answer {
+                Err(StoreError::NotSignedIn(why)) if self.sign_in(why) => answer = self.send(accept, script),
+                _ => break,
             }
-            answer = self.send(accept, script);
         }
         answer
     }
@@ -226,11 +219,5 @@ impl Shell {
         ask_password(&user)
             .map(|password| remote.sign_in(&user, &password))
             .is_some()
-    }
-
-    fn close(&self) {
-        if let ScriptTarget::Remote(remote) = &self.store {
-            remote.close_session();
-        }
     }
 }

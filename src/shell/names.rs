@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a completion may take. Without an answer, there is none.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up names.
 pub(super) struct Names {
@@ -78,7 +78,9 @@ impl Names {
     /// The answer to an `INFO` statement. `NONE` after an error, such as a missing right.
     fn ask(&self, script: &str) -> Value {
         let (store, script) = (self.store.clone(), format!("{}{script}", self.selected.prefix()));
-        let answer = run_within(PATIENCE, move || store.execute(TEXT, &script, &BTreeMap::new()));
+        let answer = run_within(COMPLETION_TIMEOUT, move || {
+            store.execute(TEXT, &script, &BTreeMap::new())
+        });
         answer
             .and_then(|answer| answer::values(&answer.ok()?).next())
             .unwrap_or_default()

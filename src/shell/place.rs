@@ -6,7 +6,7 @@ use ql::{SourceWordKind, source_words};
 use std::ops::Range;
 
 /// Characters of a long line that are shown on each side of the place.
-const CONTEXT: usize = 40;
+const CONTEXT_CHARS: usize = 40;
 
 /// Splits an error into its text and its bytes in the script, if it names them.
 pub(super) fn split_span(message: &str) -> Option<(&str, Range<usize>)> {
@@ -40,10 +40,10 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     let line = text[place.start..].lines().next().unwrap_or_default();
     let (marked, after) = line.split_at_checked(place.len().min(line.len()))?;
 
-    let skipped = before.chars().count().saturating_sub(CONTEXT);
+    let skipped = before.chars().count().saturating_sub(CONTEXT_CHARS);
     let before: String = before.chars().skip(skipped).collect();
-    let marked: String = marked.chars().take(CONTEXT).collect();
-    let after: String = after.chars().take(CONTEXT).collect();
+    let marked: String = marked.chars().take(CONTEXT_CHARS).collect();
+    let after: String = after.chars().take(CONTEXT_CHARS).collect();
     let (before, marked) = (harmless(&before), harmless(&marked));
     let (blanks, marks) = (" ".repeat(width(&before)), "^".repeat(width(&marked).max(1)));
     Some(format!("  {before}{marked}{}\n  {blanks}{marks}", harmless(&after)))

@@ -14,10 +14,10 @@ use ureq::tls::{RootCerts, TlsConfig};
 use zeroize::Zeroizing;
 
 /// Deadline for the readiness check, and for the end of a session.
-const SHORT_TIME: Duration = Duration::from_secs(5);
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximal size of a script's answer, in bytes. It may be larger than the messages in it: bytes are written with two
 /// hex digits each.
-const ANSWER_LIMIT: u64 = 1 << 30;
+const MAX_ANSWER_BYTES: u64 = 1 << 30;
 /// The start of a node's answer to a client without TLS.
 const NEEDS_TLS: &str = "this port needs TLS";
 
@@ -138,7 +138,7 @@ impl Remote {
             let request = self.agent.delete(self.url("session"));
             let request = request.header("Authorization", session.as_str()).config();
             // Otherwise it ends after twelve hours.
-            let _ = request.timeout_global(Some(SHORT_TIME)).build().call();
+            let _ = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
         }
     }
 
@@ -148,7 +148,7 @@ impl Remote {
     /// The node is not ready, or can't be reached.
     pub fn ready(&self) -> Result<(), StoreError> {
         let request = self.agent.get(self.url("ready")).config();
-        let answer = request.timeout_global(Some(SHORT_TIME)).build().call();
+        let answer = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
         let answer = self.read(answer)?;
         if answer.status == 200 {
             return Ok(());
@@ -208,7 +208,7 @@ impl Remote {
 
     fn read(&self, answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<NodeResponse, StoreError> {
         let mut answer = answer.map_err(|error| self.explain(&error))?;
-        let text = answer.body_mut().with_config().limit(ANSWER_LIMIT).read_to_string();
+        let text = answer.body_mut().with_config().limit(MAX_ANSWER_BYTES).read_to_string();
         let answer = NodeResponse {
             status: answer.status().as_u16(),
             text: text.map_err(|error| self.explain(&error))?,

@@ -9,10 +9,10 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// How long a node has to answer. It may wait for other members.
-const PATIENCE: Duration = Duration::from_secs(30);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The exit status if the store is down or does not answer.
-const DOWN: u8 = 2;
+const EXIT_DOWN: u8 = 2;
 
 /// The health of a store.
 pub(super) struct Health {
@@ -27,8 +27,8 @@ impl Shell {
     pub fn status(self) -> u8 {
         // The contact may ask for a password, which takes as long as it takes.
         let health = self.contact().and_then(|()| {
-            let late = || StoreError::Unusable(format!("no answer within {} seconds", PATIENCE.as_secs()));
-            run_within(PATIENCE, move || self.health()).ok_or_else(late)?
+            let late = || StoreError::Unusable(format!("no answer within {} seconds", HEALTH_TIMEOUT.as_secs()));
+            run_within(HEALTH_TIMEOUT, move || self.health()).ok_or_else(late)?
         });
         match health {
             Ok(health) => {
@@ -37,7 +37,7 @@ impl Shell {
             }
             Err(error) => {
                 eprintln!("{}", harmless(&error.to_string()));
-                DOWN
+                EXIT_DOWN
             }
         }
     }
@@ -55,7 +55,7 @@ impl Shell {
         let (status, state) = match state.as_str() {
             "ok" => (0, "all is well"),
             "degraded" => (1, "something needs attention"),
-            _ => (DOWN, "the store is down"),
+            _ => (EXIT_DOWN, "the store is down"),
         };
         let mut out = format!("{}: {state}\n\n", harmless(&self.store.name()));
         if !members.is_empty() {

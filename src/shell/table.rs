@@ -10,9 +10,9 @@ use std::fmt::Write;
 pub(super) type Row = Vec<(String, Value)>;
 
 /// Columns that come first, in this order. The others are sorted by name.
-const FIRST: [&str; 5] = ["namespace", "database", "name", "partition", "position"];
+const FIRST_COLUMNS: [&str; 5] = ["namespace", "database", "name", "partition", "position"];
 /// How much of the last column must fit beside the others. The terminal wraps the rest.
-const LAST_COLUMN: usize = 20;
+const MIN_LAST_COLUMN_WIDTH: usize = 20;
 
 /// How tables are laid out.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,7 @@ impl Layout {
         }
         let narrow: usize = columns.iter().map(|column| column.width + 3).sum();
         let last = columns.last().map_or(0, |column| column.width);
-        if self.expanded || narrow - last.saturating_sub(LAST_COLUMN) > self.width {
+        if self.expanded || narrow - last.saturating_sub(MIN_LAST_COLUMN_WIDTH) > self.width {
             for (index, row) in rows.iter().enumerate() {
                 line(out, &format!("-[ {} ]{}", index + 1, "-".repeat(20)));
                 list(out, row);
@@ -108,14 +108,10 @@ struct Column<'r> {
 
 impl<'r> Column<'r> {
     fn new(name: &'r str, rows: &[Row]) -> Self {
-        let find = |row: &Row| {
-            row.iter()
-                .find(|(other, _)| other == name)
-                .map(|(_, value)| value.clone())
-        };
-        let values: Vec<Value> = rows.iter().map(|row| find(row).unwrap_or_default()).collect();
+        let fields = rows.iter().map(|row| row.iter().find(|(other, _)| other == name));
+        let values = fields.map(|field| field.map_or(&Value::None, |(_, value)| value));
         let cells: Vec<String> = values
-            .iter()
+            .clone()
             .map(|value| harmless(&shown(value)).into_owned())
             .collect();
         let is_number = |value: &Value| {
@@ -127,7 +123,7 @@ impl<'r> Column<'r> {
         Self {
             name,
             width: cells.iter().map(|cell| width(cell)).max().unwrap_or(0).max(width(name)),
-            alignment: if values.iter().all(is_number) {
+            alignment: if values.clone().all(is_number) {
                 Alignment::Right
             } else {
                 Alignment::Left
@@ -226,7 +222,12 @@ fn row(mut fields: Object) -> Row {
         fields.remove("node");
     }
     let mut row: Row = fields.into_iter().collect();
-    row.sort_by_key(|(name, _)| FIRST.iter().position(|first| first == name).unwrap_or(FIRST.len()));
+    row.sort_by_key(|(name, _)| {
+        FIRST_COLUMNS
+            .iter()
+            .position(|first| first == name)
+            .unwrap_or(FIRST_COLUMNS.len())
+    });
     row
 }
 

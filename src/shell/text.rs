@@ -4,7 +4,7 @@ use ql::{Object, Value};
 use std::borrow::Cow;
 
 /// Bytes shown of a value that is not text.
-const MAX_HEX: usize = 32;
+const MAX_HEX_BYTES: usize = 32;
 
 /// Replaces characters that a terminal takes for a command, or that reorder text. Names, keys and values come from any
 /// client.
@@ -47,8 +47,8 @@ pub(super) fn shown(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Bytes(bytes) => match printable(bytes) {
             Some(text) => text.to_owned(),
-            None if bytes.len() <= MAX_HEX => value.to_string(),
-            None => format!("0x{:x}.. ({} bytes)", bytes.slice(..MAX_HEX), bytes.len()),
+            None if bytes.len() <= MAX_HEX_BYTES => value.to_string(),
+            None => format!("0x{:x}.. ({} bytes)", bytes.slice(..MAX_HEX_BYTES), bytes.len()),
         },
         Value::Decimal(number) => number.to_string(),
         Value::Datetime(instant) => ql::value::rfc3339(*instant),
@@ -119,7 +119,7 @@ mod tests {
             assert_eq!(shown(&parse_literal(source).unwrap()), text, "{source}");
         }
         let long = Value::Bytes(vec![0xff; 1000].into());
-        assert_eq!(shown(&long), format!("0x{}.. (1000 bytes)", "ff".repeat(MAX_HEX)));
+        assert_eq!(shown(&long), format!("0x{}.. (1000 bytes)", "ff".repeat(MAX_HEX_BYTES)));
         let Value::Array(list) =
             parse_literal("[{ key: 'source', value: 0x776562 }, { key: 'x', value: NULL }]").unwrap()
         else {
