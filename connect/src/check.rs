@@ -7,23 +7,21 @@ pub use grants::Needs;
 
 use crate::config::{ConnectorConfig, KafkaProperties};
 use crate::engine::EngineError;
+use crate::exit::ConnectError;
 use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
-use crate::librdkafka::sentence;
+use crate::librdkafka::error_message;
 use rdkafka::error::RDKafkaErrorCode;
 use std::fmt;
+use tessaridb_registry::http_client;
 
 /// One thing that the connector needs, and whether it is there.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Probe {
-    /// What was probed.
-    pub subject: String,
-    /// What came of it.
-    pub finding: Finding,
+struct Probe {
+    subject: String,
+    finding: Finding,
 }
 
 /// What came of a probe.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finding {
+enum Finding {
     /// It works.
     Fine(String),
     /// The cluster refuses the user.
@@ -59,55 +57,58 @@ impl From<Result<String, String>> for Finding {
 }
 
 /// What the cluster allows of what is needed.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Permissions {
     probes: Vec<Probe>,
     /// Commands that grant what is missing.
     commands: Vec<String>,
 }
 
-/// Probes all that `connect run` needs, and hands each probe to `show` as it ends. Returns the commands that grant
-/// missing permissions.
-pub async fn check(config: &ConnectorConfig, mut show: impl FnMut(&Probe)) -> Vec<String> {
-    let permissions = permissions(&config.kafka, Needs::of_run(config)).await;
-    permissions.probes.iter().for_each(&mut show);
+/// Probes all that `connect run` needs. Prints each probe as it ends, then the commands that grant missing permissions.
+pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
+    let (mut denied, mut failed) = (0, 0);
+    let mut show = |probe: Probe| {
+        println!("{probe}");
+        match probe.finding {
+            Finding::Fine(_) => {}
+            Finding::Denied(_) => denied += 1,
+            Finding::Failed(_) => failed += 1,
+        }
+    };
+    let Permissions { probes, commands } = permissions(&config.kafka, Needs::of_run(config)).await;
+    probes.into_iter().for_each(&mut show);
     if let Some(registry) = &config.registry {
-        let finding = reach::registry(registry).await.into();
-        show(&Probe::new(
-            format!("registry {}", tessaridb_registry::http_client::origin(&registry.url)),
-            finding,
-        ));
+        let subject = format!("registry {}", http_client::origin(&registry.url));
+        show(Probe::new(subject, reach::registry(registry).await.into()));
     }
     if let Some(deliver) = &config.deliver {
-        let run = deliver.name();
-        show(&Probe::new(format!("run {run}"), reach::run(deliver).await.into()));
+        let subject = format!("run {}", deliver.name());
+        show(Probe::new(subject, reach::run(deliver).await.into()));
     }
-    permissions.commands
-}
-
-/// The cluster's identifier. Fails with [`EngineError::Denied`] if the cluster does not let the connector sign in.
-pub async fn cluster_id(kafka: &KafkaProperties) -> Result<String, EngineError> {
-    let kafka = kafka.clone();
-    let asking =
-        tokio::task::spawn_blocking(move || ClusterInspector::connect(&kafka).map(|cluster| cluster.cluster_id()));
-    let failed = |_| Err(EngineError::Client("asking for the cluster's id failed".into()));
-    asking.await.unwrap_or_else(failed)
+    if !commands.is_empty() {
+        println!("{}", advice(&commands));
+    }
+    match (denied, failed) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(ConnectError::Incomplete("see the lines that begin with failed".into())),
+        _ => Err(EngineError::Denied("see the lines that begin with denied".into()).into()),
+    }
 }
 
 /// Finds out whether missing permissions are behind an error, and adds the commands that grant them. Some refusals
 /// reach the client as a timeout.
-pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) -> EngineError {
+pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) -> ConnectError {
     let commands = permissions(kafka, needs).await.commands;
     match error {
-        error if commands.is_empty() => error,
+        error if commands.is_empty() => error.into(),
         EngineError::Denied(reason) | EngineError::Client(reason) | EngineError::Uncommitted(reason) => {
-            EngineError::Denied(format!("{reason}\n{}", advice(&commands)))
+            EngineError::Denied(format!("{reason}\n{}", advice(&commands))).into()
         }
     }
 }
 
 /// Commands under a heading.
-pub fn advice(commands: &[String]) -> String {
+fn advice(commands: &[String]) -> String {
     format!(
         "grant what is missing, as an administrator:\n  {}",
         commands.join("\n  ")
@@ -151,8 +152,7 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
         };
         let finding = judge(access, operations);
         if matches!(finding, Finding::Denied(_)) {
-            let lacking = operations.iter().filter(|o| access.allows(**o) == Some(false));
-            missing.topics.insert(topic.clone(), lacking.copied().collect());
+            missing.topics.insert(topic.clone(), access.lacking(operations));
         }
         probes.push(Probe::new(format!("topic {topic}"), finding));
     }
@@ -175,29 +175,24 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
 }
 
 fn judge(access: &ReportedAccess, operations: &[Operation]) -> Finding {
-    let names = |operations: Vec<&Operation>| {
+    let names = |operations: &[Operation]| {
         let names: Vec<String> = operations.iter().map(|o| o.to_string().to_uppercase()).collect();
         names.join(" and ")
     };
-    let lacking: Vec<&Operation> = operations
-        .iter()
-        .filter(|o| access.allows(**o) == Some(false))
-        .collect();
+    let lacking = access.lacking(operations);
     match access {
         ReportedAccess::Refused(
             RDKafkaErrorCode::TopicAuthorizationFailed
             | RDKafkaErrorCode::GroupAuthorizationFailed
             | RDKafkaErrorCode::ClusterAuthorizationFailed,
-        ) => Finding::Denied(format!("DESCRIBE and {} are missing", names(lacking))),
+        ) => Finding::Denied(format!("DESCRIBE and {} are missing", names(&lacking))),
         ReportedAccess::Refused(RDKafkaErrorCode::UnknownTopicOrPartition | RDKafkaErrorCode::UnknownTopic) => {
             Finding::Failed("the cluster has no such topic: create it first".into())
         }
-        ReportedAccess::Refused(code) => Finding::Failed(sentence(*code)),
+        ReportedAccess::Refused(code) => Finding::Failed(error_message(*code)),
         ReportedAccess::Unknown => Finding::Fine("it exists; the cluster does not report permissions".into()),
-        ReportedAccess::Allowed(_) if lacking.is_empty() => {
-            Finding::Fine(format!("{} allowed", names(operations.iter().collect())))
-        }
-        ReportedAccess::Allowed(_) => Finding::Denied(format!("{} missing", names(lacking))),
+        ReportedAccess::Allowed(_) if lacking.is_empty() => Finding::Fine(format!("{} allowed", names(operations))),
+        ReportedAccess::Allowed(_) => Finding::Denied(format!("{} missing", names(&lacking))),
     }
 }
 

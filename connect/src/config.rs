@@ -6,7 +6,7 @@
 mod kafka;
 
 pub use kafka::{KafkaProperties, Purpose};
-pub use tessaridb_registry::{RegistryConfig, Secret, SecretError};
+pub use tessaridb_registry::{ConfigError, RegistryConfig, Secret};
 
 use bytesize::ByteSize;
 use serde::Deserialize;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tessaridb_registry::http_client::{self, SettingError};
+use tessaridb_registry::http_client;
 
 /// One connector, as its file describes it.
 #[derive(Debug, Deserialize)]
@@ -39,14 +39,14 @@ pub struct ConnectorConfig {
 }
 
 /// `[source]`: what is consumed, and in which order it reaches the run.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Source {
     /// Topic names. Patterns are not supported.
     pub topics: Vec<String>,
     /// Where the group begins in a topic that it has not read before.
     #[serde(default)]
-    pub from: From,
+    pub from: StartFrom,
     /// Which records wait for each other.
     #[serde(default)]
     pub order: Order,
@@ -69,7 +69,7 @@ pub struct Source {
 
 /// Where a group begins in a topic that it has not read before. Partitions that are added later begin at their start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum From {
+pub enum StartFrom {
     /// The oldest record that is still there.
     #[default]
     Earliest,
@@ -216,22 +216,8 @@ pub enum KeyTrace {
     Off,
 }
 
-/// Why a connector file is refused.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file cannot be read, is no valid TOML, has a wrong type or an unknown key, or describes a connector that cannot work.
-    #[error("{0}")]
-    Invalid(String),
-    /// A secret cannot be read.
-    #[error(transparent)]
-    Secret(#[from] SecretError),
-    /// An HTTP client cannot be made.
-    #[error(transparent)]
-    Setting(#[from] SettingError),
-}
-
 fn invalid(message: impl Into<String>) -> ConfigError {
-    ConfigError::Invalid(message.into())
+    ConfigError(message.into())
 }
 
 /// Refuses a secret that is written out in the file.
@@ -251,6 +237,7 @@ impl ConnectorConfig {
             std::fs::read_to_string(path).map_err(|e| invalid(format!("cannot read {}: {e}", path.display())))?;
         let mut config = Self::parse(&text, path)?;
         config.kafka.resolve()?;
+        config.kafka.verify()?;
         Ok(config)
     }
 
@@ -315,6 +302,11 @@ impl ConnectorConfig {
         Ok(())
     }
 
+    /// The dead-letter topic.
+    pub fn dead_letter(&self) -> Option<&str> {
+        self.deliver.as_ref()?.dead_letter.as_deref()
+    }
+
     /// The consumer group, which also names the connector to the cluster.
     pub fn group(&self) -> &str {
         self.kafka.get("group.id").unwrap_or(&self.name)
@@ -358,11 +350,16 @@ impl Deliver {
         }
     }
 
+    /// The run's address. An error does not repeat it: it may hold a secret.
+    pub(crate) fn parsed_url(&self) -> Result<reqwest::Url, ConfigError> {
+        let url = self.url.as_deref().unwrap_or_default();
+        url.parse().map_err(|e| invalid(format!("deliver.url: {e}")))
+    }
+
     fn check(&self, source: &Source) -> Result<(), ConfigError> {
         match (&self.url, &self.exec) {
-            (Some(url), None) => {
-                // The address is not repeated: it may hold a secret.
-                let parsed = reqwest::Url::parse(url).map_err(|e| invalid(format!("deliver.url: {e}")))?;
+            (Some(_), None) => {
+                let parsed = self.parsed_url()?;
                 if !matches!(parsed.scheme(), "http" | "https") {
                     return Err(invalid("deliver.url: use http:// or https://"));
                 }
@@ -410,7 +407,7 @@ impl Deliver {
     }
 }
 
-impl<'de> Deserialize<'de> for From {
+impl<'de> Deserialize<'de> for StartFrom {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         match text.as_str() {

@@ -1,6 +1,6 @@
 //! The dead-letter topic: records that the run refuses or that cannot be decoded, byte for byte as they were.
 
-use crate::config::{ConfigError, KafkaProperties};
+use crate::config::{ConfigError, ConnectorConfig};
 use crate::produce::{OutgoingRecord, Publisher};
 use crate::record::{Failures, Record};
 
@@ -8,7 +8,7 @@ use crate::record::{Failures, Record};
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 
 /// The first header that is added. It holds the record's topic.
-const TOPIC: &str = "__connect.errors.topic";
+const TOPIC_HEADER: &str = "__connect.errors.topic";
 
 /// What a dead letter says of the record that it was.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,14 +28,14 @@ pub struct DeadLetterOrigin {
 /// Takes the added headers out of a dead letter, so that the record has its original ones. None: it is no dead letter.
 pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
     // The record may have been a dead letter of somebody else's: only the last headers are ours.
-    let first = letter.headers.iter().rposition(|(name, _)| name == TOPIC)?;
+    let first = letter.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
     let mut ours = letter.headers.split_off(first);
     let mut take = |name: &str| {
         let value = ours.iter_mut().find(|(n, _)| n == name)?.1.take()?;
         String::from_utf8(value).ok()
     };
     let origin = DeadLetterOrigin {
-        topic: take(TOPIC)?,
+        topic: take(TOPIC_HEADER)?,
         partition: take("__connect.errors.partition")?.parse().ok()?,
         offset: take("__connect.errors.offset")?.parse().ok()?,
         group: take("tessari.group").unwrap_or_default(),
@@ -69,22 +69,21 @@ pub struct DeadLetters {
 
 impl DeadLetters {
     /// A writer to `topic`, on behalf of a connector and its group.
-    pub fn new(kafka: &KafkaProperties, topic: String, connector: String, group: String) -> Result<Self, ConfigError> {
-        let publisher = Publisher::new(kafka)?;
+    pub fn new(config: &ConnectorConfig, topic: &str) -> Result<Self, ConfigError> {
         Ok(Self {
-            publisher,
-            topic,
-            connector,
-            group,
+            publisher: Publisher::new(&config.kafka)?,
+            topic: topic.to_owned(),
+            connector: config.name.clone(),
+            group: config.group().to_owned(),
         })
     }
 
     /// Writes a record with its original key, value, headers and time. It is durable when this returns.
-    pub async fn bury(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
+    pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
         let mut headers = record.headers.clone();
         let mut add = |name: &str, value: String| headers.push((name.to_owned(), Some(value.into_bytes())));
         // The names that Kafka Connect gives them.
-        add(TOPIC, record.topic.to_string());
+        add(TOPIC_HEADER, record.topic.to_string());
         add("__connect.errors.partition", record.partition.to_string());
         add("__connect.errors.offset", record.offset.to_string());
         add("__connect.errors.connector.name", self.connector.clone());
@@ -121,11 +120,11 @@ mod tests {
         let header = |name: &str, value: &str| (name.to_owned(), Some(value.as_bytes().to_vec()));
         let own = [
             header("trace", "x"),
-            header(TOPIC, "of somebody else"),
+            header(TOPIC_HEADER, "of somebody else"),
             header("tessari.own", "y"),
         ];
         let added = [
-            header(TOPIC, "payments"),
+            header(TOPIC_HEADER, "payments"),
             header("__connect.errors.partition", "3"),
             header("__connect.errors.offset", "1042"),
             header("__connect.errors.exception.message", "422: no"),

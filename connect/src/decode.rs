@@ -6,20 +6,19 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use std::sync::Arc;
 use tessaridb_registry::{CodecError, Decoded, Part, Registry, connect_json, json};
 
 /// Decodes keys and values of one connector.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Decoder {
     key: Format,
     value: Format,
-    registry: Option<Arc<Registry>>,
+    registry: Option<Registry>,
 }
 
 impl Decoder {
     /// A decoder for the formats of `[source]`. Without a registry, `Format::Registry` fails for each record.
-    pub fn new(key: Format, value: Format, registry: Option<Arc<Registry>>) -> Self {
+    pub fn new(key: Format, value: Format, registry: Option<Registry>) -> Self {
         Self { key, value, registry }
     }
 

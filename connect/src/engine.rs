@@ -19,10 +19,10 @@ mod partitions;
 mod snapshot;
 mod starts;
 
-pub use item::{Item, StepOutcome, Work};
+pub use item::{Attempt, Item, StepOutcome, Work};
 
-use crate::config::{From, Order, Purpose, Retry};
-use crate::librdkafka::sentence;
+use crate::config::{KafkaProperties, Purpose, Retry, Source};
+use crate::librdkafka::error_message;
 use crate::observe::Observer;
 use driver::{Driver, Signal};
 use group::{Callbacks, ConnectorConsumer};
@@ -65,41 +65,21 @@ impl EngineError {
     }
 }
 
-impl std::convert::From<KafkaError> for EngineError {
+impl From<KafkaError> for EngineError {
     fn from(e: KafkaError) -> Self {
         match e.rdkafka_error_code() {
-            Some(code) if Self::is_denial(code) => Self::Denied(sentence(code)),
-            Some(code) => Self::Client(sentence(code)),
+            Some(code) if Self::is_denial(code) => Self::Denied(error_message(code)),
+            Some(code) => Self::Client(error_message(code)),
             None => Self::Client(e.to_string()),
         }
     }
 }
 
-/// What the connector file says to the engine.
-#[derive(Debug)]
-pub struct EngineSettings {
-    /// The id of the cluster that `[kafka]` names.
-    pub cluster: String,
-    /// `source.topics`
-    pub topics: Vec<String>,
-    /// `source.from`
-    pub from: From,
-    /// `source.order`
-    pub order: Order,
-    /// `source.concurrency`
-    pub concurrency: usize,
-    /// `source.buffer`, in bytes.
-    pub buffer: usize,
-    /// `source.drain`
-    pub drain: Duration,
-    /// `deliver.retry`
-    pub retry: Retry,
-}
-
 /// What each part of the engine is given.
 #[derive(Clone)]
 struct Environment {
-    settings: Arc<EngineSettings>,
+    source: Arc<Source>,
+    retry: Retry,
     observer: Arc<Observer>,
     /// Reaches the driver from any thread.
     signals: mpsc::Sender<Signal>,
@@ -114,22 +94,12 @@ pub struct RunningEngine {
     ended: oneshot::Receiver<Result<(), EngineError>>,
 }
 
-/// Stops an engine from another thread.
-#[derive(Debug, Clone)]
-pub struct Stop(mpsc::Sender<Signal>);
-
-impl Stop {
-    /// Finishes what is in flight, commits, leaves the group. Has no effect the second time.
-    pub fn stop(&self) {
-        let _ = self.0.send(Signal::Stop);
-    }
-}
-
 impl RunningEngine {
     /// Joins the group, and works on a thread of its own. Must be called within an async runtime.
     pub fn start(
-        kafka: &crate::config::KafkaProperties,
-        settings: EngineSettings,
+        kafka: &KafkaProperties,
+        source: &Source,
+        retry: &Retry,
         work: Arc<Work>,
         observer: Arc<Observer>,
     ) -> Result<Self, EngineError> {
@@ -140,9 +110,10 @@ impl RunningEngine {
         let events = sender.clone();
         group.set_nonempty_callback(move || drop(events.send(Signal::Events)));
 
-        let (monitor, monitor_ended) = Monitor::start(kafka, &settings, sender.clone())?;
+        let (monitor, monitor_ended) = Monitor::start(kafka, &work.origin.cluster, &source.topics, sender.clone())?;
         let environment = Environment {
-            settings: Arc::new(settings),
+            source: Arc::new(source.clone()),
+            retry: retry.clone(),
             observer,
             signals: sender.clone(),
         };
@@ -156,15 +127,16 @@ impl RunningEngine {
         })
     }
 
-    /// A handle that ends the engine.
-    pub fn stopper(&self) -> Stop {
-        Stop(self.signals.clone())
+    /// A function that makes the engine finish what is in flight, commit, and leave the group.
+    pub fn stopper(&self) -> impl FnOnce() + use<> {
+        let signals = self.signals.clone();
+        move || drop(signals.send(Signal::Stop))
     }
 
     /// Waits until the engine has left the group, and the run has ended.
     pub async fn ended(self) -> Result<(), EngineError> {
         let result = self.ended.await;
-        self.work.close().await;
+        self.work.run.close().await;
         // A client should be closed before the process exits, but a cluster that does not answer must not delay that.
         let _ = tokio::time::timeout(Duration::from_secs(1), self.monitor_ended).await;
         result.unwrap_or_else(|_| Err(EngineError::Client("the engine failed".into())))

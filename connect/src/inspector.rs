@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time that the cluster may take to answer anything at all.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to the cluster that only asks. Its methods block.
 pub(crate) struct ClusterInspector {
-    client: Arc<ThreadedProducer<Trouble>>,
+    client: Arc<ThreadedProducer<LastError>>,
 }
 
 /// The id that a topic gets when it is created (KIP-516).
@@ -54,20 +54,23 @@ pub(crate) enum ReportedAccess {
 }
 
 impl ReportedAccess {
-    /// Whether an operation is allowed. None: the cluster does not say.
-    pub fn allows(&self, operation: Operation) -> Option<bool> {
-        match self {
-            Self::Allowed(codes) => Some(codes.contains(&(operation as u32))),
-            Self::Unknown => None,
-            Self::Refused(_) => Some(false),
-        }
+    /// Those of the `needed` operations that are known not to be allowed.
+    pub fn lacking(&self, needed: &[Operation]) -> Vec<Operation> {
+        let lacks = |operation: &Operation| match self {
+            Self::Allowed(codes) => !codes.contains(&(*operation as u32)),
+            Self::Unknown => false,
+            Self::Refused(_) => true,
+        };
+        needed.iter().copied().filter(lacks).collect()
     }
 }
 
 impl ClusterInspector {
     /// An inspector that connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
-        let client: ThreadedProducer<_> = kafka.client(Purpose::Inspect).create_with_context(Trouble::default())?;
+        let client: ThreadedProducer<_> = kafka
+            .client(Purpose::Inspect)
+            .create_with_context(LastError::default())?;
         let client = kafka.share(client, |client| client.client().native_ptr());
         Ok(Self { client })
     }
@@ -85,7 +88,7 @@ impl ClusterInspector {
                 Some((code, reason)) if crate::librdkafka::is_refused_sign_in(code, &reason) => {
                     return Err(EngineError::Denied(reason));
                 }
-                _ if start.elapsed() < TIMEOUT => {}
+                _ if start.elapsed() < QUERY_TIMEOUT => {}
                 trouble => {
                     let reason = trouble.map_or_else(|| e.to_string(), |(_, reason)| reason);
                     let brokers = kafka.get("bootstrap.servers").unwrap_or_default();
@@ -97,7 +100,7 @@ impl ClusterInspector {
 
     /// The cluster's identifier.
     pub fn cluster_id(&self) -> String {
-        let id = self.client.client().fetch_cluster_id(TIMEOUT);
+        let id = self.client.client().fetch_cluster_id(QUERY_TIMEOUT);
         id.unwrap_or_else(|| "unknown".into())
     }
 
@@ -156,7 +159,7 @@ impl ClusterInspector {
             match self.describe_group(name)? {
                 // The first question about any group makes the cluster create its topic for offsets.
                 ReportedAccess::Refused(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
-                    if start.elapsed() < TIMEOUT =>
+                    if start.elapsed() < QUERY_TIMEOUT =>
                 {
                     std::thread::sleep(Duration::from_millis(200));
                 }
@@ -211,13 +214,13 @@ impl ClusterInspector {
                 drop(Owned(error, rd_kafka_error_destroy));
                 return Err(unexpected());
             }
-            let timeout = i32::try_from(TIMEOUT.as_millis()).unwrap_or(i32::MAX);
+            let timeout = i32::try_from(QUERY_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
             rd_kafka_AdminOptions_set_request_timeout(options.0, timeout, null_mut(), 0);
             let queue = Owned(rd_kafka_queue_new(client), rd_kafka_queue_destroy);
             send(client, options.0, queue.0);
             let event = rd_kafka_queue_poll(queue.0, timeout.saturating_add(1000));
             if event.is_null() {
-                return Err(EngineError::Client(format!("no answer within {TIMEOUT:?}")));
+                return Err(EngineError::Client(format!("no answer within {QUERY_TIMEOUT:?}")));
             }
             let event = Owned(event, rd_kafka_event_destroy);
             match rd_kafka_event_error(event.0) {
@@ -278,9 +281,9 @@ unsafe fn access(
 
 /// Keeps what the client reported last of its connections.
 #[derive(Debug, Default)]
-struct Trouble(Mutex<Option<(RDKafkaErrorCode, String)>>);
+struct LastError(Mutex<Option<(RDKafkaErrorCode, String)>>);
 
-impl ClientContext for Trouble {
+impl ClientContext for LastError {
     // What matters of it is part of the findings.
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!("kafka client: {facility}: {message}");
@@ -295,7 +298,7 @@ impl ClientContext for Trouble {
     }
 }
 
-impl ProducerContext for Trouble {
+impl ProducerContext for LastError {
     type DeliveryOpaque = ();
 
     fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}

@@ -17,7 +17,7 @@
 mod metadata;
 mod topic_tag;
 
-pub use metadata::{LIMIT, MetadataError};
+pub use metadata::{MAX_METADATA_BYTES, MetadataError};
 pub use topic_tag::TopicTag;
 
 use crate::config::Order;
@@ -164,8 +164,8 @@ impl Ledger {
         self.next
     }
 
-    /// The text to commit beside [`Ledger::frontier`]: at most [`LIMIT`] ASCII characters, empty if there is nothing to
-    /// say.
+    /// The text to commit beside [`Ledger::frontier`]: at most [`MAX_METADATA_BYTES`] ASCII characters, empty if there
+    /// is nothing to say.
     pub fn metadata(&self) -> String {
         let open = self
             .by_key

@@ -4,7 +4,6 @@
 //! run, and `ledger` decides which offset may be committed. `docs/connect.md` describes the behaviour.
 
 pub mod check;
-pub mod commands;
 pub mod config;
 pub mod connector;
 pub mod dead_letter;
@@ -12,6 +11,7 @@ pub mod decode;
 pub mod deliver;
 pub mod engine;
 pub mod event;
+pub mod exit;
 mod inspector;
 pub mod ledger;
 mod librdkafka;

@@ -64,13 +64,13 @@ pub fn is_refused_sign_in(code: RDKafkaErrorCode, reason: &str) -> bool {
     code == RDKafkaErrorCode::Authentication && !reason.contains("Local: ")
 }
 
-/// The sentence of an error, such as "unknown topic or partition".
-pub fn sentence(code: RDKafkaErrorCode) -> String {
+/// The message of an error, such as "unknown topic or partition".
+pub fn error_message(code: RDKafkaErrorCode) -> String {
     // As librdkafka writes it: NAME (Broker: SENTENCE), or Local for errors of its own.
     let text = code.to_string();
-    let (_, sentence) = text.split_once(": ").unwrap_or(("", &text));
-    let sentence = sentence.trim_end_matches(')');
-    let mut letters = sentence.chars();
+    let (_, message) = text.split_once(": ").unwrap_or(("", &text));
+    let message = message.trim_end_matches(')');
+    let mut letters = message.chars();
     letters
         .next()
         .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
@@ -82,9 +82,9 @@ mod tests {
 
     #[test]
     fn errors_are_sentences() {
-        assert_eq!(sentence(RDKafkaErrorCode::UnknownPartition), "unknown partition");
+        assert_eq!(error_message(RDKafkaErrorCode::UnknownPartition), "unknown partition");
         assert_eq!(
-            sentence(RDKafkaErrorCode::MessageSizeTooLarge),
+            error_message(RDKafkaErrorCode::MessageSizeTooLarge),
             "message size too large"
         );
     }

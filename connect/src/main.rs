@@ -4,10 +4,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tessaridb_connect::commands;
 use tessaridb_connect::config::ConnectorConfig;
-use tessaridb_connect::connector::{self, ConnectError};
+use tessaridb_connect::exit::ConnectError;
 use tessaridb_connect::observe::Terminal;
+use tessaridb_connect::{check, connector, produce, redrive};
 use tracing_subscriber::EnvFilter;
 
 /// Hand each record of Kafka topics to a run, and commit only what was accepted.
@@ -90,11 +90,11 @@ fn main() -> ExitCode {
 async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), ConnectError> {
     match command {
         Command::Run(file) => connector::run(ConnectorConfig::load(&file.path)?, terminal).await,
-        Command::Check(file) => commands::check(&ConnectorConfig::load(&file.path)?).await,
+        Command::Check(file) => check::run(&ConnectorConfig::load(&file.path)?).await,
         Command::Produce { file, topic, quiet } => {
-            commands::produce(&ConnectorConfig::load(&file.path)?, topic, quiet).await
+            produce::run(&ConnectorConfig::load(&file.path)?, topic, quiet).await
         }
-        Command::Redrive { file, dry_run } => commands::redrive(ConnectorConfig::load(&file.path)?, dry_run).await,
+        Command::Redrive { file, dry_run } => redrive::run(ConnectorConfig::load(&file.path)?, dry_run).await,
     }
 }
 

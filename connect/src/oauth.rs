@@ -24,7 +24,7 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Time limit for a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest answer, in bytes.
-const MAX_ANSWER: usize = 1 << 20;
+const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// The properties of `[kafka]`.
 type Properties = BTreeMap<String, Secret>;
@@ -212,9 +212,9 @@ async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenEr
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
-        if body.len() + chunk.len() > MAX_ANSWER {
+        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
             return Err(TokenError::Unavailable(format!(
-                "{answered}, with more than {MAX_ANSWER} bytes"
+                "{answered}, with more than {MAX_ANSWER_BYTES} bytes"
             )));
         }
         body.extend_from_slice(&chunk);
@@ -223,9 +223,9 @@ async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenEr
 }
 
 fn take(properties: &mut Properties, name: &str) -> Result<Option<String>, ConfigError> {
-    Ok(properties.remove(name).map(|value| value.read()).transpose()?)
+    properties.remove(name).map(|value| value.read()).transpose()
 }
 
 fn invalid(message: String) -> ConfigError {
-    ConfigError::Invalid(format!("kafka.{message}"))
+    ConfigError(format!("kafka.{message}"))
 }

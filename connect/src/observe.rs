@@ -7,34 +7,17 @@ mod state;
 mod trace;
 
 pub use metrics::Metrics;
-pub use progress::{Progress, Terminal};
+pub use progress::Terminal;
 pub use server::serve;
 pub use state::{PartitionState, RunState, Snapshot, Waiting};
 pub use trace::Trace;
 
 use crate::deliver::Verdict;
-use crate::engine::StepOutcome;
-use crate::record::Record;
+use crate::engine::{Attempt, StepOutcome};
 use parking_lot::Mutex;
-use serde_json::value::RawValue;
 use std::time::{Duration, Instant};
 
-/// One step of a record that has ended.
-#[derive(Debug)]
-pub struct Attempt<'a> {
-    /// The record.
-    pub record: &'a Record,
-    /// Its key as the event shows it, if that was decoded.
-    pub key: Option<&'a RawValue>,
-    /// What became of it.
-    pub outcome: &'a StepOutcome,
-    /// Counts from 1.
-    pub attempt: u32,
-    /// How long the step took.
-    pub took: Duration,
-}
-
-impl Attempt<'_> {
+impl Attempt {
     /// The outcome in one word, for metrics and the trace.
     pub fn word(&self) -> &'static str {
         match self.outcome {
@@ -43,8 +26,8 @@ impl Attempt<'_> {
             StepOutcome::Delivered(..) => "retry",
             StepOutcome::Undecodable(_) => "undecodable",
             StepOutcome::RegistryTrouble(_) => "registry",
-            StepOutcome::Buried => "dead",
-            StepOutcome::NotBuried(_) => "dead_letter_failed",
+            StepOutcome::DeadLettered => "dead",
+            StepOutcome::DeadLetterFailed(_) => "dead_letter_failed",
         }
     }
 }
@@ -57,7 +40,7 @@ pub struct Observer {
     snapshot: Mutex<Snapshot>,
     trace: Option<Trace>,
     /// When each trouble with the cluster was last logged.
-    said: Mutex<Option<(String, Instant)>>,
+    last_logged: Mutex<Option<(String, Instant)>>,
 }
 
 impl Observer {
@@ -70,7 +53,7 @@ impl Observer {
     }
 
     /// Counts and traces a step.
-    pub fn attempt(&self, attempt: &Attempt<'_>) {
+    pub fn attempt(&self, attempt: &Attempt) {
         self.metrics.count(attempt);
         if let Some(trace) = &self.trace {
             trace.write(attempt);
@@ -90,14 +73,14 @@ impl Observer {
 
     /// Logs trouble with the cluster that passes by itself. The same trouble is logged every 30 seconds at most.
     pub fn cluster_trouble(&self, reason: &str) {
-        const AGAIN: Duration = Duration::from_secs(30);
-        let mut said = self.said.lock();
-        if !said
+        const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+        let mut last_logged = self.last_logged.lock();
+        if !last_logged
             .as_ref()
-            .is_some_and(|(last, at)| last == reason && at.elapsed() < AGAIN)
+            .is_some_and(|(last, at)| last == reason && at.elapsed() < REPEAT_INTERVAL)
         {
             tracing::warn!("kafka: {reason}");
-            *said = Some((reason.to_owned(), Instant::now()));
+            *last_logged = Some((reason.to_owned(), Instant::now()));
         }
     }
 }

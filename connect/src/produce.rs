@@ -15,7 +15,7 @@ mod repeats;
 mod token;
 
 pub use answer::{Answer, PublishError};
-pub use command::{PublishSummary, publish_input};
+pub use command::run;
 pub use http::PublishEndpoint;
 pub use input::OutgoingRecord;
 pub use publisher::{Publisher, Receipt};

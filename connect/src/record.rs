@@ -48,12 +48,12 @@ impl Record {
 
     /// Memory that the record takes, in bytes, with what is kept beside it.
     pub fn size(&self) -> usize {
-        const BESIDE: usize = 400;
+        const OVERHEAD_BYTES: usize = 400;
         let headers = self
             .headers
             .iter()
             .map(|(name, value)| 64 + name.len() + value.as_ref().map_or(0, Vec::len));
-        BESIDE
+        OVERHEAD_BYTES
             + self.key.as_ref().map_or(0, Bytes::len)
             + self.value.as_ref().map_or(0, Bytes::len)
             + headers.sum::<usize>()

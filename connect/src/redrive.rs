@@ -6,97 +6,79 @@
 
 mod letters;
 
+use crate::check::{self, Needs};
 use crate::config::{ConfigError, ConnectorConfig};
-use crate::dead_letter::{self, DeadLetterOrigin};
+use crate::dead_letter;
+use crate::decode::text_or_binary;
 use crate::engine::EngineError;
+use crate::exit::{ConnectError, stop_signal};
 use crate::produce::{OutgoingRecord, PublishError, Publisher, Receipt};
-use crate::record::Record;
 use letters::Letters;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 /// Longest time between two looks at whether to stop.
-const TICK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Copies that wait for the cluster's answer.
-const WINDOW: usize = 1000;
+const MAX_IN_FLIGHT: usize = 1000;
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What became of the dead letters.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RedriveSummary {
-    /// Letters that were copied back. In a dry run: that would be.
-    pub copied: u64,
-    /// Letters of other groups or of topics that the connector does not consume, and records that are no dead letters.
-    pub skipped: u64,
-    /// It was stopped before the end.
-    pub interrupted: bool,
-}
-
-/// Why dead letters were not copied.
-#[derive(Debug, thiserror::Error)]
-pub enum RedriveError {
-    /// The connector file does not fit.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The cluster does not let the work go on.
-    #[error(transparent)]
-    Engine(#[from] EngineError),
-    /// A copy was not stored, or may not be. The letter stays to be copied.
-    #[error("{copied} copied back, then one for {topic} failed: {error}; run the command again to go on from there")]
-    Copy {
-        /// Letters that were copied.
-        copied: u64,
-        /// The topic of the one that was not.
-        topic: String,
-        /// What the cluster said.
-        error: PublishError,
-    },
-}
-
 /// The group that remembers which letters were copied back.
-pub fn group(config: &ConnectorConfig) -> String {
+fn group(config: &ConnectorConfig) -> String {
     format!("{}-redrive", config.group())
 }
 
-/// Copies dead letters back, up to the end that their topic has now. Each is handed to `show`, too; a dry run does
-/// nothing else. `stop` is called ten times a second. Blocks, so it needs a thread where it may.
-pub fn redrive(
-    config: &ConnectorConfig,
-    dry_run: bool,
-    mut show: impl FnMut(&Record, &DeadLetterOrigin),
-    stop: impl Fn() -> bool,
-) -> Result<RedriveSummary, RedriveError> {
-    let dead_letter = config.deliver.as_ref().and_then(|d| d.dead_letter.as_ref());
-    let (Some(source), Some(topic)) = (&config.source, dead_letter) else {
+/// Copies dead letters back, up to the end that their topic has now. A dry run only lists them.
+pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectError> {
+    let (Some(source), Some(topic)) = (&config.source, config.dead_letter()) else {
         let missing = "deliver.dead_letter is missing: it names the topic of the dead letters";
-        return Err(ConfigError::Invalid(missing.into()).into());
+        return Err(ConfigError(missing.into()).into());
     };
+    let mut needs = Needs::default();
+    needs.reads(topic);
+    source.topics.iter().for_each(|t| needs.writes(t));
+    needs.joins(group(&config));
+
+    let (kafka, topic, sources) = (config.kafka.clone(), topic.to_owned(), source.topics.clone());
+    let error = match tokio::task::spawn_blocking(move || copy_back(&config, &topic, &sources, dry_run)).await {
+        Ok(Err(ConnectError::Engine(error))) => error,
+        Ok(result) => return result,
+        Err(_) => EngineError::Client("copying failed".into()),
+    };
+    Err(check::explain(&kafka, needs, error).await)
+}
+
+/// Copies those letters of `topic` that this group read from one of `sources`, until a signal comes. Blocks.
+fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run: bool) -> Result<(), ConnectError> {
+    let signal = tokio::spawn(stop_signal());
     let mut letters = Letters::open(config, topic)?;
-    let sources = source.topics.iter().map(|t| Ok((t.as_str(), letters.partitions(t)?)));
+    let sources = sources.iter().map(|t| Ok((t.as_str(), letters.partitions(t)?)));
     let sources: BTreeMap<&str, i32> = sources.collect::<Result<_, EngineError>>()?;
     let publisher = (!dry_run).then(|| Publisher::new(&config.kafka)).transpose()?;
-    let mut summary = RedriveSummary::default();
+    let (mut listed, mut skipped, mut interrupted) = (0u64, 0u64, false);
     let mut copies = Copies::default();
     while !letters.are_read() && copies.failed.is_none() {
-        if stop() {
-            summary.interrupted = true;
+        if signal.is_finished() {
+            interrupted = true;
             break;
         }
-        let Some(mut letter) = letters.next(TICK)? else {
+        let Some(mut letter) = letters.next(POLL_INTERVAL)? else {
             continue;
         };
         let place = (letter.partition, letter.offset);
         let origin = dead_letter::restore(&mut letter).filter(|origin| origin.group == config.group());
         let found = origin.and_then(|origin| Some((*sources.get(origin.topic.as_str())?, origin)));
         let Some((partitions, origin)) = found else {
-            summary.skipped += 1;
-            copies.add(place, None);
+            skipped += 1;
+            copies.waiting.push_back((place, None));
             continue;
         };
-        show(&letter, &origin);
         let Some(publisher) = &publisher else {
-            summary.copied += 1;
+            let id = format!("{}-{}-{}", origin.topic, origin.partition, origin.offset);
+            let key = text_or_binary(letter.key.as_deref().unwrap_or_default());
+            println!("{id}  key {key}  {}", origin.reason);
+            listed += 1;
             continue;
         };
         let record = OutgoingRecord {
@@ -108,38 +90,37 @@ pub fn redrive(
         };
         let receipt = loop {
             match publisher.submit(&origin.topic, &record) {
-                Err(PublishError::QueueFull) => std::thread::sleep(TICK),
+                Err(PublishError::QueueFull) => std::thread::sleep(POLL_INTERVAL),
                 receipt => break receipt,
             }
         };
-        copies.add(place, Some((origin.topic, receipt)));
-        copies.settle(WINDOW);
+        copies.waiting.push_back((place, Some((origin.topic, receipt))));
+        copies.settle(MAX_IN_FLIGHT);
         copies.commit_if_due(&letters)?;
     }
-    if dry_run {
-        return Ok(summary);
+    let mut text = if dry_run {
+        format!("{listed} dead letters to copy back")
+    } else {
+        format!("{} dead letters copied back", copies.finish(&letters)?)
+    };
+    if skipped > 0 {
+        text += &format!(", {skipped} skipped: they are not of this connector");
     }
-    copies.settle(0);
-    copies.commit(&letters)?;
-    summary.copied = copies.stored;
-    match copies.failed {
-        None => Ok(summary),
-        Some((topic, error)) => Err(RedriveError::Copy {
-            copied: copies.stored,
-            topic,
-            error,
-        }),
+    if interrupted {
+        return Err(ConnectError::Interrupted(text));
     }
+    println!("{text}");
+    Ok(())
 }
 
 /// A copy on its way: its topic, and its outcome once that is known.
-type Copy = (String, Result<Receipt, PublishError>);
+type PendingCopy = (String, Result<Receipt, PublishError>);
 
 /// Copies whose outcome is not known yet, and how far the letters are done.
 #[derive(Default)]
 struct Copies {
     /// Letters by partition and offset, in the order that they were read. Those without a copy are done.
-    waiting: VecDeque<((i32, i64), Option<Copy>)>,
+    waiting: VecDeque<((i32, i64), Option<PendingCopy>)>,
     /// The next letter to be copied, by partition.
     done: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
@@ -150,10 +131,6 @@ struct Copies {
 }
 
 impl Copies {
-    fn add(&mut self, place: (i32, i64), copy: Option<Copy>) {
-        self.waiting.push_back((place, copy));
-    }
-
     /// Waits for outcomes until at most `left` are open.
     fn settle(&mut self, left: usize) {
         while self.waiting.len() > left
@@ -168,6 +145,19 @@ impl Copies {
             if self.failed.is_none() {
                 self.done.insert(partition, offset + 1);
             }
+        }
+    }
+
+    /// Waits for all outcomes, commits, and returns the number of stored copies.
+    fn finish(mut self, letters: &Letters) -> Result<u64, ConnectError> {
+        self.settle(0);
+        self.commit(letters)?;
+        match self.failed {
+            None => Ok(self.stored),
+            Some((topic, error)) => Err(ConnectError::Incomplete(format!(
+                "{} copied back, then one for {topic} failed: {error}; run the command again to go on from there",
+                self.stored
+            ))),
         }
     }
 

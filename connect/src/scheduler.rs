@@ -36,6 +36,9 @@ impl OrderingKey {
     }
 }
 
+/// Identifies a queue.
+pub type QueueId = (Assignment, OrderingKey);
+
 /// The scheduler. `T` is a record with whatever the caller keeps beside it.
 #[derive(Debug)]
 pub struct Scheduler<T> {
@@ -66,13 +69,8 @@ impl<T> Default for Scheduler<T> {
 impl<T> Scheduler<T> {
     /// Adds a partition without records.
     pub fn assign(&mut self, to: Assignment) {
-        self.partitions.insert(
-            to,
-            Partition {
-                queues: HashMap::new(),
-                ready: VecDeque::new(),
-            },
-        );
+        let (queues, ready) = (HashMap::new(), VecDeque::new());
+        self.partitions.insert(to, Partition { queues, ready });
     }
 
     /// Removes a partition and the records of it that wait.
@@ -82,7 +80,7 @@ impl<T> Scheduler<T> {
     }
 
     /// Adds a record behind the others of its queue. Records of unknown assignments are dropped.
-    pub fn push(&mut self, to: Assignment, queue_key: OrderingKey, record: T) {
+    pub fn push(&mut self, (to, queue_key): QueueId, record: T) {
         let Some(partition) = self.partitions.get_mut(&to) else {
             return;
         };
@@ -95,7 +93,7 @@ impl<T> Scheduler<T> {
     }
 
     /// Takes the record to deliver next. Its queue rests until [`Scheduler::release`] or [`Scheduler::hold`].
-    pub fn take(&mut self) -> Option<(Assignment, OrderingKey, T)> {
+    pub fn take(&mut self) -> Option<T> {
         loop {
             let turn = self.turns.pop_front()?;
             let Some(partition) = self.partitions.get_mut(&turn) else {
@@ -108,13 +106,13 @@ impl<T> Scheduler<T> {
             if let Some(queue_key) = queue_key
                 && let Some(record) = partition.queues.get_mut(&queue_key).and_then(VecDeque::pop_front)
             {
-                return Some((turn, queue_key, record));
+                return Some(record);
             }
         }
     }
 
     /// Lets a queue continue after its record is finished.
-    pub fn release(&mut self, of: Assignment, queue_key: OrderingKey) {
+    pub fn release(&mut self, (of, queue_key): QueueId) {
         let Some(partition) = self.partitions.get_mut(&of) else {
             return;
         };
@@ -126,7 +124,7 @@ impl<T> Scheduler<T> {
     }
 
     /// Puts a record back at the head of its queue, which continues at `until`.
-    pub fn hold(&mut self, of: Assignment, queue_key: OrderingKey, record: T, until: Instant) {
+    pub fn hold(&mut self, (of, queue_key): QueueId, record: T, until: Instant) {
         let Some(queue) = self.partitions.get_mut(&of).and_then(|p| p.queues.get_mut(&queue_key)) else {
             return;
         };
@@ -140,9 +138,7 @@ impl<T> Scheduler<T> {
             && until <= now
         {
             self.held.pop();
-            if self.partitions.contains_key(&of) {
-                self.make_ready(of, queue_key);
-            }
+            self.make_ready(of, queue_key);
         }
     }
 
@@ -151,12 +147,10 @@ impl<T> Scheduler<T> {
         self.held.peek().map(|Reverse((until, ..))| *until)
     }
 
-    /// Queues that wait after a failure.
-    pub fn held(&self) -> impl Iterator<Item = (Assignment, &T)> {
-        self.held.iter().filter_map(|Reverse((_, of, queue_key))| {
-            let head = self.partitions.get(of)?.queues.get(queue_key)?.front()?;
-            Some((*of, head))
-        })
+    /// The first record of each queue that waits after a failure.
+    pub fn held(&self) -> impl Iterator<Item = &T> {
+        let held = self.held.iter();
+        held.filter_map(|Reverse((_, of, queue_key))| self.partitions.get(of)?.queues.get(queue_key)?.front())
     }
 
     /// Whether a record could be taken now.
@@ -197,28 +191,28 @@ mod tests {
     }
 
     fn drain(scheduler: &mut Scheduler<u32>) -> Vec<u32> {
-        std::iter::from_fn(|| scheduler.take().map(|(.., record)| record)).collect()
+        std::iter::from_fn(|| scheduler.take()).collect()
     }
 
     #[test]
     fn one_record_of_a_key_is_delivered_at_a_time() {
         let mut scheduler = scheduler(&[P0]);
         for (key, record) in [(7, 1), (7, 2), (8, 3), (7, 4)] {
-            scheduler.push(P0, OrderingKey::Key(key), record);
+            scheduler.push((P0, OrderingKey::Key(key)), record);
         }
         assert_eq!(drain(&mut scheduler), [1, 3]);
-        scheduler.release(P0, OrderingKey::Key(7));
+        scheduler.release((P0, OrderingKey::Key(7)));
         assert_eq!(drain(&mut scheduler), [2]);
-        scheduler.release(P0, OrderingKey::Key(8));
-        scheduler.release(P0, OrderingKey::Key(7));
+        scheduler.release((P0, OrderingKey::Key(8)));
+        scheduler.release((P0, OrderingKey::Key(7)));
         assert_eq!(drain(&mut scheduler), [4]);
     }
 
     #[test]
     fn partitions_take_turns() {
         let mut scheduler = scheduler(&[P0, P1]);
-        (0..4).for_each(|n| scheduler.push(P0, OrderingKey::Single(n), n as u32));
-        scheduler.push(P1, OrderingKey::Single(0), 100);
+        (0..4).for_each(|n| scheduler.push((P0, OrderingKey::Single(n)), n as u32));
+        scheduler.push((P1, OrderingKey::Single(0)), 100);
         assert_eq!(drain(&mut scheduler), [0, 100, 1, 2, 3]);
     }
 
@@ -227,30 +221,30 @@ mod tests {
         let mut scheduler = scheduler(&[P0]);
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
-        scheduler.push(P0, OrderingKey::Key(1), 10);
-        scheduler.push(P0, OrderingKey::Key(1), 11);
-        scheduler.push(P0, OrderingKey::Key(2), 20);
-        let (of, queue_key, failed) = scheduler.take().unwrap();
-        scheduler.hold(of, queue_key, failed, later);
+        scheduler.push((P0, OrderingKey::Key(1)), 10);
+        scheduler.push((P0, OrderingKey::Key(1)), 11);
+        scheduler.push((P0, OrderingKey::Key(2)), 20);
+        let failed = scheduler.take().unwrap();
+        scheduler.hold((P0, OrderingKey::Key(1)), failed, later);
         assert_eq!(drain(&mut scheduler), [20]);
         scheduler.wake(now);
         assert_eq!((drain(&mut scheduler).len(), scheduler.next_wake()), (0, Some(later)));
         scheduler.wake(later);
         assert_eq!(drain(&mut scheduler), [10]);
-        scheduler.release(P0, OrderingKey::Key(1));
+        scheduler.release((P0, OrderingKey::Key(1)));
         assert_eq!(drain(&mut scheduler), [11]);
     }
 
     #[test]
     fn a_revoked_partition_leaves_nothing_behind() {
         let mut scheduler = scheduler(&[P0, P1]);
-        scheduler.push(P0, OrderingKey::Partition, 1);
-        scheduler.push(P0, OrderingKey::Partition, 2);
-        scheduler.push(P1, OrderingKey::Partition, 3);
-        let (of, queue_key, record) = scheduler.take().unwrap();
+        scheduler.push((P0, OrderingKey::Partition), 1);
+        scheduler.push((P0, OrderingKey::Partition), 2);
+        scheduler.push((P1, OrderingKey::Partition), 3);
+        let record = scheduler.take().unwrap();
         scheduler.revoke(P0);
-        scheduler.hold(of, queue_key, record, Instant::now());
-        scheduler.release(P0, OrderingKey::Partition);
+        scheduler.hold((P0, OrderingKey::Partition), record, Instant::now());
+        scheduler.release((P0, OrderingKey::Partition));
         scheduler.wake(Instant::now());
         assert_eq!(drain(&mut scheduler), [3]);
         assert!(!scheduler.is_ready());

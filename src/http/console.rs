@@ -2,7 +2,7 @@
 //! everybody may load them. The page then talks to this node through `/script`, `/decode` and `/session`.
 
 use super::response;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use flate2::Compression;
@@ -60,36 +60,27 @@ pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
         path => path.trim_start_matches("/console/"),
     };
     let Some(at) = FILES.iter().position(|(known, _)| *known == name) else {
-        return response::failure(StatusCode::NOT_FOUND, "not found", "invalid");
+        return response::invalid(StatusCode::NOT_FOUND, "not found");
     };
-    let known = has(&headers, header::IF_NONE_MATCH, &PACKED.tag);
-    let takes_gzip = has(&headers, header::ACCEPT_ENCODING, "gzip");
-    let packed = PACKED.files[at].clone().filter(|_| takes_gzip);
-    let is_packed = packed.is_some();
-    let mut response = if known {
-        StatusCode::NOT_MODIFIED.into_response()
-    } else {
-        packed
-            .unwrap_or_else(|| Bytes::from_static(FILES[at].1))
-            .into_response()
-    };
-    let all = response.headers_mut();
-    if !known {
-        all.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type(name)));
-        if is_packed {
-            all.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    let common = [
+        // Browsers ask each time whether the node has another version.
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::VARY, "accept-encoding"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::ETAG, PACKED.tag.as_str()),
+    ];
+    if has(&headers, header::IF_NONE_MATCH, &PACKED.tag) {
+        return (StatusCode::NOT_MODIFIED, common).into_response();
+    }
+    let kind = (header::CONTENT_TYPE, content_type(name));
+    match &PACKED.files[at] {
+        Some(packed) if has(&headers, header::ACCEPT_ENCODING, "gzip") => {
+            ([kind, (header::CONTENT_ENCODING, "gzip")], common, packed.clone()).into_response()
         }
+        _ => ([kind], common, FILES[at].1).into_response(),
     }
-    // Browsers ask each time whether the node has another version.
-    all.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    all.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
-    all.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
-    all.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    all.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    if let Ok(tag) = HeaderValue::from_str(&PACKED.tag) {
-        all.insert(header::ETAG, tag);
-    }
-    response
 }
 
 /// Whether a header of the request contains this text.

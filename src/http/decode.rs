@@ -1,5 +1,6 @@
 //! `POST /decode`: keys and values as typed JSON, by the schemas of a Schema Registry. The console shows them.
 
+use super::response::invalid;
 use super::server::HttpClient;
 use super::{HttpContext, response, script};
 use auth::topic_names::TopicNames;
@@ -13,20 +14,19 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tessaridb_registry::http_client::SettingError;
-use tessaridb_registry::{Part, Registry, RegistryConfig, Timing};
+use tessaridb_registry::{ConfigError, Part, Registry, RegistryConfig, Timing};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 /// Largest request, in bytes. The console sends larger values in none.
-const MAX_REQUEST: usize = 4 << 20;
+const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// Most keys and values in a request.
 const MAX_PARTS: usize = 1000;
 /// JSON in an answer, in bytes. Keys and values beyond it get an error.
-const MAX_JSON: usize = 8 << 20;
+const MAX_JSON_BYTES: usize = 8 << 20;
 /// Time for a request, so that a registry that hangs does not hold up the page.
-const DECODE_TIME: Duration = Duration::from_secs(5);
+const DECODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Decodes records for the console.
 pub struct RecordDecoder {
@@ -56,10 +56,10 @@ struct Encoded {
 
 impl RecordDecoder {
     /// A decoder that connects to the registry at its first request.
-    pub fn new(config: &RegistryConfig, names: TopicNames) -> Result<Self, SettingError> {
+    pub fn new(config: &RegistryConfig, names: TopicNames) -> Result<Self, ConfigError> {
         // A person waits, and can try again.
         let timing = Timing {
-            request: DECODE_TIME,
+            request: DECODE_TIMEOUT,
             attempts: 1,
             pause: Duration::ZERO,
             refusal: Duration::from_secs(30),
@@ -85,7 +85,7 @@ impl RecordDecoder {
                     .await;
                 let decoded = decoded.map_err(|error| error.to_string())?;
                 bytes += decoded.json.get().len();
-                if bytes > MAX_JSON {
+                if bytes > MAX_JSON_BYTES {
                     return Err("it is too large to be shown as JSON".to_owned());
                 }
                 Ok(json!({ "json": decoded.json.get(), "schema": decoded.schema }))
@@ -96,7 +96,7 @@ impl RecordDecoder {
             } else {
                 None
             };
-            let answer = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIME:?}")));
+            let answer = in_time.unwrap_or_else(|| Err(format!("it was not decoded within {DECODE_TIMEOUT:?}")));
             answers.push(answer.unwrap_or_else(|error| json!({ "error": error })));
         }
         answers
@@ -113,16 +113,15 @@ pub(super) async fn decode(
 }
 
 async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
-    let invalid = |status, message: &str| response::failure(status, message, "invalid");
     let (head, body) = request.into_parts();
     let (caller, body, _held) = script::receive(shared, client, &head, body).await?;
     let decoder = shared.decoder.clone();
     let decoder = decoder.ok_or_else(|| invalid(StatusCode::NOT_FOUND, "this node has no --registry"))?;
     let too_large = || {
-        let message = format!("a request may have {MAX_REQUEST} bytes and {MAX_PARTS} parts at most");
+        let message = format!("a request may have {MAX_REQUEST_BYTES} bytes and {MAX_PARTS} parts at most");
         invalid(StatusCode::PAYLOAD_TOO_LARGE, &message)
     };
-    if body.len() > MAX_REQUEST {
+    if body.len() > MAX_REQUEST_BYTES {
         return Err(too_large());
     }
     let request: DecodeRequest =
@@ -137,7 +136,7 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
         .ok_or_else(|| response::refusal(Code::Forbidden, "this user may read no such topic"))?;
     let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
 
-    let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIME);
+    let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIMEOUT);
     let turn = decoder.turn.clone().acquire_owned().await;
     // Decoding takes too long for an async worker.
     let decoded = cluster::threads::blocking(move || {

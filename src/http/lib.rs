@@ -28,7 +28,8 @@ mod sign_in;
 mod tests;
 
 use auth::{AccessTarget, Action, Auth, access_rights};
-use axum::extract::{Request, State};
+use axum::extract::State;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -120,9 +121,9 @@ impl Server {
             .route("/health", get(health))
             .route("/ready", get(ready_state))
             .route("/metrics", get(read_metrics))
-            .fallback(|| async { response::failure(StatusCode::NOT_FOUND, "not found", "invalid") })
+            .fallback(|| async { response::invalid(StatusCode::NOT_FOUND, "not found") })
             .method_not_allowed_fallback(|| async {
-                response::failure(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", "invalid")
+                response::invalid(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")
             })
             .with_state(Arc::new(context));
         self.shared.router.send_replace(Some(router));
@@ -148,13 +149,9 @@ async fn ready_state(State(shared): State<Arc<HttpContext>>) -> Response {
 async fn read_metrics(
     State(shared): State<Arc<HttpContext>>,
     Extension(client): Extension<Arc<server::HttpClient>>,
-    request: Request,
-) -> Response {
-    let (request, _) = request.into_parts();
-    let caller = match sign_in::caller(&shared, &request).await {
-        Ok(caller) => caller,
-        Err(refusal) => return refusal,
-    };
+    request: Parts,
+) -> Result<Response, Response> {
+    let caller = sign_in::caller(&shared, &request).await?;
     let sees_names = access_rights(&shared.auth.view(), &caller.subject)
         .is_ok_and(|rights| rights.may(Action::Read, AccessTarget::Store));
     // With many partitions, this takes some milliseconds.
@@ -164,10 +161,9 @@ async fn read_metrics(
             shared.collectors.iter().chain(named).for_each(|collect| collect(to));
         })])
     });
-    let Ok(printed) = printed.await else {
-        return response::refusal(ql::Code::Internal, "the metrics can't be read");
-    };
+    let failed = |_| response::refusal(ql::Code::Internal, "the metrics can't be read");
+    let printed = printed.await.map_err(failed)?;
     let text = HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
     // With many partitions, they take some MiB.
-    script::charge(&client, ([(header::CONTENT_TYPE, text)], printed).into_response()).await
+    Ok(script::charge(&client, ([(header::CONTENT_TYPE, text)], printed).into_response()).await)
 }

@@ -7,7 +7,7 @@ use ql::{Code, Error};
 use serde::Serialize;
 use std::fmt::Write;
 
-pub(super) fn status_of(code: Code) -> StatusCode {
+fn status_of(code: Code) -> StatusCode {
     match code {
         Code::Invalid => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -30,8 +30,7 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, text: bool) -> Respo
                 // Writing to a string cannot fail.
                 let _ = write!(out, "{outcome}");
             }
-            let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-            ([(header::CONTENT_TYPE, plain)], out).into_response()
+            out.into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
         Err(error) => refusal(error.code(), &error.to_string()),
@@ -46,6 +45,11 @@ pub(super) fn refusal(code: Code, error: &str) -> Response {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, basic);
     }
     response
+}
+
+/// An error of the class "invalid" with another status than its usual one.
+pub(super) fn invalid(status: StatusCode, error: &str) -> Response {
+    failure(status, error, "invalid")
 }
 
 pub(super) fn failure(status: StatusCode, error: &str, code: &str) -> Response {

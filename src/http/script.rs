@@ -1,5 +1,6 @@
 //! `POST /script`: reads a script, runs it and answers with its outcomes.
 
+use super::response::invalid;
 use super::server::HttpClient;
 use super::{HttpContext, MAX_BODY, response, sign_in};
 use auth::Caller;
@@ -21,11 +22,11 @@ use std::time::{Duration, Instant};
 use tokio::time::{self, timeout, timeout_at};
 
 /// Time limit for receiving a body, including the wait for memory.
-const BODY_TIME: Duration = Duration::from_secs(60);
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size up to which a body takes no shared memory.
-const READ_AHEAD: usize = 8 << 10;
+const SMALL_BODY_BYTES: usize = 8 << 10;
 /// Time and bytes for which the body of a refused request is discarded, so that the client can read the response.
-const DISCARD_TIME: Duration = Duration::from_secs(10);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCARD_BYTES: usize = 64 << 20;
 
 pub(super) async fn script(
@@ -102,29 +103,23 @@ pub(super) async fn charge(client: &HttpClient, response: Response) -> Response 
 /// Reads the body. Takes memory for the bytes received, not for the length announced. The port closes the connection if
 /// the body stalls, and sooner if others wait for its memory.
 async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, BytePermit), Response> {
-    let refusal = |status, message: &str| response::failure(status, message, "invalid");
     let no_memory = |_| response::refusal(Code::Unavailable, "no memory for the script in time; try again later");
-    let deadline = time::Instant::now() + BODY_TIME;
+    let deadline = time::Instant::now() + BODY_TIMEOUT;
     let (mut part, mut held) = (BytePermit::default(), BytePermit::default());
-    let (mut script, mut capacity) = (BytesMut::new(), READ_AHEAD);
+    let (mut script, mut capacity) = (BytesMut::new(), SMALL_BODY_BYTES);
     loop {
         client.activity.frame_progress();
-        let data = match timeout_at(deadline, body.frame()).await {
+        let late = |_| invalid(StatusCode::REQUEST_TIMEOUT, "the script did not arrive in time");
+        let data = match timeout_at(deadline, body.frame()).await.map_err(late)? {
             // Trailers are ignored.
-            Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            Ok(Some(Err(_))) => return Err(refusal(StatusCode::BAD_REQUEST, "the body ended early")),
-            Ok(None) => break,
-            Err(_) => {
-                return Err(refusal(
-                    StatusCode::REQUEST_TIMEOUT,
-                    "the script did not arrive in time",
-                ));
-            }
+            Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+            Some(Err(_)) => return Err(invalid(StatusCode::BAD_REQUEST, "the body ended early")),
+            None => break,
         };
         let length = script.len() + data.len();
         if length > MAX_BODY {
             let message = format!("a script may have {MAX_BODY} bytes at most");
-            return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, &message));
+            return Err(invalid(StatusCode::PAYLOAD_TOO_LARGE, &message));
         }
         if length > capacity {
             let more = length.max(capacity * 2).min(MAX_BODY);
@@ -138,7 +133,7 @@ async fn read_body(client: &HttpClient, body: &mut Body) -> Result<(Bytes, ByteP
     }
     client.activity.frame_paused();
     // A small script never waits behind the requests of other ports.
-    if script.len() > READ_AHEAD {
+    if script.len() > SMALL_BODY_BYTES {
         let whole = client.budget.memory.grow(&mut held, script.len());
         timeout_at(deadline, whole).await.map_err(no_memory)?;
     }
@@ -157,19 +152,13 @@ pub(super) async fn discard(mut body: Body) {
         }
     };
     // The refusal is sent in any case.
-    let _ = timeout(DISCARD_TIME, discarded).await;
+    let _ = timeout(DISCARD_TIMEOUT, discarded).await;
 }
 
-async fn run(
-    shared: &Arc<HttpContext>,
-    caller: Caller,
-    headers: &HeaderMap,
-    body: Bytes,
-    held: BytePermit,
-) -> Response {
+async fn run(shared: &HttpContext, caller: Caller, headers: &HeaderMap, body: Bytes, held: BytePermit) -> Response {
     let text = wants_text(headers);
-    let (script, parameters) = match unwrap(body) {
-        Ok(unwrapped) => unwrapped,
+    let (script, parameters) = match parse_body(body) {
+        Ok(parsed) => parsed,
         Err(error) => return response::outcomes(Err(error), text),
     };
     let _running = InProgress::new(&shared.metrics.scripts_running, 1);
@@ -223,7 +212,7 @@ struct JsonScript {
 
 /// Extracts the script from a body. No script begins with a brace, so a body that does is JSON, whatever its content
 /// type.
-fn unwrap(body: Bytes) -> Result<(Bytes, Parameters), Error> {
+fn parse_body(body: Bytes) -> Result<(Bytes, Parameters), Error> {
     if body.trim_ascii_start().first() != Some(&b'{') {
         return Ok((body, Parameters::new()));
     }
@@ -266,13 +255,16 @@ mod tests {
             // The second goes beyond the budget, as one may.
             budget.arriving.grow(held, 256 << 10).await;
         }
-        let large = || Body::from(vec![b' '; READ_AHEAD + 1]);
+        let large = || Body::from(vec![b' '; SMALL_BODY_BYTES + 1]);
         assert_eq!(status(&budget, large()).await, StatusCode::SERVICE_UNAVAILABLE);
         let began = time::Instant::now();
-        assert_eq!(status(&budget, stuck(READ_AHEAD)).await, StatusCode::REQUEST_TIMEOUT);
-        assert_eq!(began.elapsed().as_secs(), BODY_TIME.as_secs());
         assert_eq!(
-            status(&budget, Body::from(vec![b' '; READ_AHEAD])).await,
+            status(&budget, stuck(SMALL_BODY_BYTES)).await,
+            StatusCode::REQUEST_TIMEOUT
+        );
+        assert_eq!(began.elapsed().as_secs(), BODY_TIMEOUT.as_secs());
+        assert_eq!(
+            status(&budget, Body::from(vec![b' '; SMALL_BODY_BYTES])).await,
             StatusCode::OK
         );
         drop(all);
@@ -289,9 +281,9 @@ mod tests {
             budget.memory.grow(held, 768 << 10).await;
         }
         let body = |bytes: usize| Body::from(vec![b' '; bytes]);
-        assert_eq!(status(&budget, body(READ_AHEAD)).await, StatusCode::OK);
+        assert_eq!(status(&budget, body(SMALL_BODY_BYTES)).await, StatusCode::OK);
         assert_eq!(
-            status(&budget, body(READ_AHEAD + 1)).await,
+            status(&budget, body(SMALL_BODY_BYTES + 1)).await,
             StatusCode::SERVICE_UNAVAILABLE
         );
         drop(all);
@@ -301,8 +293,8 @@ mod tests {
     fn parameters_share_one_budget() {
         let half = format!("\"[{}]\"", "0,".repeat(ql::MAX_VALUES / 2));
         let body = |parameters: &str| format!("{{\"script\": \"\", \"parameters\": {{{parameters}}}}}");
-        assert!(unwrap(body(&format!("\"a\": {half}")).into()).is_ok());
-        let error = unwrap(body(&format!("\"a\": {half}, \"b\": {half}")).into()).unwrap_err();
+        assert!(parse_body(body(&format!("\"a\": {half}")).into()).is_ok());
+        let error = parse_body(body(&format!("\"a\": {half}, \"b\": {half}")).into()).unwrap_err();
         assert!(
             error.to_string().contains("the parameter $b: a script may hold"),
             "{error}"

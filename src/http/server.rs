@@ -4,9 +4,9 @@
 use super::script::discard;
 use super::{console, health, response};
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, header};
+use axum::http::header;
 use axum::middleware::map_response;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use connections::{CloseReason, ConnectionActivity, MemoryBudget, PortLimits, Protocol, ResponseQuota, TrackedStream};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// Time limit for a request's head, also on a kept-alive connection.
-const HEAD_TIME: Duration = Duration::from_secs(10);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after the start in which requests wait until the node is ready. Most nodes are ready within it, so a client
 /// that connects right after the start sees no error.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -115,10 +115,8 @@ async fn not_started(State(reason): State<NotReadyReason>, request: Request) -> 
 }
 
 /// The ready node can answer the next request only on a new connection.
-async fn closing(mut response: Response) -> Response {
-    let close = HeaderValue::from_static("close");
-    response.headers_mut().insert(header::CONNECTION, close);
-    response
+async fn closing(response: Response) -> impl IntoResponse {
+    ([(header::CONNECTION, "close")], response)
 }
 
 /// How a connection ended.
@@ -160,7 +158,7 @@ impl Protocol for HttpPort {
         activity: Arc<ConnectionActivity>,
     ) -> HttpEnd {
         if let ClientStream::Left(plain) = stream {
-            let first = timeout(HEAD_TIME, tls::speaks_tls(plain));
+            let first = timeout(HEAD_TIMEOUT, tls::speaks_tls(plain));
             match self.stopping.run_until_cancelled(first).await {
                 Some(Ok(Some(false))) => {}
                 Some(Ok(Some(true))) => return HttpEnd::UnexpectedTls,
@@ -179,7 +177,7 @@ impl Protocol for HttpPort {
         let router = router.layer(Extension(Arc::new(client)));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIME)
+            .header_read_timeout(HEAD_TIMEOUT)
             .serve_connection(
                 TokioIo::new(TrackedStream::new(stream, activity)),
                 TowerToHyperService::new(router),

@@ -5,9 +5,10 @@
 use super::server::HttpClient;
 use super::{HttpContext, rebinding, response};
 use auth::{Caller, Origin, Principal, SignInError, Subject, Surface, access_rights};
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use axum::response::Response;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ql::Code;
@@ -39,7 +40,7 @@ fn credentials(headers: &HeaderMap) -> Credentials {
     }
 }
 
-fn origin(request: &axum::http::request::Parts) -> Origin {
+fn origin(request: &Parts) -> Origin {
     Origin {
         surface: Surface::Http,
         remote: request.extensions.get::<Arc<HttpClient>>().map(|client| client.remote),
@@ -64,7 +65,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 ///
 /// Browsers let every page send scripts to every address, with the password that they remember for it. An open store
 /// needs none.
-pub(super) async fn caller(shared: &HttpContext, request: &axum::http::request::Parts) -> Result<Caller, Response> {
+pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Caller, Response> {
     if !request.method.is_safe() && is_cross_origin(&request.headers) {
         let message = "pages of other sites may not run scripts; a proxy must pass the header Host on";
         return Err(response::refusal(Code::Forbidden, message));
@@ -109,35 +110,27 @@ async fn basic(shared: &HttpContext, pair: &[u8], origin: &Origin) -> Result<Pri
 }
 
 /// `POST /session`: exchanges a name and a password for a token.
-pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Request) -> Response {
+pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Parts) -> Result<Response, Response> {
     #[derive(serde::Serialize)]
     struct Opened<'a> {
         token: &'a str,
         user: &'a str,
         expires: String,
     }
-    let (request, _) = request.into_parts();
     let Credentials::Basic(pair) = credentials(&request.headers) else {
-        return unauthenticated("to open a session, send Basic credentials");
+        return Err(unauthenticated("to open a session, send Basic credentials"));
     };
-    let principal = match basic(&shared, &pair, &origin(&request)).await {
-        Ok(principal) => principal,
-        Err(refusal) => return refusal,
-    };
+    let principal = basic(&shared, &pair, &origin(&request)).await?;
     let user = principal.name.clone();
     let session = shared.auth.open_session(principal);
     let expires = jiff::Timestamp::from_millisecond(session.expires_ms).unwrap_or(jiff::Timestamp::MAX);
-    let mut response = response::json(
-        StatusCode::OK,
-        &Opened {
-            token: &session.token,
-            user: &user,
-            expires: expires.to_string(),
-        },
-    );
-    let headers = response.headers_mut();
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+    let opened = Opened {
+        token: &session.token,
+        user: &user,
+        expires: expires.to_string(),
+    };
+    let response = response::json(StatusCode::OK, &opened);
+    Ok(([(header::CACHE_CONTROL, "no-store")], response).into_response())
 }
 
 /// `DELETE /session`: invalidates the token.

@@ -1,11 +1,12 @@
 //! HTTP requests to a registry, and whose fault it is if one fails.
 
 use crate::frame::SchemaId;
-use crate::http_client::{self, SettingError};
 use crate::secret::Secret;
+use crate::{ConfigError, http_client};
 use reqwest::header::ACCEPT;
 use reqwest::{Response, StatusCode, Url};
 use serde::Deserialize;
+use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub struct RegistryConfig {
 }
 
 /// Largest answer, in bytes. A schema and its references may take that much together, too.
-pub(crate) const MAX_ANSWER: usize = 4 << 20;
+pub(crate) const MAX_ANSWER_BYTES: usize = 4 << 20;
 
 /// A schema as the registry describes it.
 #[derive(Debug, Deserialize)]
@@ -70,8 +71,8 @@ pub(crate) struct RegistryClient {
 }
 
 impl RegistryClient {
-    pub(crate) fn new(config: &RegistryConfig, timeout: Duration) -> Result<Self, SettingError> {
-        let invalid = |what: String| SettingError(format!("registry.{what}"));
+    pub(crate) fn new(config: &RegistryConfig, timeout: Duration) -> Result<Self, ConfigError> {
+        let invalid = |what: String| ConfigError(format!("registry.{what}"));
         let base = Url::parse(&config.url).map_err(|e| invalid(format!("url: {e}")))?;
         if !matches!(base.scheme(), "http" | "https") {
             return Err(invalid("url: use http:// or https://".into()));
@@ -132,38 +133,34 @@ impl RegistryClient {
     async fn schema(&self, url: Url) -> Result<Registered, SchemaFailure> {
         let response = self.get(url).await?;
         if response.status() == StatusCode::NOT_FOUND {
-            return Err(self.not_found(response).await);
+            self.confirm_not_found(response).await?;
+            return Err(SchemaFailure::Unknown);
         }
         let body = body(expect_ok(response)?).await?;
         serde_json::from_slice(&body).map_err(|e| not_a_registry(&format!("the answer is no schema: {e}")))
     }
 
     /// Asks for the supported schema types: the registry must answer, and accept the credentials.
-    pub(crate) async fn types(&self) -> Result<Vec<String>, SchemaFailure> {
+    pub(crate) async fn check(&self) -> Result<(), SchemaFailure> {
         let response = self.get(self.url(&["schemas", "types"])).await?;
         let body = body(expect_ok(response)?).await?;
-        serde_json::from_slice(&body).map_err(|_| not_a_registry("the answer is no list of schema types"))
+        let wrong = |_| not_a_registry("the answer is no list of schema types");
+        serde_json::from_slice::<Vec<String>>(&body).map(drop).map_err(wrong)
     }
 
     /// Tells a registry that does not know a schema from a wrong address, which must not cost any record.
-    async fn not_found(&self, response: Response) -> SchemaFailure {
+    async fn confirm_not_found(&self, response: Response) -> Result<(), SchemaFailure> {
         #[derive(Deserialize)]
         struct Refusal {
             error_code: i64,
         }
-        let body = match body(response).await {
-            Ok(body) => body,
-            Err(failure) => return failure,
-        };
+        let body = body(response).await?;
         // Subject, version or schema not found.
         if serde_json::from_slice::<Refusal>(&body).is_ok_and(|r| (40_401..=40_403).contains(&r.error_code)) {
-            return SchemaFailure::Unknown;
+            return Ok(());
         }
         // Older registries have no GUIDs, and answer like any web server.
-        match self.types().await {
-            Ok(_) => SchemaFailure::Unknown,
-            Err(failure) => failure,
-        }
+        self.check().await
     }
 
     async fn get(&self, url: Url) -> Result<Response, SchemaFailure> {
@@ -172,20 +169,14 @@ impl RegistryClient {
             .get(url)
             .timeout(self.timeout)
             .header(ACCEPT, "application/vnd.schemaregistry.v1+json, application/json");
-        if let Some(auth) = self.auth.clone() {
-            // It may be in a file.
-            let secret = tokio::task::spawn_blocking(move || auth.read()).await;
-            let secret = secret.map_err(|e| SchemaFailure::Registry(e.to_string()))?;
-            let secret = secret.map_err(|e| SchemaFailure::Registry(e.to_string()))?;
+        if let Some(auth) = &self.auth {
+            let secret = auth.read_async().await.map_err(|e| SchemaFailure::Registry(e.0))?;
             request = match secret.split_once(':') {
                 Some((user, password)) => request.basic_auth(user, Some(password)),
                 None => request.bearer_auth(secret),
             };
         }
-        request
-            .send()
-            .await
-            .map_err(|e| SchemaFailure::Registry(chain(&e.without_url())))
+        Ok(request.send().await?)
     }
 }
 
@@ -209,15 +200,15 @@ fn expect_ok(response: Response) -> Result<Response, SchemaFailure> {
 
 async fn body(mut response: Response) -> Result<Vec<u8>, SchemaFailure> {
     let mut body = Vec::new();
-    while let Some(chunk) = (response.chunk().await).map_err(|e| SchemaFailure::Registry(chain(&e.without_url())))? {
-        if body.len() + chunk.len() > MAX_ANSWER {
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
             // A schema is a JSON object. Anything else is some web page.
             if body.first() != Some(&b'{') {
                 return Err(not_a_registry("the answer is long, and no schema"));
             }
             return Err(SchemaFailure::Unusable(format!(
                 "it takes more than {} MiB",
-                MAX_ANSWER >> 20
+                MAX_ANSWER_BYTES >> 20
             )));
         }
         body.extend_from_slice(&chunk);
@@ -229,8 +220,11 @@ fn not_a_registry(what: &str) -> SchemaFailure {
     SchemaFailure::Registry(format!("{what}. Is registry.url the address of a Schema Registry?"))
 }
 
-/// An error with its causes, which `reqwest` does not name itself.
-fn chain(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |e| e.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+impl From<reqwest::Error> for SchemaFailure {
+    /// Adds the causes, which `reqwest` does not name itself.
+    fn from(error: reqwest::Error) -> Self {
+        let error = error.without_url();
+        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        Self::Registry(causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+    }
 }

@@ -3,7 +3,7 @@
 use num_bigint::{BigInt, Sign};
 
 /// Longest unscaled value, in bytes: about 2,400 digits. Conversion takes time that grows with its square.
-const MAX_LEN: usize = 1000;
+const MAX_UNSCALED_BYTES: usize = 1000;
 
 /// Most digits that the scale may add.
 const MAX_SCALE: i64 = 10_000;
@@ -11,7 +11,7 @@ const MAX_SCALE: i64 = 10_000;
 /// `unscaled` (two's complement, big-endian) / 10^`scale`, without an exponent and with all digits of the scale:
 /// `12.30`.
 pub(crate) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
-    if unscaled.len() > MAX_LEN || !(-MAX_SCALE..=MAX_SCALE).contains(&scale) {
+    if unscaled.len() > MAX_UNSCALED_BYTES || !(-MAX_SCALE..=MAX_SCALE).contains(&scale) {
         return Err(format!(
             "a decimal of {} bytes and scale {scale} is too large",
             unscaled.len()
@@ -37,7 +37,7 @@ pub(crate) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
 pub(crate) fn parse(text: &str) -> Result<(BigInt, i64), String> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut digits = whole.strip_prefix('-').unwrap_or(whole).bytes().chain(fraction.bytes());
-    let is_plain = text.len() <= 2 * MAX_LEN && digits.all(|digit| digit.is_ascii_digit());
+    let is_plain = text.len() <= 2 * MAX_UNSCALED_BYTES && digits.all(|digit| digit.is_ascii_digit());
     let unscaled = is_plain.then(|| [whole, fraction].concat().parse().ok()).flatten();
     let unscaled = unscaled.ok_or("expected a decimal such as \"12.30\", without an exponent")?;
     Ok((unscaled, fraction.len() as i64))

@@ -1,14 +1,10 @@
 //! The HTTP client of the registry. The connector also uses it for deliveries and tokens.
 
+use crate::ConfigError;
 use reqwest::{Certificate, Client, Url, redirect};
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
-
-/// An address or a file of certificate authorities cannot be used. The text begins with the setting's name.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct SettingError(pub(crate) String);
 
 /// The innermost reason of an error, such as "connection refused". The outer ones only repeat the address.
 pub fn root_cause(error: &dyn Error) -> String {
@@ -23,10 +19,10 @@ pub fn origin(url: &str) -> String {
 
 /// A client for `url` that follows no redirects. `ca` replaces the system's certificate authorities; `setting` names it
 /// in errors. At most `connections` idle connections are kept.
-pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) -> Result<Client, SettingError> {
+pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) -> Result<Client, ConfigError> {
     // Fails if a provider is installed already, which is then the one to use.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let invalid = |e: &dyn std::fmt::Display| SettingError(format!("{setting}: {e}"));
+    let invalid = |e: &dyn std::fmt::Display| ConfigError(format!("{setting}: {e}"));
     let mut builder = Client::builder()
         .user_agent(concat!("tessaridb-connect/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())

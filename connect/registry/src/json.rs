@@ -151,10 +151,3 @@ pub(crate) fn day(days: i32) -> Option<String> {
     let text = date_time(i64::from(days) * 86_400, 0)?;
     text.split_once('T').map(|(day, _)| day.to_owned())
 }
-
-/// Time since midnight as `11:59:59.900`. None if that is no time of day.
-pub(crate) fn time_of_day(seconds: i64, nanoseconds: u32) -> Option<String> {
-    let seconds = (0..86_400).contains(&seconds).then_some(seconds)?;
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    Some(format!("{hour:02}:{minute:02}:{second:02}{}", fraction(nanoseconds)))
-}

@@ -26,4 +26,9 @@ pub use client::RegistryConfig;
 pub use frame::{Frame, Part, SchemaId};
 pub use registry::{CodecError, Registry, Timing};
 pub use schema::{Decoded, Schema, SchemaInfo, SchemaSource};
-pub use secret::{Secret, SecretError};
+pub use secret::Secret;
+
+/// A setting is wrong, or a file or secret that it names cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub String);

@@ -21,7 +21,7 @@ use std::collections::HashMap;
 const MAX_BRACKETS: usize = 200;
 
 /// Name of the schema itself among the files that it imports.
-const ROOT: &str = "the schema";
+const ROOT_FILE: &str = "the schema";
 
 /// A compiled schema. `I` is what its user wants to know of each message type.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl<I> ProtobufSchema<I> {
         info: &impl Fn(&str) -> I,
     ) -> Result<Self, String> {
         let mut files = Files(HashMap::new());
-        for (name, text) in references.chain([(ROOT, text)]) {
+        for (name, text) in references.chain([(ROOT_FILE, text)]) {
             files.0.insert(name.to_owned(), file(name, text)?);
         }
         let mut resolver = ChainFileResolver::new();
@@ -54,10 +54,10 @@ impl<I> ProtobufSchema<I> {
         resolver.add(known::Files);
         resolver.add(GoogleFileResolver::new());
         let mut compiler = Compiler::with_file_resolver(resolver);
-        compiler.open_file(ROOT).map_err(|e| e.to_string())?;
+        compiler.open_file(ROOT_FILE).map_err(|e| e.to_string())?;
         let root = compiler
             .descriptor_pool()
-            .get_file_by_name(ROOT)
+            .get_file_by_name(ROOT_FILE)
             .ok_or("the schema is no file")?;
         Ok(Self {
             messages: root.messages().map(|message| Declared::new(message, info)).collect(),

@@ -1,15 +1,13 @@
 //! Reads a schema with everything that it refers to.
 
-use super::client::{MAX_ANSWER, Reference, Registered, RegistryClient, SchemaFailure};
+use super::client::{MAX_ANSWER_BYTES, Reference, Registered, RegistryClient, SchemaFailure};
 use super::schema::SchemaSource;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 
 /// References of references.
 const MAX_DEPTH: usize = 20;
 
 /// Schemas that one schema may refer to, through others or itself.
-const MAX_COUNT: usize = 200;
+const MAX_REFERENCES: usize = 200;
 
 /// Reads the references of `root`.
 pub(crate) async fn resolve(client: &RegistryClient, root: Registered) -> Result<SchemaSource, SchemaFailure> {
@@ -48,45 +46,42 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    fn resolve(&mut self, references: Vec<Reference>) -> BoxFuture<'_, Result<(), SchemaFailure>> {
-        async move {
-            for Reference { name, subject, version } in references {
-                // Two schemas may refer to the same third one.
-                if self.found.iter().any(|(found, _)| *found == name) {
-                    continue;
-                }
-                let schema = (subject, version);
-                if self.open.contains(&schema) {
-                    return Err(SchemaFailure::Unusable(format!(
-                        "its reference {name} leads back to itself"
-                    )));
-                }
-                if self.open.len() == MAX_DEPTH || self.found.len() == MAX_COUNT {
-                    return Err(SchemaFailure::Unusable(format!(
-                        "it has more than {MAX_COUNT} references, or more than {MAX_DEPTH} levels of them"
-                    )));
-                }
-                let read = match self.client.version(&schema.0, schema.1).await {
-                    Err(SchemaFailure::Unknown) => {
-                        let missing = format!("the registry does not know its reference {name}");
-                        return Err(SchemaFailure::Unusable(missing));
-                    }
-                    read => read?,
-                };
-                self.bytes += read.schema.len();
-                if self.bytes > MAX_ANSWER {
-                    let limit = MAX_ANSWER >> 20;
-                    return Err(SchemaFailure::Unusable(format!(
-                        "it takes more than {limit} MiB with its references"
-                    )));
-                }
-                self.open.push(schema);
-                self.resolve(qualified(&read)).await?;
-                self.open.pop();
-                self.found.push((name, read.schema));
+    async fn resolve(&mut self, references: Vec<Reference>) -> Result<(), SchemaFailure> {
+        for Reference { name, subject, version } in references {
+            // Two schemas may refer to the same third one.
+            if self.found.iter().any(|(found, _)| *found == name) {
+                continue;
             }
-            Ok(())
+            let schema = (subject, version);
+            if self.open.contains(&schema) {
+                return Err(SchemaFailure::Unusable(format!(
+                    "its reference {name} leads back to itself"
+                )));
+            }
+            if self.open.len() == MAX_DEPTH || self.found.len() == MAX_REFERENCES {
+                return Err(SchemaFailure::Unusable(format!(
+                    "it has more than {MAX_REFERENCES} references, or more than {MAX_DEPTH} levels of them"
+                )));
+            }
+            let read = match self.client.version(&schema.0, schema.1).await {
+                Err(SchemaFailure::Unknown) => {
+                    let missing = format!("the registry does not know its reference {name}");
+                    return Err(SchemaFailure::Unusable(missing));
+                }
+                read => read?,
+            };
+            self.bytes += read.schema.len();
+            if self.bytes > MAX_ANSWER_BYTES {
+                let limit = MAX_ANSWER_BYTES >> 20;
+                return Err(SchemaFailure::Unusable(format!(
+                    "it takes more than {limit} MiB with its references"
+                )));
+            }
+            self.open.push(schema);
+            Box::pin(self.resolve(qualified(&read))).await?;
+            self.open.pop();
+            self.found.push((name, read.schema));
         }
-        .boxed()
+        Ok(())
     }
 }

@@ -2,9 +2,8 @@
 
 use crate::client::{RegistryClient, RegistryConfig, SchemaFailure};
 use crate::frame::{Frame, Part, SchemaId};
-use crate::http_client::SettingError;
-use crate::references;
 use crate::schema::{Decoded, Schema, SchemaSource};
+use crate::{ConfigError, references};
 use moka::Expiry;
 use moka::future::Cache;
 use moka::policy::EvictionPolicy;
@@ -15,7 +14,7 @@ use std::time::{Duration, Instant};
 /// Text of the schemas that are kept, in bytes. Compiled they take several times as much.
 const CACHE_BYTES: u64 = 8 << 20;
 /// Subjects whose latest schema is kept.
-const LATEST_SUBJECTS: u64 = 1000;
+const MAX_LATEST_SUBJECTS: u64 = 1000;
 /// Time after which the latest schema of a subject is read again.
 const LATEST_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -60,43 +59,43 @@ pub struct Registry {
     client: RegistryClient,
     timing: Timing,
     /// By subject and id. An id is unique only within a context of the registry, and the subject selects the context.
-    schemas: Cache<(String, SchemaId), Entry>,
+    schemas: Cache<(String, SchemaId), CachedSchema>,
     /// By subject.
     latest: Cache<String, Arc<Schema>>,
 }
 
 /// What is known of a schema.
 #[derive(Debug, Clone)]
-struct Entry {
+struct CachedSchema {
     schema: Result<Arc<Schema>, CodecError>,
     /// Length of its text.
     bytes: u32,
 }
 
 /// Schemas never change, so they stay until there is no room. Refusals end.
-struct Refusals(Duration);
+struct RefusalExpiry(Duration);
 
-impl<K> Expiry<K, Entry> for Refusals {
-    fn expire_after_create(&self, _: &K, entry: &Entry, _: Instant) -> Option<Duration> {
+impl<K> Expiry<K, CachedSchema> for RefusalExpiry {
+    fn expire_after_create(&self, _: &K, entry: &CachedSchema, _: Instant) -> Option<Duration> {
         entry.schema.is_err().then_some(self.0)
     }
 }
 
 impl Registry {
     /// A client that connects at the first record that needs it.
-    pub fn new(config: &RegistryConfig) -> Result<Self, SettingError> {
+    pub fn new(config: &RegistryConfig) -> Result<Self, ConfigError> {
         Self::with_timing(config, Timing::default())
     }
 
     /// [`Registry::new`] with other times.
-    pub fn with_timing(config: &RegistryConfig, timing: Timing) -> Result<Self, SettingError> {
+    pub fn with_timing(config: &RegistryConfig, timing: Timing) -> Result<Self, ConfigError> {
         let schemas = Cache::builder()
             .max_capacity(CACHE_BYTES)
-            .weigher(|_, entry: &Entry| entry.bytes.saturating_add(1024))
+            .weigher(|_, entry: &CachedSchema| entry.bytes.saturating_add(1024))
             .eviction_policy(EvictionPolicy::lru())
-            .expire_after(Refusals(timing.refusal));
+            .expire_after(RefusalExpiry(timing.refusal));
         let latest = Cache::builder()
-            .max_capacity(LATEST_SUBJECTS)
+            .max_capacity(MAX_LATEST_SUBJECTS)
             .time_to_live(LATEST_LIFETIME);
         Ok(Self {
             client: RegistryClient::new(config, timing.request)?,
@@ -149,12 +148,12 @@ impl Registry {
 
     /// Whether the registry answers and accepts the credentials.
     pub async fn check(&self) -> Result<(), CodecError> {
-        let types = self.client.types().await;
-        types.map(drop).map_err(|e| CodecError::Registry(e.to_string()))
+        let checked = self.client.check().await;
+        checked.map_err(|e| CodecError::Registry(e.to_string()))
     }
 
     /// Reads and compiles a schema. An error may pass at any time, and is not kept.
-    async fn load(&self, subject: &str, id: SchemaId) -> Result<Entry, SchemaFailure> {
+    async fn load(&self, subject: &str, id: SchemaId) -> Result<CachedSchema, SchemaFailure> {
         let mut attempt = 1;
         let found = loop {
             match self.client.by_id(subject, id).await {
@@ -171,7 +170,7 @@ impl Registry {
             let source = references::resolve(&self.client, registered).await?;
             let bytes = u32::try_from(source.bytes()).unwrap_or(u32::MAX);
             let schema = Ok(compile(id, url, source).await?);
-            Ok(Entry { schema, bytes })
+            Ok(CachedSchema { schema, bytes })
         };
         let refusal = match compiled.await {
             Err(e @ SchemaFailure::Unknown) => CodecError::Record(format!("schema {id}: {e}")),
@@ -181,7 +180,7 @@ impl Registry {
             }
             loaded => return loaded,
         };
-        Ok(Entry {
+        Ok(CachedSchema {
             schema: Err(refusal),
             bytes: 0,
         })

@@ -1,5 +1,6 @@
 //! Values that may be secret: read from a file or a variable, never shown.
 
+use crate::ConfigError;
 use serde::Deserialize;
 use std::path::PathBuf;
 
@@ -24,34 +25,23 @@ pub enum Secret {
     Literal(String),
 }
 
-/// A secret cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum SecretError {
-    /// Its file cannot be read.
-    #[error("cannot read the secret in {path}: {source}")]
-    File {
-        /// Where it should be.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// Its variable is not set, or is not UTF-8.
-    #[error("the variable {0} is not set: it should hold a secret")]
-    Env(String),
-}
-
 impl Secret {
     /// Reads the value. Files are read each time, so that a rotated secret is taken at the next call.
-    pub fn read(&self) -> Result<String, SecretError> {
+    pub fn read(&self) -> Result<String, ConfigError> {
         match self {
             Self::Literal(text) => Ok(text.clone()),
-            Self::Env { env } => std::env::var(env).map_err(|_| SecretError::Env(env.clone())),
+            Self::Env { env } => std::env::var(env)
+                .map_err(|_| ConfigError(format!("the variable {env} is not set: it should hold a secret"))),
             Self::File { file } => std::fs::read_to_string(file)
                 .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
-                .map_err(|source| SecretError::File {
-                    path: file.clone(),
-                    source,
-                }),
+                .map_err(|e| ConfigError(format!("cannot read the secret in {}: {e}", file.display()))),
         }
+    }
+
+    /// [`Secret::read`] on a blocking thread.
+    pub async fn read_async(&self) -> Result<String, ConfigError> {
+        let secret = self.clone();
+        let read = tokio::task::spawn_blocking(move || secret.read()).await;
+        read.map_err(|e| ConfigError(e.to_string()))?
     }
 }

@@ -55,18 +55,16 @@ impl Temporal {
 
     /// RFC 3339 text, or the number itself if RFC 3339 cannot express it.
     pub(crate) fn json(self, number: i64) -> Value {
-        let split = |units: i64| {
-            (
-                number.div_euclid(units),
-                (number.rem_euclid(units) * (NANOS / units)) as u32,
-            )
+        let date_time = |units: i64| {
+            let nanoseconds = number.rem_euclid(units) * (NANOS / units);
+            json::date_time(number.div_euclid(units), nanoseconds as u32)
         };
-        let date_time = |(seconds, nanoseconds)| json::date_time(seconds, nanoseconds);
+        let time_of_day = |units| Some(date_time(units)?.strip_prefix("1970-01-01T")?.to_owned());
         let text = match self {
             Self::Date => i32::try_from(number).ok().and_then(json::day),
-            Self::Time(units) => json::time_of_day(split(units).0, split(units).1),
-            Self::Timestamp(units) => date_time(split(units)).map(|text| text + "Z"),
-            Self::LocalTimestamp(units) => date_time(split(units)),
+            Self::Time(units) => time_of_day(units),
+            Self::Timestamp(units) => date_time(units).map(|text| text + "Z"),
+            Self::LocalTimestamp(units) => date_time(units),
         };
         text.map_or_else(|| number.into(), Value::String)
     }

@@ -22,7 +22,7 @@ impl Needs {
             source.topics.iter().for_each(|t| needs.reads(t));
             needs.groups.push(config.group().to_owned());
         }
-        if let Some(topic) = config.deliver.as_ref().and_then(|d| d.dead_letter.as_ref()) {
+        if let Some(topic) = config.dead_letter() {
             needs.writes(topic);
         }
         if let Some(produce) = &config.produce {

@@ -1,14 +1,14 @@
 //! Whether the run and the registry can be reached. Nothing is delivered for that.
 
 use crate::config::{Deliver, RegistryConfig};
-use reqwest::{Method, RequestBuilder, Url};
+use reqwest::{Method, RequestBuilder};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tessaridb_registry::{CodecError, Registry, http_client};
 
 /// Time that an address may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks the run's address for its options, or looks for the command. `Ok` says what was found.
 pub(super) async fn run(config: &Deliver) -> Result<String, String> {
@@ -21,12 +21,7 @@ pub(super) async fn run(config: &Deliver) -> Result<String, String> {
         }
         return Ok(format!("the command is {}", path.display()));
     }
-    let url: Url = config
-        .url
-        .as_deref()
-        .unwrap_or_default()
-        .parse()
-        .map_err(|e| format!("deliver.url: {e}"))?;
+    let url = config.parsed_url().map_err(|e| e.to_string())?;
     let client = http_client::build(&url, config.ca.as_deref(), "deliver.ca", 1).map_err(|e| e.to_string())?;
     let mut request = client.request(Method::OPTIONS, url);
     for (name, value) in &config.headers {
@@ -47,7 +42,7 @@ pub(super) async fn registry(config: &RegistryConfig) -> Result<String, String> 
 /// Any answer shows that somebody listens. Only refused credentials and gateways without a server behind them are
 /// trouble: many servers do not know OPTIONS.
 async fn answer(request: RequestBuilder) -> Result<String, String> {
-    match request.timeout(TIMEOUT).send().await {
+    match request.timeout(PROBE_TIMEOUT).send().await {
         Ok(answer) => match answer.status() {
             status if matches!(status.as_u16(), 401 | 403 | 407) => {
                 Err(format!("answers {status}: check deliver.headers"))
@@ -58,7 +53,7 @@ async fn answer(request: RequestBuilder) -> Result<String, String> {
             )),
             status => Ok(format!("answers {status}")),
         },
-        Err(e) if e.is_timeout() => Err(format!("no answer within {TIMEOUT:?}")),
+        Err(e) if e.is_timeout() => Err(format!("no answer within {PROBE_TIMEOUT:?}")),
         Err(e) => Err(http_client::root_cause(&e)),
     }
 }

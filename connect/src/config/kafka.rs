@@ -1,6 +1,6 @@
 //! `[kafka]`: librdkafka's client properties, passed through by their own names.
 
-use super::{ConfigError, Secret, SecretError, invalid, nearest, not_literal};
+use super::{ConfigError, Secret, invalid, nearest, not_literal};
 use crate::oauth::Tokens;
 use rdkafka::ClientConfig;
 use rdkafka::bindings::rd_kafka_t;
@@ -31,7 +31,7 @@ pub enum Purpose {
 }
 
 /// Properties that carry the connector's promises. A file that sets another value is refused.
-const FIXED: [(&str, &str); 6] = [
+const FIXED_PROPERTIES: [(&str, &str); 6] = [
     // Where the committed offset is no longer in the log. `source.from` says where a new group begins.
     ("auto.offset.reset", "earliest"),
     ("isolation.level", "read_committed"),
@@ -42,7 +42,7 @@ const FIXED: [(&str, &str); 6] = [
 ];
 
 /// Properties whose value must come from a file or a variable.
-const SECRET: [&str; 7] = [
+const SECRET_PROPERTIES: [&str; 7] = [
     "sasl.password",
     "sasl.oauthbearer.client.secret",
     "ssl.key.password",
@@ -108,7 +108,7 @@ impl KafkaProperties {
         self.resolved = passed_on
             .iter()
             .map(|(name, value)| Ok((name.clone(), value.read()?)))
-            .collect::<Result<_, SecretError>>()?;
+            .collect::<Result<_, ConfigError>>()?;
         Ok(())
     }
 
@@ -128,7 +128,7 @@ impl KafkaProperties {
                 "kafka.bootstrap.servers is missing: give HOST:PORT of one or more brokers",
             ));
         }
-        for (name, fixed) in FIXED {
+        for (name, fixed) in FIXED_PROPERTIES {
             if self
                 .get(name)
                 .is_some_and(|given| given != fixed && !(name == "acks" && given == "-1"))
@@ -138,7 +138,10 @@ impl KafkaProperties {
                 )));
             }
         }
-        for (name, value) in SECRET.iter().filter_map(|name| Some((name, self.given.get(*name)?))) {
+        for (name, value) in SECRET_PROPERTIES
+            .iter()
+            .filter_map(|name| Some((name, self.given.get(*name)?)))
+        {
             not_literal(&format!("kafka.{name}"), value)?;
         }
         if self.given.contains_key("transactional.id") {
@@ -190,31 +193,23 @@ impl KafkaProperties {
             }
             Purpose::Inspect => &[],
         };
-        for (name, value) in &self.resolved {
+        let given = self.resolved.iter().map(|(name, value)| (&**name, &**value));
+        for (name, value) in given.chain(FIXED_PROPERTIES) {
             let is_foreign = foreign.iter().any(|prefix| name.starts_with(prefix));
             if !is_foreign && (purpose != Purpose::Inspect || is_connection(name)) {
                 config.set(name, value);
             }
         }
-        match purpose {
-            Purpose::Consume => config
-                .set("isolation.level", "read_committed")
-                .set("auto.offset.reset", "earliest")
-                .set("enable.auto.offset.store", "false")
-                .set("enable.auto.commit", "false"),
-            Purpose::Produce => config.set("enable.idempotence", "true").set("acks", "all"),
-            Purpose::Inspect => &mut config,
-        };
         config
     }
 
     /// Checks each name and value with librdkafka itself, and names the nearest valid property for an unknown one.
-    pub fn verify(&self) -> Result<(), ConfigError> {
+    pub(super) fn verify(&self) -> Result<(), ConfigError> {
         for (name, value) in &self.resolved {
             let mut one = ClientConfig::new();
             one.set(name, value);
             if let Err(e) = one.create_native_config() {
-                let hint = nearest(name, COMMON.iter().copied())
+                let hint = nearest(name, COMMON_PROPERTIES.iter().copied())
                     .filter(|near| near != name)
                     .map_or_else(String::new, |near| format!(" (did you mean {near}?)"));
                 // The error's own text has the value, which may be a secret under a wrong name.
@@ -248,7 +243,7 @@ fn is_connection(name: &str) -> bool {
 }
 
 /// Names that users misspell, for hints only.
-const COMMON: [&str; 24] = [
+const COMMON_PROPERTIES: [&str; 24] = [
     "bootstrap.servers",
     "security.protocol",
     "sasl.mechanism",

@@ -22,7 +22,7 @@ fn defaults_need_only_brokers_group_topics_and_a_run() {
     let source = config.source.unwrap();
     assert_eq!(
         (source.concurrency, source.order, source.from),
-        (64, Order::Key, From::Earliest)
+        (64, Order::Key, StartFrom::Earliest)
     );
     assert_eq!(config.deliver.unwrap().retry.attempts, 20);
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// Failures in a row that open the breaker.
-const THRESHOLD: u32 = 5;
+const FAILURE_THRESHOLD: u32 = 5;
 
 /// Stops deliveries to a run that takes none. While it is open, one delivery at a time probes the run. Pure: times are
 /// given to it.
@@ -79,7 +79,7 @@ impl Breaker {
             }
             return false;
         }
-        if outage == Outage::Passing && self.failures < THRESHOLD {
+        if outage == Outage::Passing && self.failures < FAILURE_THRESHOLD {
             return false;
         }
         let wait = self.base.max(pause.unwrap_or_default());

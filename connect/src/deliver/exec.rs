@@ -25,13 +25,13 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use unanswered::{Interrupted, Reply, Unanswered};
 
 /// Longest line that is read from a command, in bytes.
-const LONGEST_LINE: usize = 1024 * 1024;
+const MAX_LINE_BYTES: usize = 1024 * 1024;
 
 /// Bytes of a message that are printed at once.
-const LONGEST_MESSAGE: usize = 64 * 1024;
+const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// Time that a command has to end after its standard input was closed.
-const GRACE: Duration = Duration::from_secs(3);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// More turns than there can be deliveries.
 const ALL_TURNS: u32 = 1 << 24;
@@ -57,7 +57,7 @@ struct Request {
 
 /// A line that the command prints for an event.
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct VerdictLine {
     /// The event's `id`.
     id: String,
     /// HTTP status: the same table as for an endpoint. Required, so that a line that only repeats the event accepts
@@ -99,7 +99,7 @@ impl ExecRun {
         let task = self.supervisor.lock().take().map(|(_, task)| task);
         if let Some(task) = task {
             // The task may be stuck at a full pipe.
-            let _ = tokio::time::timeout(GRACE * 2, task).await;
+            let _ = tokio::time::timeout(EXIT_TIMEOUT * 2, task).await;
         }
     }
 
@@ -163,7 +163,7 @@ async fn supervise(
         let grace = if waiting.lock().has_cancelled() {
             Duration::ZERO
         } else {
-            GRACE
+            EXIT_TIMEOUT
         };
         // It may still print while it cleans up.
         tokio::spawn(async move { tokio::io::copy(&mut output, &mut tokio::io::sink()).await });
@@ -213,7 +213,7 @@ async fn write(
         };
         if written.await.is_err() {
             // Its last answers may still be in the pipe.
-            tokio::time::sleep(GRACE).await;
+            tokio::time::sleep(EXIT_TIMEOUT).await;
             return "closed its standard input";
         }
         next = requests.recv().await;
@@ -223,7 +223,7 @@ async fn write(
 
 /// Hands answers to the deliveries that wait for them. Ends if the command ends or hangs.
 async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<Unanswered>) -> &'static str {
-    let mut lines = FramedRead::new(output, LinesCodec::new_with_max_length(LONGEST_LINE));
+    let mut lines = FramedRead::new(output, LinesCodec::new_with_max_length(MAX_LINE_BYTES));
     loop {
         let deadline = waiting.lock().since().unwrap_or_else(Instant::now) + timeout;
         match tokio::time::timeout_at(deadline.into(), lines.next()).await {
@@ -240,7 +240,7 @@ async fn read(output: &mut ChildStdout, timeout: Duration, waiting: &Mutex<Unans
 
 fn take(line: &str, waiting: &Mutex<Unanswered>) {
     match serde_json::from_str(line) {
-        Ok(Answer { id, status, run, error }) => {
+        Ok(VerdictLine { id, status, run, error }) => {
             let verdict = Verdict::of_status(status, &error.unwrap_or_default(), run, None);
             waiting.lock().answer(&id, verdict, Instant::now());
         }
@@ -261,7 +261,7 @@ async fn forward(messages: ChildStderr, terminal: Terminal) {
         let end = bytes.iter().position(|b| *b == b'\n').map_or(bytes.len(), |at| at + 1);
         line.extend_from_slice(&bytes[..end]);
         messages.consume(end);
-        if line.ends_with(b"\n") || line.len() > LONGEST_MESSAGE {
+        if line.ends_with(b"\n") || line.len() > MAX_MESSAGE_BYTES {
             terminal.line(String::from_utf8_lossy(&line).trim_end());
             line.clear();
         }

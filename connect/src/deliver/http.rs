@@ -16,7 +16,7 @@ use std::time::Duration;
 use tessaridb_registry::http_client::{self, root_cause};
 
 /// Bytes of an answer that are read. The rest is not needed.
-const LONGEST_ANSWER: usize = 64 * 1024;
+const MAX_ANSWER_BYTES: usize = 64 * 1024;
 
 /// An HTTP endpoint that gets one POST per event.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct HttpRun {
 
 /// What a run may say in the body of its answer.
 #[derive(Debug, Default, Deserialize)]
-struct Answer {
+struct ResponseBody {
     #[serde(default, deserialize_with = "any_text")]
     run: Option<String>,
     #[serde(default, deserialize_with = "any_text")]
@@ -40,10 +40,7 @@ struct Answer {
 
 impl HttpRun {
     pub(super) fn new(config: &Deliver, concurrency: usize) -> Result<Self, ConfigError> {
-        let url = config.url.as_deref().unwrap_or_default();
-        let url = url
-            .parse()
-            .map_err(|e| ConfigError::Invalid(format!("deliver.url: {e}")))?;
+        let url = config.parsed_url()?;
         let client = http_client::build(&url, config.ca.as_deref(), "deliver.ca", concurrency)?;
         let secrets = Arc::new(config.headers.clone());
         let headers = RwLock::new(read(&secrets)?);
@@ -92,7 +89,7 @@ impl HttpRun {
 
 fn read(secrets: &BTreeMap<String, Secret>) -> Result<HeaderMap, ConfigError> {
     let header = |(name, secret): (&String, &Secret)| {
-        let invalid = |e: &dyn std::fmt::Display| ConfigError::Invalid(format!("deliver.headers.{name}: {e}"));
+        let invalid = |e: &dyn std::fmt::Display| ConfigError(format!("deliver.headers.{name}: {e}"));
         let mut value = HeaderValue::from_str(&secret.read()?).map_err(|e| invalid(&e))?;
         value.set_sensitive(!matches!(secret, Secret::Literal(_)));
         Ok((HeaderName::from_bytes(name.as_bytes()).map_err(|e| invalid(&e))?, value))
@@ -110,13 +107,13 @@ async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
     let mut body = Vec::new();
     // An answer that breaks off after an accepting status is still an accepting answer.
     while let Ok(Some(chunk)) = response.chunk().await {
-        let capacity = LONGEST_ANSWER.saturating_sub(body.len());
+        let capacity = MAX_ANSWER_BYTES.saturating_sub(body.len());
         body.extend_from_slice(&chunk[..chunk.len().min(capacity)]);
-        if body.len() >= LONGEST_ANSWER {
+        if body.len() >= MAX_ANSWER_BYTES {
             break;
         }
     }
-    let answer: Answer = serde_json::from_slice(&body).unwrap_or_default();
+    let answer: ResponseBody = serde_json::from_slice(&body).unwrap_or_default();
     let said = answer
         .error
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());

@@ -6,9 +6,9 @@ use serde_json::Value;
 use std::time::{Duration, SystemTime};
 
 /// Longest pause that a run may ask for with `Retry-After`.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// Characters of an answer that an error shows.
-const LONGEST_REASON: usize = 300;
+const MAX_REASON_CHARS: usize = 300;
 
 /// What became of a delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,14 +57,14 @@ impl Verdict {
     pub fn of_status(status: u16, said: &str, run: Option<String>, retry_after: Option<Duration>) -> Self {
         let name = StatusCode::from_u16(status).map_or_else(|_| status.to_string(), |code| code.to_string());
         let printable = said.chars().map(|c| if c.is_control() { ' ' } else { c });
-        let reason = match printable.take(LONGEST_REASON).collect::<String>().trim() {
+        let reason = match printable.take(MAX_REASON_CHARS).collect::<String>().trim() {
             "" => name,
             said => format!("{name}: {said}"),
         };
         let failure = Failure {
             status: Some(status),
             reason,
-            retry_after: retry_after.map(|p| p.min(LONGEST_PAUSE)),
+            retry_after: retry_after.map(|p| p.min(MAX_RETRY_AFTER)),
         };
         match status {
             200..=299 => Self::Accepted { run },

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time between two commits.
-const INTERVAL: Duration = Duration::from_millis(500);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 /// Time until a commit is repeated that met a rebalance. None is stored while one lasts, so much can be at stake after
 /// it.
 const REBALANCE_PAUSE: Duration = Duration::from_millis(50);
@@ -47,7 +47,7 @@ impl Committer {
     }
 
     /// Makes the next commit due now.
-    pub fn hasten(&mut self) {
+    pub fn commit_soon(&mut self) {
         self.due = Instant::now();
     }
 
@@ -55,7 +55,7 @@ impl Committer {
     pub fn commit_if_due(&mut self, partitions: &mut Partitions) {
         let now = Instant::now();
         if now >= self.due && self.is_idle() {
-            self.due = now + INTERVAL;
+            self.due = now + COMMIT_INTERVAL;
             self.commit(&partitions.assignments(), partitions);
         }
     }

@@ -3,13 +3,12 @@
 
 use super::Environment;
 use super::driver::Signal;
-use super::item::{Item, ItemStep, Job, StepOutcome, Work};
+use super::item::{Attempt, Item, ItemStep, StepOutcome, Work};
 use super::partitions::Partition;
 use crate::dead_letter::Stage;
 use crate::deliver::{Blame, Breaker, Failure, Outage, Refusals, Verdict};
-use crate::observe::Attempt;
 use crate::record::Failures;
-use crate::scheduler::{Assignment, OrderingKey, Scheduler};
+use crate::scheduler::{Assignment, QueueId, Scheduler};
 use futures::FutureExt;
 use jiff::Timestamp;
 use std::collections::HashMap;
@@ -19,30 +18,22 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-/// The end of a step.
-#[derive(Debug)]
-pub(super) struct Finished {
-    pub job: Job,
-    outcome: StepOutcome,
-    took: Duration,
-}
-
 /// The records that were read and are not finished, and what is known of the run.
 pub(super) struct Dispatcher {
     environment: Environment,
     work: Arc<Work>,
     runtime: Handle,
     scheduler: Scheduler<Item>,
-    in_flight: HashMap<(Assignment, OrderingKey), AbortHandle>,
+    in_flight: HashMap<QueueId, AbortHandle>,
     breaker: Breaker,
     refusals: Refusals,
     /// Refused records that wait until it is known whose fault that is.
-    undecided: Vec<Job>,
+    undecided: Vec<Item>,
 }
 
 impl Dispatcher {
     pub fn new(environment: Environment, work: Arc<Work>) -> Self {
-        let retry = &environment.settings.retry;
+        let retry = &environment.retry;
         Self {
             work,
             runtime: Handle::current(),
@@ -79,14 +70,14 @@ impl Dispatcher {
         self.scheduler.assign(assignment);
     }
 
-    pub fn push(&mut self, assignment: Assignment, ordering_key: OrderingKey, item: Item) {
-        self.scheduler.push(assignment, ordering_key, item);
+    pub fn push(&mut self, item: Item) {
+        self.scheduler.push(item.queue, item);
     }
 
     /// Drops the records of a partition that wait.
     pub fn revoke(&mut self, assignment: Assignment) {
         self.scheduler.revoke(assignment);
-        self.undecided.retain(|job| job.assignment != assignment);
+        self.undecided.retain(|item| item.queue.0 != assignment);
     }
 
     /// Also ends its steps that run.
@@ -100,17 +91,13 @@ impl Dispatcher {
 
     /// Starts steps as long as there are records, room, and a run that answers.
     pub fn dispatch(&mut self) {
-        let (now, concurrency) = (Instant::now(), self.environment.settings.concurrency);
+        let (now, concurrency) = (Instant::now(), self.environment.source.concurrency);
         self.scheduler.wake(now);
         while self.in_flight.len() < concurrency && self.scheduler.is_ready() && self.breaker.admit(now) {
-            let Some((assignment, ordering_key, item)) = self.scheduler.take() else {
+            let Some(item) = self.scheduler.take() else {
                 return self.breaker.abandoned();
             };
-            self.start(Job {
-                assignment,
-                ordering_key,
-                item,
-            });
+            self.start(item);
         }
         if self.in_flight.is_empty() && !self.scheduler.is_ready() {
             self.blame_undecided();
@@ -125,62 +112,57 @@ impl Dispatcher {
     }
 
     /// Starts the next step of a record. Its queue rests until the step has finished.
-    fn start(&mut self, mut job: Job) {
-        if job.item.step == ItemStep::Deliver {
-            job.item.attempts = job.item.attempts.saturating_add(1);
+    fn start(&mut self, mut item: Item) {
+        if item.step == ItemStep::Deliver {
+            item.attempts = item.attempts.saturating_add(1);
         }
-        let (work, signals, queue) = (self.work.clone(), self.environment.signals.clone(), job.queue());
+        let (work, signals, queue) = (self.work.clone(), self.environment.signals.clone(), item.queue);
         let task = self.runtime.spawn(async move {
             let started = Instant::now();
             // A defect that one record lays bare must not stop the others.
-            let step = AssertUnwindSafe(work.step(&mut job.item)).catch_unwind().await;
+            let step = AssertUnwindSafe(work.step(&mut item)).catch_unwind().await;
             let outcome =
                 step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
             let took = started.elapsed();
-            let _ = signals.send(Signal::Finished(Box::new(Finished { job, outcome, took })));
+            let _ = signals.send(Signal::Finished(Box::new(Attempt { item, outcome, took })));
         });
         self.in_flight.insert(queue, task.abort_handle());
     }
 
     /// Takes the end of a step of `partition`.
-    pub fn finished(&mut self, Finished { mut job, outcome, took }: Finished, partition: &mut Partition) {
-        self.in_flight.remove(&job.queue());
-        self.environment.observer.attempt(&Attempt {
-            record: &job.item.record,
-            key: job.item.key.as_deref(),
-            outcome: &outcome,
-            attempt: job.item.attempts,
-            took,
-        });
-        job.item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
+    pub fn finished(&mut self, attempt: Attempt, partition: &mut Partition) {
+        self.environment.observer.attempt(&attempt);
+        let Attempt { mut item, outcome, .. } = attempt;
+        self.in_flight.remove(&item.queue);
+        item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
         if !matches!(outcome, StepOutcome::Delivered(..)) {
             // It may have taken the place of a probe.
             self.breaker.abandoned();
         }
         match outcome {
-            StepOutcome::Delivered(verdict, _) => self.delivered(job, verdict, partition),
+            StepOutcome::Delivered(verdict, _) => self.delivered(item, verdict, partition),
             StepOutcome::Undecodable(reason) => {
-                note(&mut job.item, &Failure::because(reason));
-                self.give_up(job, Stage::Decode);
+                note(&mut item, &Failure::because(reason));
+                self.give_up(item, Stage::Decode);
             }
             StepOutcome::RegistryTrouble(reason) => {
-                note(&mut job.item, &Failure::because(reason));
-                self.retry(job, None);
+                note(&mut item, &Failure::because(reason));
+                self.retry(item, None);
             }
-            StepOutcome::Buried => {
-                if let ItemStep::DeadLetter(stage) = job.item.step {
+            StepOutcome::DeadLettered => {
+                if let ItemStep::DeadLetter(stage) = item.step {
                     self.environment.observer.metrics.dead_letter(stage.into());
                 }
-                self.finish(&job, partition);
+                self.finish(&item, partition);
             }
-            StepOutcome::NotBuried(reason) => {
+            StepOutcome::DeadLetterFailed(reason) => {
                 self.environment.observer.cluster_trouble(&reason);
-                self.retry(job, None);
+                self.retry(item, None);
             }
         }
     }
 
-    fn delivered(&mut self, mut job: Job, verdict: Verdict, partition: &mut Partition) {
+    fn delivered(&mut self, mut item: Item, verdict: Verdict, partition: &mut Partition) {
         let has_answered = matches!(
             verdict,
             Verdict::Accepted { .. } | Verdict::Refused(_) | Verdict::Busy(_)
@@ -189,30 +171,30 @@ impl Dispatcher {
             tracing::info!("the run answers again");
         }
         if let Some(failure) = verdict.failure() {
-            note(&mut job.item, failure);
+            note(&mut item, failure);
         }
         match &verdict {
             Verdict::Accepted { .. } => {
                 self.refusals.accept();
-                self.finish(&job, partition);
+                self.finish(&item, partition);
                 self.blame_undecided();
             }
-            Verdict::Refused(failure) => self.refused(job, failure),
-            Verdict::Busy(failure) => self.retry_or_give_up(job, failure, partition),
+            Verdict::Refused(failure) => self.refused(item, failure),
+            Verdict::Busy(failure) => self.retry_or_give_up(item, failure, partition),
             Verdict::Failed(failure) => {
                 // A record that fails again says nothing new about the run, so it does not open the breaker.
-                if job.item.failed_at.is_none() || self.breaker.open().is_some() {
+                if item.failed_at.is_none() || self.breaker.open().is_some() {
                     self.run_failed(failure, Outage::Passing);
                 }
-                self.retry_or_give_up(job, failure, partition);
+                self.retry_or_give_up(item, failure, partition);
             }
             Verdict::Unavailable(failure) => {
                 self.run_failed(failure, Outage::Passing);
-                self.retry(job, failure.retry_after);
+                self.retry(item, failure.retry_after);
             }
             Verdict::Misconfigured(failure) => {
                 self.run_failed(failure, Outage::Misconfigured);
-                self.retry(job, failure.retry_after);
+                self.retry(item, failure.retry_after);
             }
         }
     }
@@ -229,14 +211,14 @@ impl Dispatcher {
         }
     }
 
-    fn refused(&mut self, mut job: Job, failure: &Failure) {
+    fn refused(&mut self, mut item: Item, failure: &Failure) {
         let was_broken = self.refusals.fault().is_some();
         match self
             .refusals
-            .refuse(&mut job.item.refused_at, &failure.reason, Instant::now())
+            .refuse(&mut item.refused_at, &failure.reason, Instant::now())
         {
-            Blame::Record => self.give_up(job, Stage::Deliver),
-            Blame::Undecided => self.undecided.push(job),
+            Blame::Record => self.give_up(item, Stage::Deliver),
+            Blame::Undecided => self.undecided.push(item),
             Blame::Run => {
                 if !was_broken {
                     tracing::warn!(
@@ -244,8 +226,8 @@ impl Dispatcher {
                         failure.reason
                     );
                 }
-                for job in std::mem::take(&mut self.undecided).into_iter().chain([job]) {
-                    self.retry(job, None);
+                for item in std::mem::take(&mut self.undecided).into_iter().chain([item]) {
+                    self.retry(item, None);
                 }
             }
         }
@@ -253,59 +235,59 @@ impl Dispatcher {
 
     /// Decides that the undecided refusals are their records' fault.
     fn blame_undecided(&mut self) {
-        for job in std::mem::take(&mut self.undecided) {
-            self.give_up(job, Stage::Deliver);
+        for item in std::mem::take(&mut self.undecided) {
+            self.give_up(item, Stage::Deliver);
         }
     }
 
-    fn finish(&mut self, job: &Job, partition: &mut Partition) {
-        partition.finish(&job.item.record);
-        self.scheduler.release(job.assignment, job.ordering_key);
+    fn finish(&mut self, item: &Item, partition: &mut Partition) {
+        partition.finish(&item.record);
+        self.scheduler.release(item.queue);
     }
 
     /// The record is at fault: it becomes a dead letter, or waits for a person where there is no topic for that.
-    fn give_up(&mut self, mut job: Job, stage: Stage) {
+    fn give_up(&mut self, mut item: Item, stage: Stage) {
         if self.work.dead_letters.is_some() {
-            job.item.step = ItemStep::DeadLetter(stage);
-            return self.start(job);
+            item.step = ItemStep::DeadLetter(stage);
+            return self.start(item);
         }
-        if let Some(failures) = job.item.failures.as_ref().filter(|_| !job.item.is_reported) {
-            job.item.is_reported = true;
+        if let Some(failures) = item.failures.as_ref().filter(|_| !item.is_reported) {
+            item.is_reported = true;
             tracing::warn!(
                 "{} waits, and its key with it: {} (deliver.dead_letter would let them go on)",
-                crate::event::id(&job.item.record),
+                crate::event::id(&item.record),
                 failures.reason
             );
         }
-        self.hold(job, self.environment.settings.retry.max);
+        self.hold(item, self.environment.retry.max);
     }
 
     /// The record may be the cause of the failure. The attempt counts only if the run has accepted others since the
     /// record's last failure.
-    fn retry_or_give_up(&mut self, mut job: Job, failure: &Failure, partition: &mut Partition) {
+    fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let accepted = self.refusals.accepted();
-        let counts = accepted > job.item.failed_at.replace(accepted).unwrap_or(0);
+        let counts = accepted > item.failed_at.replace(accepted).unwrap_or(0);
         if counts
-            && partition.ledger.fail(job.item.record.offset) >= self.environment.settings.retry.attempts
+            && partition.ledger.fail(item.record.offset) >= self.environment.retry.attempts
             && self.work.dead_letters.is_some()
         {
-            return self.give_up(job, Stage::Deliver);
+            return self.give_up(item, Stage::Deliver);
         }
-        self.retry(job, failure.retry_after);
+        self.retry(item, failure.retry_after);
     }
 
     /// Tries the step again after `deliver.retry.base`, doubled for each failure, up to `max`. A fifth of the pause is
     /// random, so that records that failed together do not return together.
-    fn retry(&mut self, mut job: Job, requested: Option<Duration>) {
-        let retry = &self.environment.settings.retry;
-        let doubled = retry.base.saturating_mul(1 << job.item.retries);
-        job.item.retries = (job.item.retries + 1).min(20);
+    fn retry(&mut self, mut item: Item, requested: Option<Duration>) {
+        let retry = &self.environment.retry;
+        let doubled = retry.base.saturating_mul(1 << item.retries);
+        item.retries = (item.retries + 1).min(20);
         let pause = doubled.min(retry.max).mul_f64(rand::random_range(0.8..1.0));
-        self.hold(job, pause.max(requested.unwrap_or_default()));
+        self.hold(item, pause.max(requested.unwrap_or_default()));
     }
 
-    fn hold(&mut self, job: Job, pause: Duration) {
-        (self.scheduler).hold(job.assignment, job.ordering_key, job.item, Instant::now() + pause);
+    fn hold(&mut self, item: Item, pause: Duration) {
+        self.scheduler.hold(item.queue, item, Instant::now() + pause);
     }
 }
 

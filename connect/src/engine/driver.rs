@@ -4,13 +4,13 @@
 //! [`Signal`]. It never waits for a run, so the group's heartbeat and poll deadlines hold however slow the run is.
 
 use super::committer::Committer;
-use super::dispatcher::{Dispatcher, Finished};
+use super::dispatcher::Dispatcher;
 use super::group::{Committed, ConnectorConsumer, Rebalance};
 use super::membership::{Membership, Pipeline};
 use super::monitor::{Monitor, TopicStatus};
 use super::partitions::Partitions;
 use super::snapshot::snapshot;
-use super::{EngineError, Environment, Work};
+use super::{Attempt, EngineError, Environment, Work};
 use crate::observe::Observer;
 use crate::scheduler::Assignment;
 use rdkafka::consumer::Consumer;
@@ -21,7 +21,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 /// Longest time between two looks at the consumer and at what is due.
-const TICK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two snapshots for the observer.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -48,7 +48,7 @@ pub(super) enum Signal {
     /// The cluster described a topic.
     Topic(String, TopicStatus),
     /// A step of a record has ended.
-    Finished(Box<Finished>),
+    Finished(Box<Attempt>),
     /// Finish what is in flight, and end.
     Stop,
 }
@@ -123,9 +123,9 @@ impl Driver {
             if is_stopping && partitions.is_empty() && self.membership.is_settled() && committer.is_idle() {
                 return Ok(());
             }
-            let pause = dispatcher
-                .pause()
-                .map_or(TICK, |pause| pause.clamp(Duration::from_millis(1), TICK));
+            let pause = dispatcher.pause().map_or(POLL_INTERVAL, |pause| {
+                pause.clamp(Duration::from_millis(1), POLL_INTERVAL)
+            });
             if Instant::now() >= self.snapshot_due {
                 self.snapshot_due = Instant::now() + SNAPSHOT_INTERVAL;
                 self.observer.show(snapshot(&self.membership, &self.pipeline));
@@ -160,10 +160,10 @@ impl Driver {
                 }
             }
             Signal::Topic(name, status) => partitions.take_topic(name, status, dispatcher)?,
-            Signal::Finished(finished) => {
-                let assignment = finished.job.assignment;
+            Signal::Finished(attempt) => {
+                let (assignment, _) = attempt.item.queue;
                 if let Some(partition) = partitions.get_mut(assignment) {
-                    dispatcher.finished(*finished, partition);
+                    dispatcher.finished(*attempt, partition);
                     partitions.wake(assignment);
                 }
             }
@@ -174,13 +174,13 @@ impl Driver {
 
     /// Lets the consumer call its callbacks. Each poll serves one event.
     fn poll_if_due(&mut self) -> Result<(), EngineError> {
-        const AT_ONCE: usize = 16;
+        const EVENTS_PER_TURN: usize = 16;
         if Instant::now() < self.poll_due {
             return Ok(());
         }
         // Also without events: this is the sign of life that `max.poll.interval.ms` asks for.
-        self.poll_due = Instant::now() + TICK;
-        (0..AT_ONCE).try_for_each(|_| match self.consumer.poll(Duration::ZERO) {
+        self.poll_due = Instant::now() + POLL_INTERVAL;
+        (0..EVENTS_PER_TURN).try_for_each(|_| match self.consumer.poll(Duration::ZERO) {
             Some(Err(e)) => check_fatal(e.rdkafka_error_code(), &e.to_string()),
             _ => Ok(()),
         })

@@ -4,7 +4,7 @@
 //! callback ever blocks librdkafka.
 
 use super::driver::Signal;
-use crate::librdkafka::{self, sentence};
+use crate::librdkafka::{self, error_message};
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
@@ -128,7 +128,7 @@ impl ConsumerContext for Callbacks {
                 Some(RDKafkaErrorCode::RebalanceInProgress | RDKafkaErrorCode::IllegalGeneration) => {
                     Committed::Rebalancing
                 }
-                Some(code) => Committed::Failed(sentence(code)),
+                Some(code) => Committed::Failed(error_message(code)),
                 None => Committed::Failed(e.to_string()),
             },
         };

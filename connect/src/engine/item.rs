@@ -5,23 +5,26 @@ use crate::decode::Decoder;
 use crate::deliver::{Run, Verdict};
 use crate::event::{Event, EventOrigin};
 use crate::record::{Failures, Record};
-use crate::scheduler::{Assignment, OrderingKey};
+use crate::scheduler::QueueId;
 use serde_json::value::RawValue;
 use std::sync::Arc;
+use std::time::Duration;
 use tessaridb_registry::{CodecError, Part};
 use tokio::sync::Semaphore;
 
 /// Events up to this size, in bytes, are delivered at once.
-const SMALL_EVENT: usize = 1 << 20;
+const SMALL_EVENT_BYTES: usize = 1 << 20;
 /// Memory for larger events that are being delivered, in KiB. The memory for records bounds what they are decoded from,
 /// not what they become.
-const LARGE_EVENTS: usize = 64 << 10;
+const LARGE_EVENTS_KIB: usize = 64 << 10;
 
 /// A record on its way through the engine.
 #[derive(Debug)]
 pub struct Item {
     /// The record itself.
     pub record: Record,
+    /// Its queue, which rests while a step of the record runs.
+    pub queue: QueueId,
     /// What is to be done next.
     pub step: ItemStep,
     /// Why it was not accepted so far.
@@ -44,9 +47,10 @@ pub struct Item {
 
 impl Item {
     /// A record that was just read, and that former owners have tried `attempts` times.
-    pub(super) fn new(record: Record, attempts: u32) -> Self {
+    pub(super) fn new(record: Record, queue: QueueId, attempts: u32) -> Self {
         Self {
             record,
+            queue,
             step: ItemStep::Deliver,
             failures: None,
             key: None,
@@ -60,18 +64,15 @@ impl Item {
     }
 }
 
-/// An item that was taken from the scheduler, and the queue that rests until it is finished or put back.
+/// One step of a record that has ended.
 #[derive(Debug)]
-pub(super) struct Job {
-    pub assignment: Assignment,
-    pub ordering_key: OrderingKey,
+pub struct Attempt {
+    /// The record.
     pub item: Item,
-}
-
-impl Job {
-    pub fn queue(&self) -> (Assignment, OrderingKey) {
-        (self.assignment, self.ordering_key)
-    }
+    /// What became of it.
+    pub outcome: StepOutcome,
+    /// How long the step took.
+    pub took: Duration,
 }
 
 /// What is to be done next for a record.
@@ -93,19 +94,19 @@ pub enum StepOutcome {
     /// The Schema Registry did not help.
     RegistryTrouble(String),
     /// The dead-letter topic has the record.
-    Buried,
+    DeadLettered,
     /// The dead-letter topic did not take the record.
-    NotBuried(String),
+    DeadLetterFailed(String),
 }
 
 /// What the steps of all records share.
 #[derive(Debug)]
 pub struct Work {
     decoder: Decoder,
-    run: Run,
+    pub(super) run: Run,
     /// The dead-letter topic, if there is one.
     pub dead_letters: Option<DeadLetters>,
-    origin: EventOrigin,
+    pub(super) origin: EventOrigin,
     /// Room for large events, in KiB.
     large: Semaphore,
 }
@@ -118,22 +119,17 @@ impl Work {
             run,
             dead_letters,
             origin,
-            large: Semaphore::new(LARGE_EVENTS),
+            large: Semaphore::new(LARGE_EVENTS_KIB),
         }
-    }
-
-    /// Lets the run end, once no step is under way.
-    pub async fn close(&self) {
-        self.run.close().await;
     }
 
     /// Does one step.
     pub async fn step(self: Arc<Self>, item: &mut Item) -> StepOutcome {
         match (item.step, &self.dead_letters) {
             (ItemStep::DeadLetter(stage), Some(dead_letters)) => {
-                match dead_letters.bury(&item.record, stage, item.failures.as_ref()).await {
-                    Ok(()) => StepOutcome::Buried,
-                    Err(e) => StepOutcome::NotBuried(e),
+                match dead_letters.write(&item.record, stage, item.failures.as_ref()).await {
+                    Ok(()) => StepOutcome::DeadLettered,
+                    Err(e) => StepOutcome::DeadLetterFailed(e),
                 }
             }
             _ => match self.deliver(item).await {
@@ -146,11 +142,11 @@ impl Work {
 
     async fn deliver(&self, item: &mut Item) -> Result<(Verdict, Event), CodecError> {
         let first = self.event(item).await?;
-        if first.body.len() <= SMALL_EVENT {
+        if first.body.len() <= SMALL_EVENT_BYTES {
             return Ok((self.run.deliver(&first, item.attempts).await, first));
         }
         // Made again once there is room, so that none waits with its event in memory.
-        let size = (first.body.len() >> 10).min(LARGE_EVENTS) as u32;
+        let size = (first.body.len() >> 10).min(LARGE_EVENTS_KIB) as u32;
         drop(first);
         let _capacity = self.large.acquire_many(size).await;
         let event = self.event(item).await?;

@@ -124,12 +124,12 @@ impl Membership {
 
     /// Subscribes, once it is known where partitions without a commit begin.
     fn subscribe(&mut self, partitions: &mut Partitions) -> Result<(), EngineError> {
-        let settings = &self.environment.settings;
-        match Starts::query(&self.consumer, &settings.topics, settings.from).map_err(EngineError::from) {
+        let source = &self.environment.source;
+        match Starts::query(&self.consumer, &source.topics, source.from).map_err(EngineError::from) {
             Ok(starts) => {
                 partitions.set_starts(starts);
                 self.subscribed = true;
-                (self.consumer).subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
+                (self.consumer).subscribe(&source.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
             }
             Err(denied @ EngineError::Denied(_)) => return Err(denied),
             Err(e) => {
@@ -156,7 +156,7 @@ impl Membership {
             assigned.set_partition_offset(commit.topic(), commit.partition(), Offset::Offset(start))?;
         }
         // Until the first commit, a restart would apply `source.from` again.
-        pipeline.committer.hasten();
+        pipeline.committer.commit_soon();
         self.accept(&assigned)
     }
 
@@ -189,7 +189,7 @@ impl Membership {
             assignments,
             revoked,
             drained: false,
-            until: Instant::now() + self.environment.settings.drain,
+            until: Instant::now() + self.environment.source.drain,
         });
     }
 
@@ -200,7 +200,7 @@ impl Membership {
         if is_busy || !pipeline.is_committed(&leaving.assignments) {
             if Instant::now() < leaving.until {
                 if !is_busy && !leaving.drained {
-                    pipeline.committer.hasten();
+                    pipeline.committer.commit_soon();
                 }
                 leaving.drained = !is_busy;
                 self.leaving = Some(leaving);

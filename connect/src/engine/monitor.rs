@@ -4,8 +4,8 @@
 //!   Only the topic's id shows the change (KIP-516).
 //! - The end of a partition whose fetches rest. Without it, the lag would stand still while the run is down.
 
+use super::EngineError;
 use super::driver::Signal;
-use super::{EngineError, EngineSettings};
 use crate::config::KafkaProperties;
 use crate::inspector::{ClusterInspector, TopicId};
 use crate::ledger::TopicTag;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// Shortest time between two polls.
-const INTERVAL: Duration = Duration::from_millis(1500);
+const POLL_INTERVAL: Duration = Duration::from_millis(1500);
 
 /// A partition with fetched records that the engine has not read.
 pub(super) struct Backlog {
@@ -46,13 +46,14 @@ impl Monitor {
     /// Starts to watch `source.topics`. The returned receiver is ready when the thread has closed its client.
     pub fn start(
         kafka: &KafkaProperties,
-        settings: &EngineSettings,
+        cluster_id: &str,
+        topics: &[String],
         signals: Sender<Signal>,
     ) -> Result<(Self, oneshot::Receiver<()>), EngineError> {
         let poller = Poller {
             cluster: ClusterInspector::new(kafka)?,
-            cluster_id: settings.cluster.clone(),
-            ids: settings.topics.iter().map(|name| (name.clone(), Vec::new())).collect(),
+            cluster_id: cluster_id.to_owned(),
+            ids: topics.iter().map(|name| (name.clone(), Vec::new())).collect(),
             signals,
         };
         let (requests, receiver) = sync_channel(0);
@@ -65,7 +66,7 @@ impl Monitor {
     pub fn poll(&mut self, backlogs: Vec<Backlog>) {
         let now = Instant::now();
         if now >= self.due && self.requests.try_send(backlogs).is_ok() {
-            self.due = now + INTERVAL;
+            self.due = now + POLL_INTERVAL;
         }
     }
 }
@@ -91,7 +92,7 @@ impl Poller {
                     return;
                 }
                 // Many partitions must not delay the news of a recreated topic.
-                if reported.elapsed() >= INTERVAL {
+                if reported.elapsed() >= POLL_INTERVAL {
                     self.report_topics();
                     reported = Instant::now();
                 }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 /// Time that librdkafka may take to confirm a seek.
 const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Records that are read from one partition before the next has its turn.
-const AT_ONCE: usize = 500;
+const RECORDS_PER_TURN: usize = 500;
 
 /// One partition while this process owns it.
 pub(super) struct Partition {
@@ -121,7 +121,8 @@ impl Partitions {
 
     /// The memory for each partition, in bytes.
     pub fn share(&self) -> usize {
-        self.environment.settings.buffer / self.owned.len().max(1)
+        let buffer = self.environment.source.buffer.as_u64();
+        usize::try_from(buffer).unwrap_or(usize::MAX) / self.owned.len().max(1)
     }
 
     /// The partition may have records or room again.
@@ -139,7 +140,7 @@ impl Partitions {
         commit: &TopicPartitionListElem<'_>,
         dispatcher: &mut Dispatcher,
     ) -> Result<i64, EngineError> {
-        let (topic, number, order) = (commit.topic(), commit.partition(), self.environment.settings.order);
+        let (topic, number, order) = (commit.topic(), commit.partition(), self.environment.source.order);
         let mut ledger = match group::offset(commit.offset()) {
             Some(offset) => Ledger::restore(offset, order, commit.metadata()).unwrap_or_else(|e| {
                 tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
@@ -215,7 +216,7 @@ impl Partitions {
             self.readable.remove(&assignment);
             return Ok(());
         };
-        for _ in 0..AT_ONCE {
+        for _ in 0..RECORDS_PER_TURN {
             if partition.leaving || !partition.has_room(share) {
                 return Ok(());
             }
@@ -248,7 +249,7 @@ impl Partitions {
             if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
                 partition.bytes += record.size();
                 let attempts = partition.ledger.attempts(record.offset);
-                dispatcher.push(assignment, ordering_key, Item::new(record, attempts));
+                dispatcher.push(Item::new(record, (assignment, ordering_key), attempts));
             } else {
                 observer.metrics.skipped.inc();
             }

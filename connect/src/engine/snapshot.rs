@@ -6,9 +6,9 @@ use crate::observe::{PartitionState, RunState, Snapshot, Waiting};
 use std::time::Duration;
 
 /// Records that are listed as waiting.
-const LISTED: usize = 20;
+const MAX_LISTED_RECORDS: usize = 20;
 /// Without progress for this time, though there are records, a partition counts as stuck.
-const STUCK: Duration = Duration::from_secs(60);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The engine's state now.
 pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot {
@@ -27,11 +27,11 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         gap: p.ledger.gap(),
         metadata_bytes: p.committed.as_ref().map_or(0, |(_, metadata)| metadata.len()),
         full: !p.has_room(partitions.share()) && !scheduler.has_ready(assignment) && !dispatcher.is_busy(&[assignment]),
-        stuck: p.lag().is_some_and(|lag| lag > 0) && p.progress.elapsed() > STUCK,
+        stuck: p.lag().is_some_and(|lag| lag > 0) && p.progress.elapsed() > STUCK_TIMEOUT,
     });
     let mut states: Vec<PartitionState> = states.collect();
     states.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let failed = || (scheduler.held()).filter_map(|(_, item)| Some((item, item.failures.as_ref()?)));
+    let failed = || (scheduler.held()).filter_map(|item| Some((item, item.failures.as_ref()?)));
     let waiting = failed().map(|(item, failures)| Waiting {
         id: id(&item.record),
         failures: failures.clone(),
@@ -39,7 +39,7 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
     let mut waiting: Vec<Waiting> = waiting.collect();
     let blocked_keys = waiting.len();
     waiting.sort_by_key(|w| w.failures.since);
-    waiting.truncate(LISTED);
+    waiting.truncate(MAX_LISTED_RECORDS);
     // Without partitions, no record could show that the run is well again.
     let outage = dispatcher.outage().filter(|_| !partitions.is_empty());
     Snapshot {

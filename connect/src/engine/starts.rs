@@ -5,7 +5,7 @@
 //! group, while the commits of other members still show whether the topic is new to it.
 
 use super::group::{self, ConnectorConsumer, QUERY_TIMEOUT};
-use crate::config::From;
+use crate::config::StartFrom;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
@@ -17,13 +17,13 @@ pub(super) struct Starts(HashMap<(String, i32), i64>);
 
 impl Starts {
     /// Asks the cluster. Blocks.
-    pub fn query(consumer: &ConnectorConsumer, topics: &[String], from: From) -> KafkaResult<Self> {
+    pub fn query(consumer: &ConnectorConsumer, topics: &[String], from: StartFrom) -> KafkaResult<Self> {
         let mut starts = Self::default();
         let wanted = match from {
             // Offset 0, or the first that is there. A partition without a leader must not hold up the others.
-            From::Earliest => return Ok(starts),
-            From::Latest => Offset::End,
-            From::Time(time) => Offset::Offset(time.as_millisecond()),
+            StartFrom::Earliest => return Ok(starts),
+            StartFrom::Latest => Offset::End,
+            StartFrom::Time(time) => Offset::Offset(time.as_millisecond()),
         };
         let mut open = TopicPartitionList::new();
         for topic in topics {

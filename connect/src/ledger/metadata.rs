@@ -17,11 +17,11 @@ use bytes::Buf;
 use std::collections::BTreeSet;
 
 /// Longest metadata that Kafka stores by default (`offset.metadata.max.bytes`).
-pub const LIMIT: usize = 4096;
+pub const MAX_METADATA_BYTES: usize = 4096;
 
-const TAG: &str = "t2:";
-/// Bytes that [`LIMIT`] leaves for the keys, after the checksum and the end.
-const KEY_BYTES: usize = (LIMIT - TAG.len() - TopicTag::LENGTH) / 4 * 3 - 4 - 10;
+const FORMAT_PREFIX: &str = "t2:";
+/// Bytes that [`MAX_METADATA_BYTES`] leaves for the keys, after the checksum and the end.
+const KEY_BYTES: usize = (MAX_METADATA_BYTES - FORMAT_PREFIX.len() - TopicTag::LENGTH) / 4 * 3 - 4 - 10;
 
 /// Why the metadata of a commit is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -74,7 +74,7 @@ pub(super) fn encode(frontier: i64, order: Order, position: &Position) -> String
     put(&mut body, (end - frontier) as u64);
     body.extend(heads);
     let content = [&checksum(frontier, order, &body).to_be_bytes(), &body[..]].concat();
-    format!("{TAG}{}", URL_SAFE_NO_PAD.encode(content))
+    format!("{FORMAT_PREFIX}{}", URL_SAFE_NO_PAD.encode(content))
 }
 
 pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Position, MetadataError> {
@@ -84,7 +84,7 @@ pub(super) fn decode(frontier: i64, order: Order, text: &str) -> Result<Position
             heads: BTreeSet::new(),
         });
     }
-    let content = text.strip_prefix(TAG).ok_or(MetadataError::Foreign)?;
+    let content = text.strip_prefix(FORMAT_PREFIX).ok_or(MetadataError::Foreign)?;
     let content = URL_SAFE_NO_PAD.decode(content).map_err(|_| MetadataError::Damaged)?;
     let (sum, body) = content.split_first_chunk::<4>().ok_or(MetadataError::Damaged)?;
     if u32::from_be_bytes(*sum) != checksum(frontier, order, body) {

@@ -14,7 +14,7 @@ fn taken(offsets: impl IntoIterator<Item = i64>, keys: i64) -> Ledger {
 
 fn restarted(ledger: &Ledger) -> Ledger {
     let metadata = ledger.metadata();
-    assert!(metadata.len() <= LIMIT, "{}", metadata.len());
+    assert!(metadata.len() <= MAX_METADATA_BYTES, "{}", metadata.len());
     Ledger::restore(ledger.frontier(), ledger.order, &metadata).unwrap()
 }
 

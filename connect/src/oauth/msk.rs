@@ -16,7 +16,7 @@ use tessaridb_registry::http_client;
 const REGION: &str = "sasl.oauthbearer.aws.region";
 const SERVICE: &str = "kafka-cluster";
 /// How long a signature is valid, in seconds.
-const LIFETIME: i64 = 900;
+const LIFETIME_SECONDS: i64 = 900;
 /// What Signature Version 4 escapes.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -59,7 +59,7 @@ impl MskSigner {
         // In the order of their names.
         let query = format!(
             "Action={SERVICE}%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={time}\
-             &X-Amz-Expires={LIFETIME}{}&X-Amz-SignedHeaders=host",
+             &X-Amz-Expires={LIFETIME_SECONDS}{}&X-Amz-SignedHeaders=host",
             escaped(&format!("{}/{scope}", credentials.access_key_id)),
             session.map_or_else(String::new, |token| format!("&X-Amz-Security-Token={}", escaped(token))),
         );
@@ -74,7 +74,7 @@ impl MskSigner {
             "https://{host}/?{query}&X-Amz-Signature={}&User-Agent=tessaridb-connect",
             hex(&signature)
         );
-        let expires = now + SignedDuration::from_secs(LIFETIME);
+        let expires = now + SignedDuration::from_secs(LIFETIME_SECONDS);
         Token {
             value: URL_SAFE_NO_PAD.encode(url),
             principal: credentials.access_key_id,
@@ -107,10 +107,10 @@ async fn credentials() -> Result<Credentials, TokenError> {
 }
 
 async fn from_container(url: &str) -> Result<Vec<u8>, TokenError> {
-    const WHOM: &str = "the container's credentials endpoint";
-    let failed = |e: &dyn std::fmt::Display| TokenError::Refused(format!("{WHOM}: {e}"));
+    const SERVER_NAME: &str = "the container's credentials endpoint";
+    let failed = |e: &dyn std::fmt::Display| TokenError::Refused(format!("{SERVER_NAME}: {e}"));
     let url = url.parse().map_err(|e| failed(&e))?;
-    let mut request = http_client::build(&url, None, WHOM, 0)
+    let mut request = http_client::build(&url, None, SERVER_NAME, 0)
         .map_err(|e| failed(&e))?
         .get(url);
     let authorization = match var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
@@ -120,7 +120,7 @@ async fn from_container(url: &str) -> Result<Vec<u8>, TokenError> {
     if let Some(authorization) = authorization {
         request = request.header(reqwest::header::AUTHORIZATION, authorization.trim());
     }
-    fetch(request, WHOM).await
+    fetch(request, SERVER_NAME).await
 }
 
 async fn from_cli() -> Result<Vec<u8>, TokenError> {

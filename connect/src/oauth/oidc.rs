@@ -44,11 +44,8 @@ impl OidcProvider {
     }
 
     pub async fn token(&self) -> Result<Token, TokenError> {
-        let secret = self.secret.clone();
-        let secret = tokio::task::spawn_blocking(move || secret.read().map_err(|e| e.to_string())).await;
-        let secret = secret
-            .unwrap_or_else(|e| Err(e.to_string()))
-            .map_err(TokenError::Unavailable)?;
+        let secret = self.secret.read_async().await;
+        let secret = secret.map_err(|e| TokenError::Unavailable(e.to_string()))?;
         let mut form = "grant_type=client_credentials".to_owned();
         if let Some(scope) = &self.scope {
             form += &format!("&scope={}", utf8_percent_encode(scope, NON_ALPHANUMERIC));

@@ -10,7 +10,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 /// Counters and gauges of one connector.
 #[derive(Debug)]
@@ -90,9 +90,9 @@ fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &
 }
 
 impl Metrics {
-    pub(super) fn count(&self, attempt: &Attempt<'_>) {
-        let status = match attempt.outcome {
-            StepOutcome::Buried => return,
+    pub(super) fn count(&self, attempt: &Attempt) {
+        let status = match &attempt.outcome {
+            StepOutcome::DeadLettered => return,
             StepOutcome::Delivered(verdict, _) => {
                 self.delivery_seconds.observe(attempt.took.as_secs_f64());
                 verdict.status().unwrap_or(0)
@@ -134,10 +134,7 @@ impl Metrics {
         self.oldest.clear();
         self.gap.clear();
         self.metadata_bytes.clear();
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
-            .as_secs_f64();
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
         for p in &snapshot.partitions {
             let labels = PartitionLabels {
                 topic: p.topic.clone(),

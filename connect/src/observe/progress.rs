@@ -16,6 +16,26 @@ impl Terminal {
     pub fn line(&self, text: &str) {
         self.0.suspend(|| eprintln!("{text}"));
     }
+
+    /// Shows the observer's state under `title`. Dropping the future clears it.
+    pub async fn show_progress(self, title: String, observer: Arc<Observer>) {
+        let bar = self.0.add(ProgressBar::new_spinner());
+        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
+            bar.set_style(style);
+        }
+        bar.enable_steady_tick(Duration::from_millis(120));
+        let (mut sampled_at, mut sampled, mut rate) = (Instant::now(), 0, 0.0);
+        loop {
+            let accepted = observer.metrics.accepted();
+            let elapsed = sampled_at.elapsed().as_secs_f64();
+            if elapsed >= 1.0 {
+                rate = (accepted - sampled) as f64 / elapsed;
+                (sampled_at, sampled) = (Instant::now(), accepted);
+            }
+            bar.set_message(format!("{title}\n{}", text(&observer.snapshot(), accepted, rate)));
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+    }
 }
 
 /// Writes log lines above the progress.
@@ -29,83 +49,37 @@ impl Write for Terminal {
     }
 }
 
-/// Three lines that show how the work goes on.
-#[derive(Debug)]
-pub struct Progress {
-    title: String,
-    bar: ProgressBar,
-    /// Rate of the last seconds.
-    before: (Instant, u64),
-    rate: f64,
-}
-
-impl Progress {
-    /// Progress under a title, such as `payments -> http://127.0.0.1:8080/runs`.
-    pub fn new(terminal: &Terminal, title: String) -> Self {
-        let bar = terminal.0.add(ProgressBar::new_spinner());
-        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
-            bar.set_style(style);
+/// The two lines below the title. `rate`: accepted records per second.
+fn text(now: &Snapshot, accepted: u64, rate: f64) -> String {
+    let lag = now
+        .lag()
+        .map_or_else(|| "?".into(), |lag| HumanCount(lag.unsigned_abs()).to_string());
+    let figures = format!(
+        "{}/s   accepted {}   lag {lag}   in flight {}   buffered {}   partitions {}",
+        HumanCount(rate.round() as u64),
+        HumanCount(accepted),
+        now.in_flight,
+        HumanBytes(now.buffered_bytes as u64),
+        now.partitions.len(),
+    );
+    let trouble = match (&now.run, now.waiting.first()) {
+        (Some(run), _) => format!("the run takes no records: {}", run.reason),
+        (None, Some(oldest)) => {
+            let failures = &oldest.failures;
+            let waited = Timestamp::now().duration_since(failures.since).unsigned_abs();
+            let others = match now.blocked_keys {
+                1 => String::new(),
+                keys => format!(" (and {} more)", keys - 1),
+            };
+            let waited = HumanDuration(waited);
+            format!(
+                "{} waits for {waited}, attempt {}: {}{others}",
+                oldest.id, failures.attempts, failures.reason
+            )
         }
-        bar.enable_steady_tick(Duration::from_millis(120));
-        Self {
-            title,
-            bar,
-            before: (Instant::now(), 0),
-            rate: 0.0,
-        }
-    }
-
-    /// Shows the observer's state until the future that runs this is dropped.
-    pub async fn show(mut self, observer: Arc<Observer>) {
-        loop {
-            let accepted = observer.metrics.accepted();
-            let elapsed = self.before.0.elapsed().as_secs_f64();
-            if elapsed >= 1.0 {
-                self.rate = (accepted - self.before.1) as f64 / elapsed;
-                self.before = (Instant::now(), accepted);
-            }
-            self.bar.set_message(self.text(&observer.snapshot(), accepted));
-            tokio::time::sleep(Duration::from_millis(250)).await;
-        }
-    }
-
-    fn text(&self, now: &Snapshot, accepted: u64) -> String {
-        let lag = now
-            .lag()
-            .map_or_else(|| "?".into(), |lag| HumanCount(lag.unsigned_abs()).to_string());
-        let figures = format!(
-            "{}/s   accepted {}   lag {lag}   in flight {}   buffered {}   partitions {}",
-            HumanCount(self.rate.round() as u64),
-            HumanCount(accepted),
-            now.in_flight,
-            HumanBytes(now.buffered_bytes as u64),
-            now.partitions.len(),
-        );
-        let trouble = match (&now.run, now.waiting.first()) {
-            (Some(run), _) => format!("the run takes no records: {}", run.reason),
-            (None, Some(oldest)) => {
-                let failures = &oldest.failures;
-                let waited = Timestamp::now().duration_since(failures.since).unsigned_abs();
-                let others = match now.blocked_keys {
-                    1 => String::new(),
-                    keys => format!(" (and {} more)", keys - 1),
-                };
-                let waited = HumanDuration(waited);
-                format!(
-                    "{} waits for {waited}, attempt {}: {}{others}",
-                    oldest.id, failures.attempts, failures.reason
-                )
-            }
-            (None, None) if !now.assigned => "joining the consumer group".into(),
-            (None, None) if now.partitions.is_empty() => "standing by: other processes have all partitions".into(),
-            (None, None) => "nothing waits".into(),
-        };
-        format!("{}\n  {figures}\n  {trouble}", self.title)
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
-    }
+        (None, None) if !now.assigned => "joining the consumer group".into(),
+        (None, None) if now.partitions.is_empty() => "standing by: other processes have all partitions".into(),
+        (None, None) => "nothing waits".into(),
+    };
+    format!("  {figures}\n  {trouble}")
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
 /// Lines that may wait for a slow reader. Beyond, lines are left out, so that no reader slows the connector down.
-const QUEUE: usize = 10_000;
+const MAX_QUEUED_LINES: usize = 10_000;
 
 /// Writes one JSON line per attempt.
 #[derive(Debug)]
@@ -45,9 +45,9 @@ impl Trace {
             Box::new(std::io::stdout())
         } else {
             let file = OpenOptions::new().create(true).append(true).open(target);
-            Box::new(file.map_err(|e| ConfigError::Invalid(format!("observe.trace {target:?}: {e}")))?)
+            Box::new(file.map_err(|e| ConfigError(format!("observe.trace {target:?}: {e}")))?)
         };
-        let (lines, queue) = sync_channel::<String>(QUEUE);
+        let (lines, queue) = sync_channel::<String>(MAX_QUEUED_LINES);
         let writer = std::thread::spawn(move || {
             let mut output = BufWriter::new(output);
             while let Ok(line) = queue.recv() {
@@ -66,24 +66,24 @@ impl Trace {
         }))
     }
 
-    pub(super) fn write(&self, attempt: &Attempt<'_>) {
-        let record = attempt.record;
+    pub(super) fn write(&self, attempt: &Attempt) {
+        let (record, key) = (&attempt.item.record, &attempt.item.key);
         let mut line = json!({
             "ts": jiff::Timestamp::now(),
             "topic": record.topic, "partition": record.partition, "offset": record.offset,
             "headers": HeaderList(&record.headers),
             "bytes": record.value.as_ref().map_or(0, |v| v.len()),
-            "attempt": attempt.attempt,
+            "attempt": attempt.item.attempts,
             "outcome": attempt.word(),
             "ms": attempt.took.as_millis() as u64,
         });
-        let mut set = |name: &str, value: Value| drop(line.as_object_mut().map(|l| l.insert(name.into(), value)));
+        let mut set = |name: &str, value: Value| line[name] = value;
         let key = record.key.as_ref().and_then(|bytes| match self.key {
-            KeyTrace::Plain => Some(attempt.key.map_or_else(|| text_or_binary(bytes), ToOwned::to_owned)),
+            KeyTrace::Plain => Some(key.clone().unwrap_or_else(|| text_or_binary(bytes))),
             KeyTrace::Hash => to_raw_value(&format!("{:016x}", self.hasher.hash_one(bytes))).ok(),
             KeyTrace::Off => None,
         });
-        match attempt.outcome {
+        match &attempt.outcome {
             StepOutcome::Delivered(verdict, event) => {
                 set("traceparent", event.traceparent.as_str().into());
                 if let Some(schema) = &event.schema {
@@ -99,10 +99,10 @@ impl Trace {
             }
             StepOutcome::Undecodable(reason)
             | StepOutcome::RegistryTrouble(reason)
-            | StepOutcome::NotBuried(reason) => {
+            | StepOutcome::DeadLetterFailed(reason) => {
                 set("error", reason.as_str().into());
             }
-            StepOutcome::Buried => {}
+            StepOutcome::DeadLettered => {}
         }
         let line = serde_json::to_string(&Line { key, rest: line }).unwrap_or_default();
         if let Err(TrySendError::Full(_)) = self.lines.try_send(line)

@@ -48,7 +48,7 @@ pub(super) fn binary(headers: &HeaderMap, data: Bytes) -> Result<OutgoingRecord,
     let given = |name: &str| record.headers.iter().find(|(n, _)| n.strip_prefix("ce_") == Some(name));
     check(REQUIRED.map(|name| {
         let value = given(name).and_then(|(_, value)| value.as_deref());
-        (name, value.map(String::from_utf8_lossy).unwrap_or_default())
+        String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
     }))?;
     let content_type = headers.get(CONTENT_TYPE);
     if let Some(content_type) = content_type {
@@ -66,12 +66,7 @@ pub(super) fn structured(json: Bytes) -> Result<OutgoingRecord, PublishError> {
     check_depth(&json)?;
     let event: Structured =
         serde_json::from_slice(&json).map_err(|e| PublishError::Syntax(format!("not a CloudEvent: {e}")))?;
-    check([
-        ("specversion", event.specversion.into()),
-        ("id", event.id.into()),
-        ("source", event.source.into()),
-        ("type", event.kind.into()),
-    ])?;
+    check([event.specversion, event.id, event.source, event.kind])?;
     let content_type = b"application/cloudevents+json; charset=UTF-8".to_vec();
     Ok(OutgoingRecord {
         key: event.partitionkey.map(Bytes::from),
@@ -81,8 +76,9 @@ pub(super) fn structured(json: Bytes) -> Result<OutgoingRecord, PublishError> {
     })
 }
 
-fn check(attributes: [(&str, std::borrow::Cow<'_, str>); 4]) -> Result<(), PublishError> {
-    for (name, value) in attributes {
+/// Checks the values of the [`REQUIRED`] attributes.
+fn check(values: [String; 4]) -> Result<(), PublishError> {
+    for (name, value) in REQUIRED.into_iter().zip(values) {
         if value.is_empty() {
             return Err(PublishError::Invalid(format!("the CloudEvent has no {name}")));
         }

@@ -2,68 +2,59 @@
 
 use super::encoder::Encoder;
 use super::{Answer, Publisher, lines};
-use crate::config::{ConfigError, ConnectorConfig};
+use crate::check::{self, Needs};
+use crate::config::ConnectorConfig;
+use crate::engine::EngineError;
+use crate::exit::{ConnectError, stop_signal};
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use tokio::sync::mpsc;
-
-/// What became of the records of a stream.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PublishSummary {
-    /// Records that are stored.
-    pub published: u64,
-    /// Records that are not, or may not be.
-    pub failed: u64,
-    /// The cluster refused the user, or its right to write.
-    pub denied: bool,
-    /// The input was not read to its end.
-    pub interrupted: bool,
-}
 
 /// Publishes each line of standard input to `topic`, and prints one answer for each: with `quiet`, for failed ones
 /// only.
 ///
-/// Ends with the input, or when `stop` is ready. Records that were read by then are answered first.
-pub async fn publish_input(
-    config: &ConnectorConfig,
-    topic: String,
-    quiet: bool,
-    stop: impl Future<Output = ()> + Send + 'static,
-) -> Result<PublishSummary, ConfigError> {
+/// Ends with the input, or at a signal. Records that were read by then are answered first.
+pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result<(), ConnectError> {
     let publisher = Arc::new(Publisher::new(&config.kafka)?);
     let encoder = Arc::new(Encoder::new(config)?);
-    let mut summary = PublishSummary::default();
-    let interrupted = Arc::new(AtomicBool::new(false));
-    let flag = interrupted.clone();
-    let stop = Box::pin(async move {
-        stop.await;
-        flag.store(true, Ordering::Relaxed);
+    let stopped = stop_signal().shared();
+    let (mut chunks, mut stop) = (read_input(), stopped.clone());
+    let input = stream::poll_fn(move |context| match stop.poll_unpin(context) {
+        Poll::Ready(()) => Poll::Ready(Some(Err(io::ErrorKind::Interrupted.into()))),
+        Poll::Pending => chunks.poll_recv(context),
     });
-    let input = stream::unfold((read_input(), stop), async |(mut chunks, mut stop)| {
-        let next = tokio::select! {
-            biased;
-            () = &mut stop => Some(Err(io::ErrorKind::Interrupted.into())),
-            chunk = chunks.recv() => chunk,
-        };
-        next.map(|chunk| (chunk, (chunks, stop)))
-    });
-    let mut answers = Box::pin(lines::publish(publisher, encoder, topic, input));
+    let mut answers = Box::pin(lines::publish(publisher, encoder, topic.clone(), input));
+    let (mut published, mut failed, mut denied) = (0u64, 0u64, false);
     while let Some(answer) = answers.next().await {
         match answer {
-            Answer::Stored { .. } => summary.published += 1,
-            Answer::Failed { .. } => summary.failed += 1,
+            Answer::Stored { .. } => published += 1,
+            Answer::Failed { .. } => failed += 1,
         }
-        summary.denied |= answer.status() == 403;
+        denied |= answer.status() == 403;
         if !quiet || answer.status() != 200 {
             // Who reads the answers may have seen enough. The records are published all the same.
             let _ = io::stdout().write_all(answer.line().as_bytes());
         }
     }
-    summary.interrupted = interrupted.load(Ordering::Relaxed);
-    Ok(summary)
+    let text = match failed {
+        0 => format!("{published} records published to {topic}"),
+        _ => format!("{published} records published to {topic}, {failed} failed"),
+    };
+    if stopped.peek().is_some() {
+        Err(ConnectError::Interrupted(text))
+    } else if denied {
+        let mut needs = Needs::default();
+        needs.writes(&topic);
+        Err(check::explain(&config.kafka, needs, EngineError::Denied(text)).await)
+    } else if failed > 0 {
+        Err(ConnectError::Incomplete(text))
+    } else {
+        tracing::info!("{text}");
+        Ok(())
+    }
 }
 
 /// Reads standard input on a thread of its own. A read there cannot be cancelled, so nothing may wait for that thread.

@@ -9,8 +9,10 @@ use tessaridb_registry::{CodecError, Part, Registry};
 /// Encodes the records of one connector file.
 #[derive(Debug, Default)]
 pub(super) struct Encoder {
-    /// The registry, and the parts that it encodes. `None` if it encodes none.
-    by_schema: Option<(Registry, Vec<Part>)>,
+    /// `None` if it encodes no part.
+    registry: Option<Registry>,
+    /// The parts that it encodes.
+    parts: Vec<Part>,
 }
 
 impl Encoder {
@@ -23,21 +25,19 @@ impl Encoder {
             .filter_map(|(part, by)| (by == Encoding::Registry).then_some(part))
             .collect();
         let registry = (!parts.is_empty()).then(|| Registry::new(registry)).transpose()?;
-        Ok(Self {
-            by_schema: registry.map(|registry| (registry, parts)),
-        })
+        Ok(Self { registry, parts })
     }
 
     /// Whether a key or value is encoded by a schema.
     pub fn uses_schemas(&self) -> bool {
-        self.by_schema.is_some()
+        self.registry.is_some()
     }
 
     /// Reads a record for `topic` in its JSON form. Tombstones and members in base64 are written as they are.
     pub async fn record(&self, topic: &str, json: &[u8]) -> Result<OutgoingRecord, PublishError> {
         let input = Input::parse(json)?;
         let mut record = input.record()?;
-        let Some((registry, parts)) = &self.by_schema else {
+        let Some(registry) = &self.registry else {
             return match input.message {
                 Some(_) => Err(PublishError::Invalid(
                     "message needs produce.value = \"registry\"".into(),
@@ -45,7 +45,7 @@ impl Encoder {
                 None => Ok(record),
             };
         };
-        for part in parts {
+        for part in &self.parts {
             let (json, bytes, message) = match part {
                 Part::Key => (input.key, &mut record.key, None),
                 Part::Value => (input.value, &mut record.value, input.message.as_deref()),

@@ -22,15 +22,15 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 /// Memory for the bodies of single records that are being read, in bytes.
-const CAPACITY: usize = 64 * 1024 * 1024;
-/// Streams at once. Each may hold a line of [`lines::LONGEST`] bytes.
-const STREAMS: usize = 16;
+const BODY_MEMORY_BYTES: usize = 64 * 1024 * 1024;
+/// Streams at once. Each may hold a line of [`lines::MAX_LINE_BYTES`] bytes.
+const MAX_STREAMS: usize = 16;
 /// Time that the body of a single record may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that the body of a refused request may take to arrive.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for open requests after the endpoint begins to stop.
-const DRAIN: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The HTTP endpoint that publishes records.
 #[derive(Debug)]
@@ -63,8 +63,8 @@ impl PublishEndpoint {
             token: produce.token.as_ref().map(BearerToken::new).transpose()?,
             observer,
             repeats: Repeats::default(),
-            capacity: Semaphore::new(CAPACITY),
-            streams: Arc::new(Semaphore::new(STREAMS)),
+            capacity: Semaphore::new(BODY_MEMORY_BYTES),
+            streams: Arc::new(Semaphore::new(MAX_STREAMS)),
         })
     }
 
@@ -77,7 +77,7 @@ impl PublishEndpoint {
         let server = axum::serve(listener, routes).with_graceful_shutdown(stop.clone());
         tokio::select! {
             result = server => result,
-            () = stop.then(|()| tokio::time::sleep(DRAIN)) => Ok(()),
+            () = stop.then(|()| tokio::time::sleep(DRAIN_TIMEOUT)) => Ok(()),
         }
     }
 
@@ -102,10 +102,10 @@ impl PublishEndpoint {
 
     /// Reads the body of a single record, within the memory that all such bodies share.
     async fn read(&self, body: Body) -> Result<Bytes, PublishError> {
-        let too_large = || PublishError::TooLarge(format!("the body is longer than {} bytes", lines::LONGEST));
-        let size = body.size_hint().upper().unwrap_or(lines::LONGEST as u64);
+        let too_large = || PublishError::TooLarge(format!("the body is longer than {} bytes", lines::MAX_LINE_BYTES));
+        let size = body.size_hint().upper().unwrap_or(lines::MAX_LINE_BYTES as u64);
         let held = match u32::try_from(size) {
-            Ok(size) if size as usize <= lines::LONGEST => self
+            Ok(size) if size as usize <= lines::MAX_LINE_BYTES => self
                 .capacity
                 .try_acquire_many(size)
                 .map_err(|_| PublishError::QueueFull),
@@ -118,7 +118,7 @@ impl PublishEndpoint {
                 return Err(refusal);
             }
         };
-        match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, lines::LONGEST)).await {
+        match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, lines::MAX_LINE_BYTES)).await {
             Ok(read) => read.map_err(|_| too_large()),
             Err(_) => Err(PublishError::Syntax(format!("no whole body within {BODY_TIMEOUT:?}"))),
         }

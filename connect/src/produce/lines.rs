@@ -3,16 +3,15 @@
 use super::encoder::Encoder;
 use super::{Answer, PublishError, Publisher};
 use bytes::{Bytes, BytesMut};
-use futures::future::Either;
-use futures::{Stream, StreamExt, future, stream};
+use futures::{Stream, StreamExt, stream};
 use std::io;
 use std::sync::Arc;
 use tokio_util::codec::{Decoder, LinesCodec, LinesCodecError};
 
 /// Longest line, in bytes. Also the largest body of a single record.
-pub(super) const LONGEST: usize = 8 * 1024 * 1024;
+pub(super) const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
 /// Records of one stream that wait for the cluster's answer.
-const WINDOW: usize = 10_000;
+const MAX_IN_FLIGHT: usize = 10_000;
 
 /// Publishes each line of `input`, in order, and answers them in the same order.
 ///
@@ -38,12 +37,9 @@ pub(super) fn publish(
             }
         }
     });
-    let outcomes = submitted.map(|(number, receipt)| match receipt {
-        Ok(receipt) => Either::Left(async move { (number, receipt.await) }),
-        Err(e) => Either::Right(future::ready((number, Err(e)))),
-    });
-    outcomes
-        .buffered(WINDOW)
+    submitted
+        .map(|(number, receipt)| async move { (number, async { receipt?.await }.await) })
+        .buffered(MAX_IN_FLIGHT)
         .map(move |(number, outcome)| Answer::new(&topic, Some(number), outcome))
 }
 
@@ -60,7 +56,7 @@ fn lines(
     }
     let cut = Cut {
         input: Box::pin(input),
-        codec: LinesCodec::new_with_max_length(LONGEST),
+        codec: LinesCodec::new_with_max_length(MAX_LINE_BYTES),
         buffer: BytesMut::new(),
         ended: false,
         number: 0,
@@ -94,7 +90,7 @@ fn lines(
                     continue;
                 }
                 Err(LinesCodecError::MaxLineLengthExceeded) => Err(PublishError::TooLarge(format!(
-                    "the line is longer than {LONGEST} bytes"
+                    "the line is longer than {MAX_LINE_BYTES} bytes"
                 ))),
                 Err(LinesCodecError::Io(e)) => Err(PublishError::Syntax(format!("the line cannot be read: {e}"))),
             };
@@ -142,7 +138,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_line_that_is_too_long_costs_only_itself() {
-        let long = "x".repeat(LONGEST / 2 + 1);
+        let long = "x".repeat(MAX_LINE_BYTES / 2 + 1);
         let found = cut(vec![chunk(&long), chunk(&long), chunk(&long), chunk("\ntwo\n")]).await;
         assert_eq!(found, [(1, Err(413)), (2, Ok("two".into()))]);
     }

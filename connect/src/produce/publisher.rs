@@ -4,7 +4,7 @@ use super::answer::Persisted;
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
-use crate::librdkafka::{self, is_refused_sign_in, sentence};
+use crate::librdkafka::{self, error_message, is_refused_sign_in};
 use futures::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rdkafka::Message;
@@ -80,7 +80,7 @@ fn lost() -> PublishError {
 impl Publisher {
     /// A publisher to the cluster of the connector file. Connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
-        let client = connect(kafka).map_err(|e| ConfigError::Invalid(format!("[kafka]: {e}")))?;
+        let client = connect(kafka).map_err(|e| ConfigError(format!("[kafka]: {e}")))?;
         Ok(Self {
             kafka: kafka.clone(),
             current: RwLock::new(client),
@@ -116,7 +116,7 @@ impl Publisher {
                     ));
                 }
                 Some(RDKafkaErrorCode::QueueFull) => return Err(PublishError::QueueFull),
-                Some(code) => PublishError::of(code, Persisted::No, sentence(code)),
+                Some(code) => PublishError::of(code, Persisted::No, error_message(code)),
                 None => PublishError::Invalid(error.to_string()),
             };
             if !fatal {
@@ -230,8 +230,8 @@ impl ProducerContext for Callbacks {
                     {
                         PublishError::Denied(why)
                     }
-                    Some((_, why)) => PublishError::of(code, persisted, format!("{}: {why}", sentence(code))),
-                    None => PublishError::of(code, persisted, sentence(code)),
+                    Some((_, why)) => PublishError::of(code, persisted, format!("{}: {why}", error_message(code))),
+                    None => PublishError::of(code, persisted, error_message(code)),
                 })
             }
         };

@@ -12,21 +12,21 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 /// Time that a key is remembered.
-const REMEMBERED: Duration = Duration::from_secs(600);
+const KEY_LIFETIME: Duration = Duration::from_secs(600);
 /// Keys that are remembered at most. The oldest go first.
-const MOST: usize = 100_000;
+const MAX_KEYS: usize = 100_000;
 /// Longest key, in bytes.
-const LONGEST: usize = 255;
+const MAX_KEY_BYTES: usize = 255;
 
 /// The outcomes of requests with a key, of this process alone.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
     hasher: RandomState,
-    known: Mutex<Known>,
+    known: Mutex<RecentRequests>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct RecentRequests {
     requests: HashMap<String, Request>,
     by_age: VecDeque<(Instant, String)>,
 }
@@ -49,9 +49,9 @@ impl Repeats {
         record: &OutgoingRecord,
         submit: impl FnOnce() -> Result<Receipt, PublishError>,
     ) -> Result<Stored, PublishError> {
-        if key.len() > LONGEST {
+        if key.len() > MAX_KEY_BYTES {
             return Err(PublishError::Syntax(format!(
-                "Idempotency-Key is longer than {LONGEST} bytes"
+                "Idempotency-Key is longer than {MAX_KEY_BYTES} bytes"
             )));
         }
         let key = format!("{topic} {key}");
@@ -95,10 +95,10 @@ impl Repeats {
     }
 }
 
-impl Known {
+impl RecentRequests {
     fn forget_old(&mut self) {
         while let Some((since, _)) = self.by_age.front()
-            && (since.elapsed() > REMEMBERED || self.by_age.len() >= MOST)
+            && (since.elapsed() > KEY_LIFETIME || self.by_age.len() >= MAX_KEYS)
             && let Some((since, key)) = self.by_age.pop_front()
         {
             // A request that failed may have been followed by another with its key.

@@ -1,6 +1,6 @@
 //! The bearer token of the HTTP endpoint.
 
-use crate::config::{Secret, SecretError};
+use crate::config::{ConfigError, Secret};
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use parking_lot::Mutex;
@@ -8,31 +8,31 @@ use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 
 /// Age at which the token is read again, so that a new one in its file takes effect.
-const READ_AGAIN: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The token that each request must carry.
 #[derive(Debug)]
 pub(super) struct BearerToken {
     secret: Secret,
-    known: Mutex<Known>,
+    cached: Mutex<CachedToken>,
 }
 
 #[derive(derive_more::Debug)]
-struct Known {
+struct CachedToken {
     #[debug(skip)]
     token: String,
     read: Instant,
 }
 
 impl BearerToken {
-    pub fn new(secret: &Secret) -> Result<Self, SecretError> {
-        let known = Known {
+    pub fn new(secret: &Secret) -> Result<Self, ConfigError> {
+        let cached = CachedToken {
             token: secret.read()?,
             read: Instant::now(),
         };
         Ok(Self {
             secret: secret.clone(),
-            known: Mutex::new(known),
+            cached: Mutex::new(cached),
         })
     }
 
@@ -43,23 +43,23 @@ impl BearerToken {
         let Some((scheme, token)) = given.split_at_checked("bearer ".len()) else {
             return false;
         };
-        let known = self.known.lock();
-        scheme.eq_ignore_ascii_case(b"bearer ") && !known.token.is_empty() && token.ct_eq(known.token.as_bytes()).into()
+        let cached = self.cached.lock();
+        scheme.eq_ignore_ascii_case(b"bearer ")
+            && !cached.token.is_empty()
+            && token.ct_eq(cached.token.as_bytes()).into()
     }
 
     async fn refresh(&self) {
         {
-            let mut known = self.known.lock();
-            if known.read.elapsed() < READ_AGAIN {
+            let mut cached = self.cached.lock();
+            if cached.read.elapsed() < REFRESH_INTERVAL {
                 return;
             }
-            known.read = Instant::now();
+            cached.read = Instant::now();
         }
-        let secret = self.secret.clone();
-        match tokio::task::spawn_blocking(move || secret.read()).await {
-            Ok(Ok(token)) => self.known.lock().token = token,
-            Ok(Err(e)) => tracing::warn!("produce.token keeps its last value: {e}"),
-            Err(_) => {}
+        match self.secret.read_async().await {
+            Ok(token) => self.cached.lock().token = token,
+            Err(e) => tracing::warn!("produce.token keeps its last value: {e}"),
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time limit for a query of the first and last offsets.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The letters that were in the topic when it was opened, without those that the group has committed.
 pub(super) struct Letters {
@@ -35,12 +35,12 @@ impl Letters {
         let consumer = config.kafka.share(consumer, |consumer| consumer.client().native_ptr());
         let mut wanted = TopicPartitionList::new();
         wanted.add_partition_range(topic, 0, partitions(&consumer, topic)? - 1);
-        let committed = consumer.committed_offsets(wanted, TIMEOUT)?;
+        let committed = consumer.committed_offsets(wanted, QUERY_TIMEOUT)?;
         let (mut begins, mut open) = (TopicPartitionList::new(), BTreeMap::new());
         for partition in committed.elements() {
             partition.error()?;
             let number = partition.partition();
-            let (first, end) = consumer.fetch_watermarks(topic, number, TIMEOUT)?;
+            let (first, end) = consumer.fetch_watermarks(topic, number, QUERY_TIMEOUT)?;
             let begin = match partition.offset() {
                 Offset::Offset(offset) => offset.max(first),
                 _ => first,
@@ -109,7 +109,7 @@ impl Letters {
 }
 
 fn partitions(consumer: &BaseConsumer<Logged>, topic: &str) -> Result<i32, EngineError> {
-    let metadata = consumer.fetch_metadata(Some(topic), TIMEOUT)?;
+    let metadata = consumer.fetch_metadata(Some(topic), QUERY_TIMEOUT)?;
     let found = metadata.topics().iter().find(|t| t.name() == topic);
     let count = found.map_or(0, |t| t.partitions().len());
     if let Some(error) = found.and_then(|t| t.error()) {

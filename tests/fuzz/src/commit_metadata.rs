@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tessaridb_connect::config::Order;
-use tessaridb_connect::ledger::{LIMIT, Ledger};
+use tessaridb_connect::ledger::{Ledger, MAX_METADATA_BYTES};
 
 /// If a ledger accepts the metadata, it must continue from there, and its state can be committed again.
 pub(crate) fn run(data: &[u8]) {
@@ -30,7 +30,7 @@ pub(crate) fn run(data: &[u8]) {
         }
     }
     let text = ledger.metadata();
-    assert!(text.len() <= LIMIT, "{} characters", text.len());
+    assert!(text.len() <= MAX_METADATA_BYTES, "{} characters", text.len());
     let again = Ledger::restore(ledger.frontier(), order, &text).expect("what a ledger wrote");
     assert_eq!(again.metadata(), text);
 }

@@ -163,9 +163,7 @@ impl Parser {
             "enum" => {
                 let symbols = list(object, "symbols")?.iter().map(|s| s.as_str().map(str::to_owned));
                 let symbols = symbols.collect::<Option<_>>().ok_or("an enum symbol that is no text")?;
-                return self
-                    .define(object, namespace, SchemaNode::Enum(symbols))
-                    .map(|(id, _)| id);
+                return self.define(object, namespace, SchemaNode::Enum(symbols));
             }
             "fixed" => {
                 let size = object
@@ -179,7 +177,7 @@ impl Parser {
                     Some("duration") if size == 12 => Some(SchemaNode::Duration),
                     _ => None,
                 };
-                return (self.define(object, namespace, node.unwrap_or(SchemaNode::Fixed(size)))).map(|(id, _)| id);
+                return self.define(object, namespace, node.unwrap_or(SchemaNode::Fixed(size)));
             }
             "array" => SchemaNode::Array(self.parse(field(object, "items")?, namespace)?),
             "map" => SchemaNode::Map(self.parse(field(object, "values")?, namespace)?),
@@ -193,7 +191,8 @@ impl Parser {
 
     fn record(&mut self, object: &Map<String, Value>, namespace: &str) -> Result<SchemaNodeId, String> {
         // The name must be known before the fields are read: they may use it.
-        let (id, name) = self.define(object, namespace, SchemaNode::Null)?;
+        let id = self.define(object, namespace, SchemaNode::Null)?;
+        let name = self.type_names[id].clone();
         let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
         let mut fields = Vec::new();
         for member in list(object, "fields")? {
@@ -214,17 +213,12 @@ impl Parser {
         Ok(id)
     }
 
-    fn define(
-        &mut self,
-        object: &Map<String, Value>,
-        around: &str,
-        node: SchemaNode,
-    ) -> Result<(SchemaNodeId, String), String> {
+    fn define(&mut self, object: &Map<String, Value>, around: &str, node: SchemaNode) -> Result<SchemaNodeId, String> {
         let namespace = object.get("namespace").and_then(Value::as_str).unwrap_or(around);
         let name = full_name(text(object, "name")?, namespace);
         let id = self.add(&name, node);
-        self.names.insert(name.clone(), id);
-        Ok((id, name))
+        self.names.insert(name, id);
+        Ok(id)
     }
 }
 

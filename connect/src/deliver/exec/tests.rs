@@ -140,7 +140,7 @@ async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
 fn a_hang_is_blamed_on_none_of_several_events() {
     let (mut waiting, start) = (Unanswered::default(), Instant::now());
     let outcomes = ["1", "2"].map(|id| push(&mut waiting, id, start));
-    assert!(waiting.expire(GRACE, start + GRACE));
+    assert!(waiting.expire(EXIT_TIMEOUT, start + EXIT_TIMEOUT));
     waiting.end("hangs");
     for mut outcome in outcomes {
         assert!(matches!(outcome.try_recv(), Ok(Err(Interrupted))));
