@@ -7,7 +7,7 @@ use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use std::io::{self, Write};
 
 /// Bytes of records in a chunk of xerial's snappy framing.
-const SNAPPY_CHUNK: usize = 32 << 10;
+const SNAPPY_CHUNK_BYTES: usize = 32 << 10;
 
 /// Appends the compressed form of `records` to `out`.
 pub(super) fn compress(codec: Compression, records: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
@@ -22,7 +22,7 @@ pub(super) fn compress(codec: Compression, records: &[u8], out: &mut Vec<u8>) ->
             out.extend_from_slice(XERIAL_MAGIC);
             out.put_u32(1); // version
             out.put_u32(1); // least compatible version
-            for chunk in records.chunks(SNAPPY_CHUNK) {
+            for chunk in records.chunks(SNAPPY_CHUNK_BYTES) {
                 let block = snap::raw::Encoder::new().compress_vec(chunk)?;
                 out.put_u32(block.len() as u32);
                 out.extend_from_slice(&block);

@@ -3,7 +3,7 @@
 
 use super::decompress::Decompressor;
 use super::fault::RecordFault;
-use super::header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType};
+use super::header::{BatchHeader, HEADER_LEN, HeaderError, TimestampType};
 use super::varint;
 use crate::Offset;
 
@@ -76,16 +76,12 @@ impl ExactSizeIterator for Headers<'_> {}
 /// Reads the records of a batch in order.
 pub struct RecordReader<'a> {
     header: BatchHeader,
-    source: Source<'a>,
+    /// The unread records, if there is no `decompressor`.
+    plain: &'a [u8],
+    decompressor: Option<Decompressor<'a>>,
+    /// The last decompressed record.
+    buffer: Vec<u8>,
     read: i32,
-}
-
-enum Source<'a> {
-    Plain(&'a [u8]),
-    Packed {
-        unpacker: Decompressor<'a>,
-        record: Vec<u8>,
-    },
 }
 
 impl<'a> RecordReader<'a> {
@@ -95,21 +91,13 @@ impl<'a> RecordReader<'a> {
     /// No header, an unknown codec, or an invalid payload.
     pub fn new(batch: &'a [u8], max_decompressed: u64) -> Result<Self, BatchDecodeError> {
         let header = BatchHeader::parse(batch)?;
-        let bytes = &batch[HEADER_LEN..];
-        let source = match header.compression() {
-            Some(Compression::None) => Ok(Source::Plain(bytes)),
-            Some(codec) => Decompressor::new(codec, bytes, max_decompressed).map(|unpacker| Source::Packed {
-                unpacker,
-                record: Vec::new(),
-            }),
-            None => Err(RecordFault::payload("unknown codec")),
-        };
+        let (plain, offset) = (&batch[HEADER_LEN..], header.base_offset);
+        let fault = |fault| BatchDecodeError::Record { offset, fault };
         Ok(Self {
             header,
-            source: source.map_err(|fault| BatchDecodeError::Record {
-                offset: header.base_offset,
-                fault,
-            })?,
+            plain,
+            decompressor: Decompressor::new(&header, plain, max_decompressed).map_err(fault)?,
+            buffer: Vec::new(),
             read: 0,
         })
     }
@@ -129,11 +117,9 @@ impl<'a> RecordReader<'a> {
         self.read += 1;
         let (header, offset) = (self.header, self.header.base_offset.saturating_add(index.into()));
         let fault = |fault| BatchDecodeError::Record { offset, fault };
-        let record = match &mut self.source {
-            Source::Plain(rest) => next_record(rest, &header, index),
-            Source::Packed { unpacker, record } => {
-                packed_record(unpacker, record).and_then(|rest| Body { rest }.record(&header, index))
-            }
+        let record = match &mut self.decompressor {
+            None => next_record(&mut self.plain, &header, index),
+            Some(input) => decompress_record(input, &mut self.buffer).and_then(|body| body.record(&header, index)),
         };
         record.map(Some).map_err(fault)
     }
@@ -180,21 +166,14 @@ pub(super) fn next_record<'a>(
     Body { rest: record }.record(header, index)
 }
 
-fn packed_record<'r>(unpacker: &mut Decompressor<'_>, record: &'r mut Vec<u8>) -> Result<&'r [u8], RecordFault> {
-    record.clear();
-    let len = varint::read_i32(|| unpacker.byte())?;
-    let mut left = usize::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
-    while left > 0 {
-        let chunk = unpacker.chunk()?;
-        if chunk.is_empty() {
-            return Err(RecordFault::End);
-        }
-        let here = chunk.len().min(left);
-        record.extend_from_slice(&chunk[..here]);
-        unpacker.take(here);
-        left -= here;
+fn decompress_record<'b>(input: &mut Decompressor<'_>, buffer: &'b mut Vec<u8>) -> Result<Body<'b>, RecordFault> {
+    buffer.clear();
+    let len = varint::read_i32(|| input.byte())?;
+    let len = usize::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
+    while buffer.len() < len {
+        buffer.extend_from_slice(input.read(len - buffer.len())?);
     }
-    Ok(record)
+    Ok(Body { rest: buffer })
 }
 
 /// The unread part of a record.

@@ -5,14 +5,14 @@
 //! blocks, raw or xerial snappy, or any number of zstd frames. Nothing may follow.
 
 use super::fault::RecordFault;
-use super::header::Compression;
+use super::header::{BatchHeader, Compression};
 use super::lz4::{Lz4Frame, reserve};
 use super::snappy::Snappy;
 use flate2::bufread::GzDecoder;
 use std::io::Read;
 
 /// Chunk size of streaming codecs.
-const CHUNK: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// zstd's default limit, and what its highest level needs: 128 MiB. The window uses memory only as output fills it.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
@@ -34,10 +34,11 @@ pub(super) struct Decompressor<'a> {
 }
 
 impl<'a> Decompressor<'a> {
-    /// `compression` must not be `None`; `cap` limits the output in bytes.
-    pub(super) fn new(compression: Compression, bytes: &'a [u8], cap: u64) -> Result<Self, RecordFault> {
-        let codec = match compression {
-            Compression::None => return Err(RecordFault::payload("no codec")),
+    /// `bytes` follow `header`; `cap` limits the output in bytes. `None` if they are not compressed.
+    pub(super) fn new(header: &BatchHeader, bytes: &'a [u8], cap: u64) -> Result<Option<Self>, RecordFault> {
+        let unknown = || RecordFault::payload("unknown codec");
+        let codec = match header.compression().ok_or_else(unknown)? {
+            Compression::None => return Ok(None),
             Compression::Gzip => Codec::Gzip(Box::new(GzDecoder::new(bytes))),
             Compression::Snappy => Codec::Snappy(Snappy::new(bytes)?),
             Compression::Lz4 => Codec::Lz4(Lz4Frame::new(bytes)?),
@@ -49,14 +50,14 @@ impl<'a> Decompressor<'a> {
                 Codec::Zstd(decoder)
             }
         };
-        Ok(Self {
+        Ok(Some(Self {
             codec,
             chunk: Vec::new(),
             at: 0,
             end: 0,
             produced: 0,
             cap,
-        })
+        }))
     }
 
     /// The unread part of the current chunk. If it is used up, decompresses the next one. Empty at the end.
@@ -68,11 +69,22 @@ impl<'a> Decompressor<'a> {
         Ok(&self.chunk[self.at..self.end])
     }
 
-    /// Marks `n` bytes of [`Self::chunk`] as read.
+    /// Reads up to `max` bytes of [`Self::chunk`], and at least one. `max` must not be 0.
     #[inline]
-    pub(super) fn take(&mut self, n: usize) {
-        debug_assert!(n <= self.end - self.at);
-        self.at += n;
+    pub(super) fn read(&mut self, max: usize) -> Result<&[u8], RecordFault> {
+        let len = self.chunk()?.len().min(max);
+        if len == 0 {
+            return Err(RecordFault::End);
+        }
+        self.at += len;
+        Ok(&self.chunk[self.at - len..self.at])
+    }
+
+    #[inline]
+    pub(super) fn byte(&mut self) -> Result<u8, RecordFault> {
+        let byte = *self.chunk()?.first().ok_or(RecordFault::End)?;
+        self.at += 1;
+        Ok(byte)
     }
 
     #[inline]
@@ -85,7 +97,7 @@ impl<'a> Decompressor<'a> {
         let budget = self.cap - self.produced;
         let got = match &mut self.codec {
             Codec::Gzip(gzip) => {
-                reserve(&mut self.chunk, CHUNK);
+                reserve(&mut self.chunk, CHUNK_BYTES);
                 let got = gzip.read(&mut self.chunk).map_err(RecordFault::payload)?;
                 if got == 0 && !gzip.get_ref().is_empty() {
                     return Err(RecordFault::LeftOver);
@@ -93,7 +105,7 @@ impl<'a> Decompressor<'a> {
                 got
             }
             Codec::Zstd(zstd) => {
-                reserve(&mut self.chunk, CHUNK);
+                reserve(&mut self.chunk, CHUNK_BYTES);
                 zstd.read(&mut self.chunk).map_err(RecordFault::payload)?
             }
             Codec::Snappy(snappy) => snappy.next_block(&mut self.chunk, budget, self.cap)?,

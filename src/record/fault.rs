@@ -1,7 +1,5 @@
 //! Errors in the records of a batch.
 
-use super::varint::VarintOverflow;
-
 /// Why some consumer could not read the records of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -41,12 +39,6 @@ pub enum RecordFault {
     /// The decompressed records exceed this number of bytes.
     #[error("the decompressed records exceed {0} bytes")]
     Expansion(u64),
-}
-
-impl From<VarintOverflow> for RecordFault {
-    fn from(_: VarintOverflow) -> Self {
-        Self::WideNumber
-    }
 }
 
 impl RecordFault {

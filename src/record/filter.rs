@@ -1,11 +1,10 @@
 //! Removes records from stored batches, for compaction.
 
-use super::builder::put_nullable;
+use super::builder::put_record;
 use super::compress::compress;
 use super::decode::{RecordReader, RecordView};
 use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::validate::{BatchLimits, batch_crc};
-use super::varint;
 use crate::Offset;
 use bytes::{BufMut, Bytes};
 use std::io;
@@ -14,7 +13,7 @@ use std::io;
 const DELETE_HORIZON: i16 = 0x40;
 
 /// Readers refuse a batch with more bytes of records.
-const MAX_RECORDS: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
+const MAX_RECORDS_BYTES: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
 
 impl BatchHeader {
     /// The time from which compaction may remove the batch's tombstones, in milliseconds since the epoch (KIP-534).
@@ -88,7 +87,7 @@ pub fn filter_batch(
 ) -> io::Result<Option<Bytes>> {
     let original = BatchHeader::parse(batch).map_err(io::Error::other)?;
     let mut each_kept = |visit: &mut dyn FnMut(&RecordView<'_>)| {
-        let mut reader = RecordReader::new(batch, MAX_RECORDS).map_err(io::Error::other)?;
+        let mut reader = RecordReader::new(batch, MAX_RECORDS_BYTES).map_err(io::Error::other)?;
         while let Some(record) = reader.next().map_err(io::Error::other)? {
             if keep(&record) {
                 visit(&record);
@@ -117,11 +116,11 @@ pub fn filter_batch(
         return Ok((header.record_count > 0).then(|| batch.clone()));
     }
     let mut records = Vec::new();
-    each_kept(&mut |record| put_record(&mut records, record, &header))?;
-    if records.len() as u64 > MAX_RECORDS {
+    each_kept(&mut |record| copy_record(&mut records, record, &header))?;
+    if records.len() as u64 > MAX_RECORDS_BYTES {
         header = plain;
         records.clear();
-        each_kept(&mut |record| put_record(&mut records, record, &header))?;
+        each_kept(&mut |record| copy_record(&mut records, record, &header))?;
     }
     let mut filtered = vec![0; HEADER_LEN];
     compress(
@@ -133,24 +132,13 @@ pub fn filter_batch(
     Ok(Some(filtered.into()))
 }
 
-fn put_record(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
-    let begin = out.len();
-    out.push(0); // attributes
-    match batch.timestamp_type() {
-        TimestampType::CreateTime => varint::put(out, record.timestamp - batch.base_timestamp),
+fn copy_record(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
+    let time_delta = match batch.timestamp_type() {
+        TimestampType::CreateTime => record.timestamp - batch.base_timestamp,
         // Readers take the time from the header.
-        TimestampType::LogAppendTime => varint::put(out, 0),
-    }
-    varint::put(out, record.offset - batch.base_offset);
-    put_nullable(out, record.key);
-    put_nullable(out, record.value);
-    varint::put(out, record.headers.len() as i64);
-    for header in record.headers {
-        put_nullable(out, Some(header.key));
-        put_nullable(out, header.value);
-    }
-    // The length comes first.
-    let len = out.len() - begin;
-    varint::put(out, len as i64);
-    out[begin..].rotate_left(len);
+        TimestampType::LogAppendTime => 0,
+    };
+    let offset_delta = record.offset - batch.base_offset;
+    let headers = record.headers.map(|header| (header.key, header.value));
+    put_record(out, time_delta, offset_delta, record.key, record.value, headers);
 }

@@ -135,11 +135,8 @@ pub(super) fn reserve(out: &mut Vec<u8>, len: usize) {
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], RecordFault> {
-    let (head, tail) = rest
-        .split_first_chunk::<N>()
-        .ok_or_else(|| RecordFault::payload("truncated lz4 frame"))?;
-    *rest = tail;
-    Ok(*head)
+    let head = rest.split_off(..N).and_then(|head| head.try_into().ok());
+    head.ok_or_else(|| RecordFault::payload("truncated lz4 frame"))
 }
 
 fn u32_le(rest: &mut &[u8]) -> Result<u32, RecordFault> {

@@ -8,7 +8,7 @@
 
 use super::fault::RecordFault;
 use super::header::{BatchHeader, Compression, HeaderError};
-use super::walk::walk;
+use super::walk::{RecordSummary, walk};
 use crate::Offset;
 
 /// End of the length field.
@@ -16,11 +16,11 @@ const LENGTH_END: usize = 12;
 /// End of the magic byte. Fewer trailing bytes can't be distinguished from padding.
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
-const LEAST_LENGTH: i32 = 14;
+const MIN_LENGTH: i32 = 14;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 /// An error names at most this many records, so that a small compressed batch cannot cause a large response.
-const MOST_NAMED: usize = 1000;
+const MAX_NAMED_RECORDS: usize = 1000;
 
 /// Limits of the topic and the node.
 #[derive(Clone, Copy, Debug)]
@@ -186,11 +186,11 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
     }
     let compression = check_header(&header)?;
     let (mut without_key, mut min_timestamp) = (Vec::new(), i64::MAX);
-    let mut note = |index, timestamp, has_key: bool| {
+    let mut note = |index, RecordSummary { timestamp, has_key }| {
         if timestamp != NO_TIMESTAMP {
             min_timestamp = min_timestamp.min(timestamp);
         }
-        if !has_key && limits.needs_keys && without_key.len() < MOST_NAMED {
+        if !has_key && limits.needs_keys && without_key.len() < MAX_NAMED_RECORDS {
             without_key.push(index);
         }
     };
@@ -198,8 +198,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         walk(batch, &header, limits.max_decompressed_bytes, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
     } else {
-        let has_key = true;
-        note(0, header.base_timestamp, has_key);
+        let (timestamp, has_key) = (header.base_timestamp, true);
+        note(0, RecordSummary { timestamp, has_key });
         header.max_timestamp
     };
     if !without_key.is_empty() {
@@ -225,7 +225,7 @@ fn first_batch(sent: &[u8]) -> Result<&[u8], RecordBatchError> {
         return Err(none);
     };
     let length = i32::from_be_bytes([head[8], head[9], head[10], head[11]]);
-    if length < LEAST_LENGTH {
+    if length < MIN_LENGTH {
         return Err(RecordBatchError::Length(length));
     }
     let Some(&magic) = sent.get(MAGIC_END - 1) else {

@@ -1,12 +1,10 @@
 //! Zigzag varints of records: at most 5 bytes for 32 bits, and 10 for 64. Excess bits are refused.
 
-/// The varint has more bits than its type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct VarintOverflow;
+use super::fault::RecordFault;
 
 /// Reads a varint of at most 32 bits. `next` returns the next byte.
 #[inline]
-pub(super) fn read_i32<E: From<VarintOverflow>>(mut next: impl FnMut() -> Result<u8, E>) -> Result<i32, E> {
+pub(super) fn read_i32(mut next: impl FnMut() -> Result<u8, RecordFault>) -> Result<i32, RecordFault> {
     let first = next()?;
     if first < 0x80 {
         return Ok(unzigzag32(u32::from(first)));
@@ -15,31 +13,31 @@ pub(super) fn read_i32<E: From<VarintOverflow>>(mut next: impl FnMut() -> Result
     for shift in [7, 14, 21, 28] {
         let byte = next()?;
         if shift == 28 && byte > 0x0f {
-            return Err(VarintOverflow.into());
+            return Err(RecordFault::WideNumber);
         }
         value |= u32::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok(unzigzag32(value));
         }
     }
-    Err(VarintOverflow.into())
+    Err(RecordFault::WideNumber)
 }
 
 /// Reads a varint of at most 64 bits. `next` returns the next byte.
 #[inline]
-pub(super) fn read_i64<E: From<VarintOverflow>>(mut next: impl FnMut() -> Result<u8, E>) -> Result<i64, E> {
+pub(super) fn read_i64(mut next: impl FnMut() -> Result<u8, RecordFault>) -> Result<i64, RecordFault> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let byte = next()?;
         if shift == 63 && byte > 0x01 {
-            return Err(VarintOverflow.into());
+            return Err(RecordFault::WideNumber);
         }
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
         }
     }
-    Err(VarintOverflow.into())
+    Err(RecordFault::WideNumber)
 }
 
 /// Appends `value`. 32-bit and 64-bit values have the same encoding.
@@ -61,21 +59,9 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    #[derive(Debug, PartialEq)]
-    enum Fault {
-        End,
-        Wide,
-    }
-
-    impl From<VarintOverflow> for Fault {
-        fn from(_: VarintOverflow) -> Self {
-            Self::Wide
-        }
-    }
-
-    fn from(mut bytes: &[u8]) -> impl FnMut() -> Result<u8, Fault> {
+    fn from(mut bytes: &[u8]) -> impl FnMut() -> Result<u8, RecordFault> {
         move || {
-            let (&first, rest) = bytes.split_first().ok_or(Fault::End)?;
+            let (&first, rest) = bytes.split_first().ok_or(RecordFault::End)?;
             bytes = rest;
             Ok(first)
         }
@@ -90,7 +76,7 @@ mod tests {
             out.clear();
             put(&mut out, i64::from(small));
             prop_assert_eq!(read_i32(from(&out)), Ok(small));
-            prop_assert_eq!(read_i32(from(&out[..out.len() - 1])), Err(Fault::End));
+            prop_assert_eq!(read_i32(from(&out[..out.len() - 1])), Err(RecordFault::End));
         }
     }
 
@@ -102,13 +88,19 @@ mod tests {
             assert_eq!(read_i64(from(&out)), Ok(value));
         }
         assert_eq!(read_i32(from(&[0xff, 0xff, 0xff, 0xff, 0x0f])), Ok(i32::MIN));
-        assert_eq!(read_i32(from(&[0xff, 0xff, 0xff, 0xff, 0x1f])), Err(Fault::Wide));
-        assert_eq!(read_i32(from(&[0x80, 0x80, 0x80, 0x80, 0x80, 0])), Err(Fault::Wide));
+        assert_eq!(
+            read_i32(from(&[0xff, 0xff, 0xff, 0xff, 0x1f])),
+            Err(RecordFault::WideNumber)
+        );
+        assert_eq!(
+            read_i32(from(&[0x80, 0x80, 0x80, 0x80, 0x80, 0])),
+            Err(RecordFault::WideNumber)
+        );
         let mut ten = [0xff; 10];
         ten[9] = 0x01;
         assert_eq!(read_i64(from(&ten)), Ok(i64::MIN));
         ten[9] = 0x02;
-        assert_eq!(read_i64(from(&ten)), Err(Fault::Wide));
-        assert_eq!(read_i64(from(&[0x80; 10])), Err(Fault::Wide));
+        assert_eq!(read_i64(from(&ten)), Err(RecordFault::WideNumber));
+        assert_eq!(read_i64(from(&[0x80; 10])), Err(RecordFault::WideNumber));
     }
 }

@@ -8,36 +8,37 @@
 use super::decode::next_record;
 use super::decompress::Decompressor;
 use super::fault::RecordFault;
-use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
+use super::header::{BatchHeader, HEADER_LEN, TimestampType};
 use super::varint;
 
+/// What validation needs to know of a valid record.
+pub(super) struct RecordSummary {
+    pub(super) timestamp: i64,
+    pub(super) has_key: bool,
+}
+
 /// Validates the records of `batch`. The header gives their number and codec. Returns their largest timestamp; an error
-/// includes the index of the invalid record. `each` gets the index and the timestamp of each record, and whether it has
-/// a key.
+/// includes the index of the invalid record. `each` gets each record with its index.
 pub(super) fn walk(
     batch: &[u8],
     header: &BatchHeader,
     cap: u64,
-    mut each: impl FnMut(i32, i64, bool),
+    mut each: impl FnMut(i32, RecordSummary),
 ) -> Result<i64, (i32, RecordFault)> {
     let mut plain = batch.get(HEADER_LEN..).unwrap_or_default();
-    let mut packed = match header.compression() {
-        Some(Compression::None) => None,
-        Some(codec) => Some(Decompressor::new(codec, plain, cap).map_err(|fault| (0, fault))?),
-        None => return Err((0, RecordFault::payload("unknown codec"))),
-    };
+    let mut decompressor = Decompressor::new(header, plain, cap).map_err(|fault| (0, fault))?;
     let mut max_timestamp = i64::MIN;
     for expected in 0..header.record_count {
-        let checked = match &mut packed {
+        let checked = match &mut decompressor {
             None => check_record(&mut plain, header, expected),
             Some(input) => walk_record(input, header, expected),
         };
-        let (timestamp, has_key) = checked.map_err(|fault| (expected, fault))?;
-        max_timestamp = max_timestamp.max(timestamp);
-        each(expected, timestamp, has_key);
+        let record = checked.map_err(|fault| (expected, fault))?;
+        max_timestamp = max_timestamp.max(record.timestamp);
+        each(expected, record);
     }
     let last = header.record_count - 1;
-    let rest = match &mut packed {
+    let rest = match &mut decompressor {
         None => plain,
         Some(input) => input.chunk().map_err(|fault| (last, fault))?,
     };
@@ -48,8 +49,8 @@ pub(super) fn walk(
     }
 }
 
-/// Validates the next record of an uncompressed batch. Returns its timestamp, and whether it has a key.
-fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result<(i64, bool), RecordFault> {
+/// Validates the next record of an uncompressed batch.
+fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result<RecordSummary, RecordFault> {
     let mut record = next_record(rest, header, expected)?;
     let found = (record.offset - header.base_offset) as i32;
     if found != expected {
@@ -58,12 +59,17 @@ fn check_record(rest: &mut &[u8], header: &BatchHeader, expected: i32) -> Result
     if !record.headers.all(|header| std::str::from_utf8(header.key).is_ok()) {
         return Err(RecordFault::HeaderKey);
     }
-    Ok((record.timestamp, record.key.is_some()))
+    let (timestamp, has_key) = (record.timestamp, record.key.is_some());
+    Ok(RecordSummary { timestamp, has_key })
 }
 
 /// Validates the next record of a compressed batch, of which only a chunk is in memory.
 #[inline]
-fn walk_record(input: &mut Decompressor<'_>, header: &BatchHeader, expected: i32) -> Result<(i64, bool), RecordFault> {
+fn walk_record(
+    input: &mut Decompressor<'_>,
+    header: &BatchHeader,
+    expected: i32,
+) -> Result<RecordSummary, RecordFault> {
     let len = varint::read_i32(|| input.byte())?;
     let end = input.position() + u64::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
     input.byte()?; // attributes: unused
@@ -86,13 +92,13 @@ fn walk_record(input: &mut Decompressor<'_>, header: &BatchHeader, expected: i32
     for _ in 0..headers {
         let len = varint::read_i32(|| input.byte())?;
         let len = within(len, input.position(), end)?;
-        input.utf8(len)?;
+        skip_utf8(input, len)?;
         skip_nullable(input, end)?;
     }
     if input.position() != end {
         return Err(RecordFault::Unfilled);
     }
-    Ok((timestamp, has_key))
+    Ok(RecordSummary { timestamp, has_key })
 }
 
 /// False if the field is null.
@@ -102,8 +108,11 @@ fn skip_nullable(input: &mut Decompressor<'_>, end: u64) -> Result<bool, RecordF
     if len == -1 {
         return Ok(false);
     }
-    let len = within(len, input.position(), end)?;
-    input.skip(len).map(|()| true)
+    let mut left = within(len, input.position(), end)?;
+    while left > 0 {
+        left -= input.read(left)?.len();
+    }
+    Ok(true)
 }
 
 #[inline]
@@ -114,63 +123,22 @@ fn within(len: i32, position: u64, end: u64) -> Result<usize, RecordFault> {
     Ok(len as usize)
 }
 
-impl Decompressor<'_> {
-    #[inline]
-    pub(super) fn byte(&mut self) -> Result<u8, RecordFault> {
-        let byte = *self.chunk()?.first().ok_or(RecordFault::End)?;
-        self.take(1);
-        Ok(byte)
-    }
-
-    fn skip(&mut self, mut n: usize) -> Result<(), RecordFault> {
-        while n > 0 {
-            let here = self.chunk()?.len().min(n);
-            if here == 0 {
-                return Err(RecordFault::End);
-            }
-            self.take(here);
-            n -= here;
+/// Skips `left` bytes, which must be valid UTF-8.
+fn skip_utf8(input: &mut Decompressor<'_>, mut left: usize) -> Result<(), RecordFault> {
+    // The start of a character that is split over two chunks. It is completed byte by byte.
+    let mut split = Vec::new();
+    while left > 0 {
+        let mut text = input.read(if split.is_empty() { left } else { 1 })?;
+        left -= text.len();
+        if !split.is_empty() {
+            split.extend_from_slice(text);
+            text = &split;
         }
-        Ok(())
+        split = match std::str::from_utf8(text) {
+            Ok(_) => Vec::new(),
+            Err(error) if error.error_len().is_none() && left > 0 => text[error.valid_up_to()..].to_vec(),
+            Err(_) => return Err(RecordFault::HeaderKey),
+        };
     }
-
-    /// Skips `n` bytes, which must be valid UTF-8.
-    fn utf8(&mut self, mut n: usize) -> Result<(), RecordFault> {
-        // A character may be split over two chunks. Buffer up to 3 bytes of it.
-        let mut split = [0u8; 4];
-        let mut waiting = 0;
-        while n > 0 {
-            let chunk = self.chunk()?;
-            if chunk.is_empty() {
-                return Err(RecordFault::End);
-            }
-            let taken = if waiting > 0 {
-                split[waiting] = chunk[0];
-                waiting += 1;
-                match std::str::from_utf8(&split[..waiting]) {
-                    Ok(_) => waiting = 0,
-                    Err(error) if error.error_len().is_none() => {}
-                    Err(_) => return Err(RecordFault::HeaderKey),
-                }
-                1
-            } else {
-                let here = &chunk[..chunk.len().min(n)];
-                if let Err(error) = std::str::from_utf8(here) {
-                    if error.error_len().is_some() {
-                        return Err(RecordFault::HeaderKey);
-                    }
-                    let tail = &here[error.valid_up_to()..];
-                    split[..tail.len()].copy_from_slice(tail);
-                    waiting = tail.len();
-                }
-                here.len()
-            };
-            self.take(taken);
-            n -= taken;
-        }
-        if waiting > 0 {
-            return Err(RecordFault::HeaderKey);
-        }
-        Ok(())
-    }
+    Ok(())
 }
