@@ -222,9 +222,10 @@ impl GroupType {
 }
 
 /// The state of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr)]
 pub enum GroupState {
     /// The group has no members.
+    #[default]
     Empty,
     /// Waiting for members to join or rejoin.
     PreparingRebalance,
@@ -243,15 +244,7 @@ pub enum GroupState {
 impl GroupState {
     /// The name that Kafka's tools use.
     pub fn name(self) -> &'static str {
-        match self {
-            GroupState::Empty => "Empty",
-            GroupState::PreparingRebalance => "PreparingRebalance",
-            GroupState::CompletingRebalance => "CompletingRebalance",
-            GroupState::Assigning => "Assigning",
-            GroupState::Reconciling => "Reconciling",
-            GroupState::Stable => "Stable",
-            GroupState::Dead => "Dead",
-        }
+        self.into()
     }
 }
 

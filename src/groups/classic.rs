@@ -38,6 +38,7 @@ use std::sync::Arc;
 const PENDING_TIMEOUT: Millis = 3_000;
 
 /// A group with the classic protocol.
+#[derive(Default)]
 pub(crate) struct ClassicGroup {
     pub(crate) limits: GroupLimits,
     /// One of the four in the diagram.
@@ -104,26 +105,12 @@ impl ClassicGroup {
     pub(crate) fn new(limits: GroupLimits, generation: i32, protocol_type: Option<Arc<str>>) -> Self {
         Self {
             limits,
-            state: GroupState::Empty,
-            initial_rebalance: None,
             generation,
             protocol_type,
-            protocol: None,
-            leader: None,
-            members: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            supported: HashMap::new(),
-            joining: 0,
-            subscriptions: None,
-            is_unsaved: false,
-            unsaved_removals: None,
             join_deadline: NEVER,
             sync_deadline: NEVER,
             wake: NEVER,
-            bytes: 0,
-            effects: Vec::new(),
-            removed: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -256,17 +243,11 @@ impl ClassicGroup {
 
     /// Checks that the member exists and was not fenced by a newer one with the same instance id.
     pub(crate) fn check_member(&self, member_id: &str, instance: Option<&str>) -> Result<(), GroupError> {
-        if let Some(instance) = instance {
-            match self.instances.get(instance) {
-                None => return Err(GroupError::UnknownMember),
-                Some(id) if **id != *member_id => return Err(GroupError::FencedInstance),
-                Some(_) => {}
-            }
+        match instance.map(|instance| self.instances.get(instance)) {
+            Some(None) => Err(GroupError::UnknownMember),
+            Some(Some(holder)) if **holder != *member_id => Err(GroupError::FencedInstance),
+            _ => self.members.get(member_id).map(drop).ok_or(GroupError::UnknownMember),
         }
-        if !self.members.contains_key(member_id) {
-            return Err(GroupError::UnknownMember);
-        }
-        Ok(())
     }
 
     /// [`Self::check_member`], and that it knows the current generation.

@@ -5,24 +5,16 @@
 //! its commits would move the offset back.
 
 use cluster::ids::NamespaceId;
-use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 /// The pending commits of a node. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct PendingCommits(Arc<Shared>);
+pub(super) struct PendingCommits(watch::Sender<OpenCommits>);
 
 #[derive(Default)]
-struct Shared {
-    open: Mutex<Open>,
-    /// Notifies when a commit has finished.
-    ended: Notify,
-}
-
-#[derive(Default)]
-struct Open {
+struct OpenCommits {
     next: u64,
     commits: BTreeSet<Commit>,
 }
@@ -36,32 +28,30 @@ pub(super) struct PendingCommit(PendingCommits, Commit);
 impl PendingCommits {
     /// Registers a commit. Call this before the commit is checked.
     pub(super) fn begin(&self, namespace: NamespaceId, group: &Arc<str>) -> PendingCommit {
-        let mut open = self.0.open.lock();
-        let commit = (namespace, group.clone(), open.next);
-        open.next += 1;
-        open.commits.insert(commit.clone());
+        let mut commit = (namespace, group.clone(), 0);
+        self.0.send_if_modified(|open| {
+            commit.2 = open.next;
+            open.next += 1;
+            open.commits.insert(commit.clone());
+            // A new commit ends no wait.
+            false
+        });
         PendingCommit(self.clone(), commit)
     }
 
     /// Waits until all commits of the group that are pending now have finished. Does not wait for later ones.
     pub(super) async fn settled(&self, namespace: NamespaceId, group: &Arc<str>) {
-        let before = (namespace, group.clone(), self.0.open.lock().next);
+        let before = (namespace, group.clone(), self.0.borrow().next);
         let all = (namespace, group.clone(), 0)..before;
-        loop {
-            let mut ended = std::pin::pin!(self.0.ended.notified());
-            ended.as_mut().enable();
-            if self.0.open.lock().commits.range(all.clone()).next().is_none() {
-                return;
-            }
-            ended.await;
-        }
+        let is_settled = |open: &OpenCommits| open.commits.range(all.clone()).next().is_none();
+        // The channel stays open, because `self` is a sender.
+        let _ = self.0.subscribe().wait_for(is_settled).await;
     }
 }
 
 impl Drop for PendingCommit {
     fn drop(&mut self) {
-        self.0.0.open.lock().commits.remove(&self.1);
-        self.0.0.ended.notify_waiters();
+        self.0.0.send_if_modified(|open| open.commits.remove(&self.1));
     }
 }
 
@@ -89,6 +79,6 @@ mod tests {
         assert!((&mut later).now_or_never().is_none());
         drop(second);
         assert!((&mut later).now_or_never().is_some());
-        assert!(commits.0.open.lock().commits.is_empty());
+        assert!(commits.0.borrow().commits.is_empty());
     }
 }

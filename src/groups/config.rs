@@ -13,8 +13,6 @@ pub struct GroupConfig {
     /// Allowed session timeouts of classic members (`group.min.session.timeout.ms`, `group.max.session.timeout.ms`). Default 6 s to 30
     /// min.
     pub session_timeout: RangeInclusive<Duration>,
-    /// A new member is removed if its first JoinGroup waits longer than this. Default 5 min.
-    pub new_member_timeout: Duration,
     /// Maximal number of members per group (`group.max.size`). Default 10,000.
     pub max_members: usize,
     /// Approximate limit on the metadata of a group's members, and on an assignment, in bytes. Default 64 MiB.
@@ -39,7 +37,6 @@ impl Default for GroupConfig {
         Self {
             initial_rebalance_delay: Duration::ZERO,
             session_timeout: Duration::from_secs(6)..=Duration::from_secs(30 * 60),
-            new_member_timeout: Duration::from_secs(5 * 60),
             max_members: 10_000,
             max_group_bytes: 64 << 20,
             max_groups: 100_000,

@@ -39,6 +39,7 @@ use subscriptions::Subscriptions;
 const PARTITION_BYTES: usize = 96;
 
 /// A group with the protocol of KIP-848.
+#[derive(Default)]
 pub(crate) struct ConsumerGroup {
     pub(crate) limits: GroupLimits,
     /// The group epoch. At least 1, because a member joins with epoch 0.
@@ -79,20 +80,8 @@ impl ConsumerGroup {
             limits,
             epoch: epoch.max(1),
             assignment_epoch: epoch.max(1),
-            members: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            classic_members: 0,
-            subscriptions: Subscriptions::default(),
-            held: HashSet::new(),
-            partitions: 0,
-            changed_at: None,
-            assigned_at: None,
-            member_bytes: 0,
-            unsaved: None,
-            is_stored: false,
             wake: NEVER,
-            effects: Vec::new(),
-            removed: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -170,9 +159,9 @@ impl ConsumerGroup {
             return;
         }
         let late = self.members.values().filter(|member| member.deadline() <= now);
-        let late: Vec<_> = late.map(|m| (m.id.clone(), m.session_deadline <= now)).collect();
-        for (id, has_expired) in late {
-            let reason = if has_expired {
+        let late: Vec<_> = late.map(|m| (m.id.clone(), m.session_deadline)).collect();
+        for (id, session_deadline) in late {
+            let reason = if session_deadline <= now {
                 "its session ended"
             } else {
                 "it did not give up its partitions in time"
@@ -230,11 +219,8 @@ impl ConsumerGroup {
         subscription: Subscription,
         now: Millis,
     ) -> Result<(), GroupError> {
-        self.check_room(
-            replaced.as_ref().and_then(|id| self.members.get(id)),
-            &member,
-            &subscription,
-        )?;
+        let old = replaced.as_ref().and_then(|id| self.members.get(id));
+        self.check_room(old, &member, &subscription)?;
         member.subscription = self.subscriptions.add(subscription);
         let old = replaced.and_then(|id| self.take(&id));
         let inputs = |member: &ConsumerMember| (member.subscription, member.assignor);

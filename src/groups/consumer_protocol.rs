@@ -8,8 +8,8 @@
 //! User data is a length i32 and bytes. Owned partitions have the form of assigned ones. Every version begins with
 //! these fields. The coordinator ignores the rest.
 
-use super::member::MAX_METADATA;
-use bytes::{BufMut, Bytes};
+use super::member::MAX_METADATA_BYTES;
+use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -18,7 +18,7 @@ pub const CONSUMER: &str = "consumer";
 
 /// The subscribed topics; `None` if `metadata` is not a subscription, or longer than a member may send.
 pub fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
-    let (count, mut rest) = head(metadata).filter(|_| metadata.len() <= MAX_METADATA)?;
+    let (count, mut rest) = head(metadata).filter(|_| metadata.len() <= MAX_METADATA_BYTES)?;
     // A wrong count runs out of input: each name takes at least two bytes.
     (0..count).map(|_| name(&mut rest)).collect()
 }
@@ -98,27 +98,18 @@ fn partitions(topics: i32, rest: &mut &[u8]) -> Option<TopicPartitions> {
 }
 
 fn number(rest: &mut &[u8]) -> Option<i32> {
-    take(rest).map(|bytes| i32::from_be_bytes(*bytes))
+    rest.try_get_i32().ok()
 }
 
 /// The number of topics, and the bytes after it.
-fn head(bytes: &[u8]) -> Option<(i32, &[u8])> {
-    let (version, mut rest) = bytes.split_first_chunk::<2>()?;
-    let count = (i16::from_be_bytes(*version) >= 0).then(|| take(&mut rest))??;
-    Some((i32::from_be_bytes(*count), rest))
+fn head(mut bytes: &[u8]) -> Option<(i32, &[u8])> {
+    let (version, count) = (bytes.try_get_i16().ok()?, number(&mut bytes)?);
+    (version >= 0).then_some((count, bytes))
 }
 
 fn name(rest: &mut &[u8]) -> Option<String> {
-    let length = usize::try_from(i16::from_be_bytes(*take(rest)?)).ok()?;
-    let (name, after) = rest.split_at_checked(length)?;
-    *rest = after;
-    Some(std::str::from_utf8(name).ok()?.to_owned())
-}
-
-fn take<'a, const N: usize>(rest: &mut &'a [u8]) -> Option<&'a [u8; N]> {
-    let (head, after) = rest.split_first_chunk::<N>()?;
-    *rest = after;
-    Some(head)
+    let length = usize::try_from(rest.try_get_i16().ok()?).ok()?;
+    Some(std::str::from_utf8(rest.split_off(..length)?).ok()?.to_owned())
 }
 
 #[cfg(test)]

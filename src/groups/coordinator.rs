@@ -18,7 +18,7 @@ use super::consumer::ResolveJob;
 use super::expiry;
 use super::group::{Group, GroupLimits};
 use super::member::{Millis, NEVER, RemovedMember, Ticket};
-use super::placement::{GroupAddress, reader_name};
+use super::placement::{GroupAddress, GroupPlacement, reader_name};
 use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
@@ -39,6 +39,8 @@ const UNSAVED_GRACE: Millis = 100;
 /// The consumer group coordinator.
 pub struct Coordinator {
     pub(super) broker: Arc<Broker>,
+    /// Tells which node coordinates a group.
+    pub placement: GroupPlacement,
     pub(super) config: GroupConfig,
     limits: GroupLimits,
     pub(super) clock: MonotonicClock,
@@ -101,6 +103,19 @@ impl LiveGroups {
         self.members -= live.group.size();
         Some(live)
     }
+
+    /// Removes an empty group from memory, before it is deleted.
+    pub(super) fn unload(&mut self, key: &GroupKey) -> Result<(), GroupError> {
+        match self.by_key.get(key) {
+            Some(live) if live.group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
+            // The write would bring the group back.
+            Some(live) if !live.is_saved() => Err(GroupError::CoordinatorLoading),
+            _ => {
+                self.remove(key);
+                Ok(())
+            }
+        }
+    }
 }
 
 impl LiveGroup {
@@ -149,7 +164,6 @@ impl Coordinator {
     pub fn new(broker: Arc<Broker>, config: GroupConfig) -> Arc<Self> {
         let limits = GroupLimits {
             initial_rebalance_delay: millis(config.initial_rebalance_delay),
-            new_member_timeout: millis(config.new_member_timeout),
             max_members: config.max_members,
             max_bytes: config.max_group_bytes,
             free_bytes: 0,
@@ -161,6 +175,7 @@ impl Coordinator {
         };
         let groups = Arc::new_cyclic(|me| Self {
             topics: Mutex::new(topics),
+            placement: GroupPlacement { broker: broker.clone() },
             broker,
             config,
             limits,
@@ -199,8 +214,7 @@ impl Coordinator {
 
     /// Runs a task until the coordinator is dropped.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        tokio::spawn(async move { stop.run_until_cancelled(task).await });
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
 
     /// Removes all groups from memory and accepts no more. Waiting requests are answered with `NotCoordinator`. Call
@@ -245,13 +259,10 @@ impl Coordinator {
             return Ok(GroupLookup::Live(result));
         }
         let Some(namespace) = namespace else {
-            return self.term(None).map(|_| GroupLookup::Stored(None));
+            return self.placement.term(None).map(|_| GroupLookup::Stored(None));
         };
-        let reader = self
-            .broker
-            .positions
-            .reader(namespace, &reader_name(&address.group))
-            .await?;
+        let name = reader_name(&address.group);
+        let reader = self.broker.positions.reader(namespace, &name).await?;
         let is_known = !reader.is_empty();
         Ok(GroupLookup::Stored(is_known.then(|| reader.group.unwrap_or_default())))
     }
@@ -304,10 +315,8 @@ impl Coordinator {
                 let _ = waiting.send((answer, durable.clone()));
             }
         }
-        if let Some(job) = live
-            .group
-            .as_consumer()
-            .and_then(|group| group.subscriptions.take_job())
+        if let Group::Consumer(group) = &mut live.group
+            && let Some(job) = group.subscriptions.take_job()
         {
             self.resolve(key, job);
         }
@@ -366,7 +375,7 @@ impl Coordinator {
             live.forget_at = now + UNSAVED_GRACE;
         }
         let is_forgotten = live.forget_at <= now;
-        if self.term(key.0) != Ok(term) {
+        if self.placement.term(key.0) != Ok(term) {
             groups.remove(key);
         } else if is_forgotten {
             groups.remove(key);
@@ -382,7 +391,7 @@ impl Coordinator {
         // Many groups share few namespaces.
         let mut terms = HashMap::new();
         self.remove_where(|namespace, term| {
-            *terms.entry(namespace).or_insert_with(|| self.term(namespace)) != Ok(term)
+            *terms.entry(namespace).or_insert_with(|| self.placement.term(namespace)) != Ok(term)
         });
     }
 

@@ -11,6 +11,7 @@
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
 use broker::{PositionChange, PositionError, Reader};
+use cluster::catalog::CatalogCommand;
 use cluster::ids::NamespaceId;
 use partition_log::Offset;
 use std::sync::{Arc, Weak};
@@ -18,17 +19,17 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).
-const EVERY: Duration = Duration::from_secs(10 * 60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 pub(super) async fn run(groups: Weak<Coordinator>, retention: Duration) {
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-    let mut ticks = tokio::time::interval_at(Instant::now() + EVERY, EVERY);
+    let mut ticks = tokio::time::interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(groups) = groups.upgrade() else { return };
         let before_ms = groups.broker.passed_ms().saturating_sub(retention_ms);
-        for (namespace, term) in groups.coordinated_namespaces() {
+        for (namespace, term) in groups.placement.coordinated_namespaces() {
             groups.expire(namespace, term, before_ms).await;
         }
     }
@@ -98,5 +99,39 @@ impl Coordinator {
         }
         self.forget_namespace(group, namespace).await;
         Ok(true)
+    }
+
+    /// Deletes the catalog's record of a deleted group, unless the group exists again. If this fails, the record
+    /// remains until the group is deleted once more.
+    pub(super) async fn forget_namespace(&self, group: &Arc<str>, namespace: NamespaceId) {
+        let (catalog, name) = (self.broker.catalog(), group.to_string());
+        let is_recorded = catalog.view().group_namespace(group) == Some(namespace);
+        if !is_recorded || self.may_exist(group, namespace).await {
+            return;
+        }
+        let forget = CatalogCommand::ForgetGroup {
+            group: name.clone(),
+            namespace,
+        };
+        if let Err(error) = catalog.propose(forget).await {
+            tracing::info!(%group, %error, "can't remove the catalog record of a deleted group");
+        }
+        // The group may have been created again while its old record still existed.
+        if self.may_exist(group, namespace).await {
+            let record = CatalogCommand::RecordGroup { group: name, namespace };
+            if let Err(error) = catalog.propose(record).await {
+                tracing::warn!(%group, %error, "can't record the group's namespace; its next commit will");
+            }
+        }
+    }
+
+    /// Whether the group has members or offsets in a namespace that this node coordinates. `true` if unknown, because
+    /// an unneeded record is harmless.
+    async fn may_exist(&self, group: &Arc<str>, namespace: NamespaceId) -> bool {
+        let is_stored = async {
+            let reader = self.broker.positions.reader(namespace, &reader_name(group)).await;
+            !reader.is_ok_and(|reader| reader.is_empty())
+        };
+        self.is_in_memory(namespace, group) || is_stored.await
     }
 }

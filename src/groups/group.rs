@@ -15,12 +15,10 @@ use prost::Message;
 use std::sync::Arc;
 
 /// The limits of a group.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GroupLimits {
     /// How long the first member of an empty group waits for others, in milliseconds.
     pub(crate) initial_rebalance_delay: Millis,
-    /// How long the first JoinGroup of a member may wait before the member is removed, in milliseconds.
-    pub(crate) new_member_timeout: Millis,
     /// Maximal number of members.
     pub(crate) max_members: usize,
     /// Approximate limit on the members' metadata and assignments, in bytes.

@@ -38,7 +38,9 @@ pub use consumer::{
 };
 pub use coordinator::Coordinator;
 pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberClaim, SyncRequest};
-pub use offsets::{GroupTopics, ListedGroup, PartitionCommit};
+pub use offsets::{ListedGroup, PartitionCommit};
 pub use pages::{GroupPages, GroupSummary};
-pub use placement::{GroupAddress, MAX_GROUP_ID, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name};
+pub use placement::{
+    GroupAddress, GroupPlacement, MAX_GROUP_ID, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name,
+};
 pub use topics::check_pattern;

@@ -19,7 +19,7 @@ pub(super) const NEVER: Millis = Millis::MAX;
 /// Most protocols of a member. Clients have a few.
 const MAX_PROTOCOLS: usize = 100;
 /// Most bytes of a member's protocols and their metadata. Kafka stores at most 1 MiB for a whole group.
-pub(super) const MAX_METADATA: usize = 4 << 20;
+pub(super) const MAX_METADATA_BYTES: usize = 4 << 20;
 
 /// An assignment protocol that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl AssignmentProtocol {
     /// [`GroupError::MemberTooLarge`]
     pub fn copy_all<'r>(sent: impl Iterator<Item = (&'r str, &'r [u8])> + Clone) -> Result<Vec<Self>, GroupError> {
         let bytes: usize = sent.clone().map(|(name, metadata)| name.len() + metadata.len()).sum();
-        if sent.clone().count() > MAX_PROTOCOLS || bytes > MAX_METADATA {
+        if sent.clone().count() > MAX_PROTOCOLS || bytes > MAX_METADATA_BYTES {
             return Err(GroupError::MemberTooLarge);
         }
         let copy = |(name, metadata)| Self::new(name, Bytes::copy_from_slice(metadata));

@@ -5,7 +5,7 @@
 use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
 use super::consumer::ConsumerDescription;
 use super::consumer_protocol;
-use super::coordinator::{Coordinator, GroupLookup};
+use super::coordinator::{Coordinator, GroupLookup, LiveGroups};
 use super::group::GroupSnapshot;
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, group_of_reader, reader_name};
@@ -30,17 +30,6 @@ pub struct PartitionCommit {
     pub has_short_name: bool,
 }
 
-/// The topics that a group's members read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GroupTopics {
-    /// The group has no members.
-    ToNothing,
-    /// These topics, by the names that members use.
-    To(BTreeSet<String>),
-    /// Unknown. Treat it as all topics.
-    ToAnything,
-}
-
 /// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
@@ -54,6 +43,20 @@ pub struct ListedGroup {
     pub state: GroupState,
     /// The protocol type; empty for a group that only committed offsets.
     pub protocol_type: Arc<str>,
+}
+
+impl LiveGroups {
+    fn list(&self, scope: Option<NamespaceId>) -> Vec<ListedGroup> {
+        let in_scope = self.by_key.iter().filter(|(key, _)| scope.is_none() || scope == key.0);
+        let rows = in_scope.map(|(key, live)| ListedGroup {
+            group: key.1.clone(),
+            namespace: key.0,
+            group_type: live.group.group_type(),
+            state: live.group.state(),
+            protocol_type: live.group.protocol_type(),
+        });
+        rows.collect()
+    }
 }
 
 impl Coordinator {
@@ -71,7 +74,7 @@ impl Coordinator {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
-        let namespace = self.resolve_namespace(address).await?;
+        let namespace = self.placement.resolve_namespace(address).await?;
         let term = self.coordinated(namespace).await?;
         let begun = namespace.map(|namespace| self.commits.begin(namespace, &address.group));
         let (partitions, topics) = (commits.iter().map(|commit| commit.partition), self.topics());
@@ -119,15 +122,12 @@ impl Coordinator {
     /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't
     /// be read, this is an error, never an empty result.
     pub async fn offsets(&self, address: &GroupAddress) -> Result<BTreeMap<PartitionId, Position>, GroupError> {
-        let Some(namespace) = self.namespace(address).or(address.topic_namespace) else {
+        let Some(namespace) = self.placement.namespace(address).or(address.topic_namespace) else {
             return Ok(BTreeMap::new());
         };
         self.commits.settled(namespace, &address.group).await;
-        let positions = self
-            .broker
-            .positions
-            .of_reader(namespace, &reader_name(&address.group))
-            .await?;
+        let reader = reader_name(&address.group);
+        let positions = self.broker.positions.of_reader(namespace, &reader).await?;
         Ok(positions.into_iter().collect())
     }
 
@@ -147,8 +147,8 @@ impl Coordinator {
     }
 
     async fn snapshot(&self, address: &GroupAddress) -> Result<Option<GroupSnapshot>, GroupError> {
-        let topics = self.topics();
-        let taken = self.step(address, self.namespace(address), |live, _| live.group.snapshot(&topics));
+        let (topics, namespace) = (self.topics(), self.placement.namespace(address));
+        let taken = self.step(address, namespace, |live, _| live.group.snapshot(&topics));
         Ok(match taken.await? {
             GroupLookup::Live(snapshot) => Some(snapshot),
             GroupLookup::Stored(stored) => {
@@ -159,46 +159,30 @@ impl Coordinator {
 
     /// The groups that this node coordinates, in one namespace or in all.
     pub async fn list(&self, scope: Option<NamespaceId>) -> Result<Vec<ListedGroup>, GroupError> {
+        let keyed = |row: ListedGroup| ((row.namespace, row.group.clone()), row);
         let mut listed = BTreeMap::new();
-        let namespaces: Vec<NamespaceId> = {
-            let view = self.broker.catalog().view();
-            let ids = view.namespaces().map(|n| n.id);
-            ids.filter(|id| scope.is_none_or(|scope| scope == *id)).collect()
-        };
+        let mut namespaces: Vec<NamespaceId> = self.broker.catalog().view().namespaces().map(|n| n.id).collect();
+        namespaces.retain(|id| scope.is_none_or(|scope| scope == *id));
         for namespace in namespaces {
             match self.stored_groups(namespace).await {
-                Ok(groups) => listed.extend(groups.into_iter().map(|row| ((row.namespace, row.group.clone()), row))),
+                Ok(groups) => listed.extend(groups.into_iter().map(keyed)),
                 // Another member coordinates the namespace, maybe only since a moment ago.
                 Err(GroupError::NotCoordinator) => {}
                 // The namespace has no coordinator until its members return. List the other groups anyway.
-                Err(_) if !self.can_be_coordinated(namespace) => {}
+                Err(_) if !self.placement.can_be_coordinated(namespace) => {}
                 Err(refusal) => return Err(refusal),
             }
         }
         // There can be many groups: do as little as possible under their lock.
-        let in_memory: Vec<ListedGroup> = {
-            let groups = self.groups.lock();
-            let in_scope = groups
-                .by_key
-                .iter()
-                .filter(|(key, _)| scope.is_none() || scope == key.0);
-            let rows = in_scope.map(|(key, live)| ListedGroup {
-                group: key.1.clone(),
-                namespace: key.0,
-                group_type: live.group.group_type(),
-                state: live.group.state(),
-                protocol_type: live.group.protocol_type(),
-            });
-            rows.collect()
-        };
-        let coordinated = in_memory.into_iter().filter(|row| self.term(row.namespace).is_ok());
-        listed.extend(coordinated.map(|row| ((row.namespace, row.group.clone()), row)));
+        let mut in_memory = self.groups.lock().list(scope);
+        in_memory.retain(|row| self.placement.term(row.namespace).is_ok());
+        listed.extend(in_memory.into_iter().map(keyed));
         Ok(listed.into_values().collect())
     }
 
     /// The groups of a namespace with stored offsets. Fails if this node does not coordinate it.
     async fn stored_groups(&self, namespace: NamespaceId) -> Result<Vec<ListedGroup>, GroupError> {
-        self.term(Some(namespace))?;
+        self.placement.term(Some(namespace))?;
         // A group with members is never listed as empty, also just after a takeover.
         self.load_all(namespace).await?;
         let readers = self.broker.positions.readers(namespace).await?.into_iter();
@@ -217,15 +201,15 @@ impl Coordinator {
 
     /// Deletes a group and its offsets. The group must have no members.
     pub async fn delete(&self, address: &GroupAddress) -> Result<(), GroupError> {
-        let namespace = self.namespace(address);
+        let namespace = self.placement.namespace(address);
         let term = self.coordinated(namespace).await?;
         let found = self.step(address, namespace, |_, _| ()).await?;
         let is_unknown = matches!(found, GroupLookup::Stored(None));
-        self.unload(&(namespace, address.group.clone()))?;
+        self.groups.lock().unload(&(namespace, address.group.clone()))?;
         if let Some(namespace) = namespace {
             if !is_unknown {
-                self.change(address, (namespace, term), vec![PositionChange::DeleteAll])
-                    .await?;
+                let (name, changes) = (reader_name(&address.group), vec![PositionChange::DeleteAll]);
+                self.broker.positions.change_in(term, namespace, &name, changes).await?;
             }
             self.forget_namespace(&address.group, namespace).await;
         }
@@ -235,38 +219,25 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The topics that the members read. Their offsets can't be deleted.
-    pub async fn subscribed(&self, address: &GroupAddress) -> Result<GroupTopics, GroupError> {
+    /// The topics that the members read, by the names they use. Their offsets can't be deleted. `None`: unknown, so
+    /// they may read any topic.
+    pub async fn subscribed(&self, address: &GroupAddress) -> Result<Option<BTreeSet<String>>, GroupError> {
         let group = self.describe(address).await?.ok_or(GroupError::UnknownGroup)?;
         match group.subscribed {
-            _ if group.state == GroupState::Empty => Ok(GroupTopics::ToNothing),
+            _ if group.state == GroupState::Empty => Ok(Some(BTreeSet::new())),
             _ if &*group.protocol_type != consumer_protocol::CONSUMER => Err(GroupError::NonEmptyGroup),
-            Some(topics) => Ok(GroupTopics::To(topics)),
-            None => Ok(GroupTopics::ToAnything),
+            topics => Ok(topics),
         }
     }
 
     /// Deletes the group's offsets in these partitions.
     pub async fn delete_offsets(&self, address: &GroupAddress, partitions: Vec<PartitionId>) -> Result<(), GroupError> {
-        let Some(namespace) = self.namespace(address) else {
+        let Some(namespace) = self.placement.namespace(address) else {
             return Ok(());
         };
         let term = self.coordinated(Some(namespace)).await?;
         let changes = partitions.into_iter().map(PositionChange::Delete).collect();
-        self.change(address, (namespace, term), changes).await
-    }
-
-    async fn change(
-        &self,
-        address: &GroupAddress,
-        (namespace, term): (NamespaceId, u64),
-        changes: Vec<PositionChange>,
-    ) -> Result<(), GroupError> {
-        let reader = reader_name(&address.group);
-        Ok(self
-            .broker
-            .positions
-            .change_in(term, namespace, &reader, changes)
-            .await?)
+        let (positions, reader) = (&self.broker.positions, reader_name(&address.group));
+        Ok(positions.change_in(term, namespace, &reader, changes).await?)
     }
 }

@@ -39,18 +39,13 @@ impl GroupPages<'_> {
         while let Some(node) = self.coordinators.front().copied() {
             let page = match node {
                 None => self.groups.page(&self.query).await?,
-                Some(node) => self.groups.remote_page(node, self.query.clone()).await?,
+                Some(node) => self.remote_page(node).await?,
             };
-            match page.groups.last().filter(|_| page.more) {
-                Some(last) => {
-                    self.query.after_namespace = last.namespace;
-                    self.query.after_group = last.group.clone();
-                }
-                None => {
-                    self.coordinators.pop_front();
-                    self.query.after_namespace = None;
-                    self.query.after_group.clear();
-                }
+            let last = page.groups.last().filter(|_| page.more);
+            self.query.after_namespace = last.and_then(|last| last.namespace);
+            self.query.after_group = last.map(|last| last.group.clone()).unwrap_or_default();
+            if last.is_none() {
+                self.coordinators.pop_front();
             }
             if !page.groups.is_empty() {
                 return Ok(Some(page.groups));
@@ -58,15 +53,25 @@ impl GroupPages<'_> {
         }
         Ok(None)
     }
+
+    async fn remote_page(&self, node: NodeId) -> Result<GroupPage, GroupError> {
+        let (forward, request) = (self.groups.broker.forward(), Request::Groups(self.query.clone()));
+        let answer = forward.request(node, request, ANSWER_TIMEOUT).await;
+        if let Ok(Part::Groups(page)) = answer {
+            return Ok(page);
+        }
+        tracing::debug!(%node, ?answer, "a coordinator does not list its groups");
+        Err(GroupError::CoordinatorNotAvailable)
+    }
 }
 
 impl Coordinator {
     /// All groups of the store, or those of one name: several namespaces can have one.
     ///
     /// # Errors
-    /// See [`Coordinator::other_coordinators`].
+    /// See [`crate::GroupPlacement::other_coordinators`].
     pub fn pages(&self, group: Option<&str>) -> Result<GroupPages<'_>, GroupError> {
-        let others = self.other_coordinators(None)?;
+        let others = self.placement.other_coordinators(None)?;
         Ok(GroupPages {
             groups: self,
             coordinators: [None].into_iter().chain(others.into_iter().map(Some)).collect(),
@@ -114,16 +119,6 @@ impl Coordinator {
                 .extend(groups.map(|(row, offsets)| self.summary(row, offsets)));
         }
         Ok(page)
-    }
-
-    async fn remote_page(&self, node: NodeId, query: GroupPageQuery) -> Result<GroupPage, GroupError> {
-        let request = Request::Groups(query);
-        let answer = self.broker.forward().request(node, request, ANSWER_TIMEOUT).await;
-        if let Ok(Part::Groups(page)) = answer {
-            return Ok(page);
-        }
-        tracing::debug!(%node, ?answer, "a coordinator does not list its groups");
-        Err(GroupError::CoordinatorNotAvailable)
     }
 
     fn summary(&self, row: &ListedGroup, commits: Vec<Commit>) -> GroupSummary {

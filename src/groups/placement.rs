@@ -1,7 +1,7 @@
 //! Decides which node coordinates a group: the leader of the coordinator range of the group's namespace.
 
 use super::answer::GroupError;
-use super::coordinator::Coordinator;
+use broker::Broker;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
 use cluster::ids::{NamespaceId, NodeId, RangeId, SYSTEM_RANGE, UserId};
 use std::collections::BTreeSet;
@@ -50,13 +50,28 @@ pub fn group_of_reader(reader: &str) -> Option<&str> {
 }
 
 impl GroupAddress {
+    /// The address of a request without topics and user.
+    pub fn new(group: &str, scope: Option<NamespaceId>) -> Self {
+        Self {
+            group: group.into(),
+            scope,
+            topic_namespace: None,
+            user: None,
+        }
+    }
+
     /// Whether the id exceeds the limit.
     pub(super) fn is_too_long(&self) -> bool {
         self.group.len() > MAX_GROUP_ID
     }
 }
 
-impl Coordinator {
+/// Finds the namespaces and the coordinators of groups, from the catalog and the routes.
+pub struct GroupPlacement {
+    pub(super) broker: Arc<Broker>,
+}
+
+impl GroupPlacement {
     /// The group's namespace; `None` if not decided yet.
     pub(super) fn namespace(&self, address: &GroupAddress) -> Option<NamespaceId> {
         let view = self.broker.catalog().view();
@@ -94,40 +109,6 @@ impl Coordinator {
         }
     }
 
-    /// Deletes the catalog's record of a deleted group, unless the group exists again. If this fails, the record
-    /// remains until the group is deleted once more.
-    pub(super) async fn forget_namespace(&self, group: &Arc<str>, namespace: NamespaceId) {
-        let (catalog, name) = (self.broker.catalog(), group.to_string());
-        let is_recorded = catalog.view().group_namespace(group) == Some(namespace);
-        if !is_recorded || self.may_exist(group, namespace).await {
-            return;
-        }
-        let forget = CatalogCommand::ForgetGroup {
-            group: name.clone(),
-            namespace,
-        };
-        if let Err(error) = catalog.propose(forget).await {
-            tracing::info!(%group, %error, "can't remove the catalog record of a deleted group");
-        }
-        // The group may have been created again while its old record still existed.
-        if self.may_exist(group, namespace).await {
-            let record = CatalogCommand::RecordGroup { group: name, namespace };
-            if let Err(error) = catalog.propose(record).await {
-                tracing::warn!(%group, %error, "can't record the group's namespace; its next commit will");
-            }
-        }
-    }
-
-    /// Whether the group has members or offsets in a namespace that this node coordinates. `true` if unknown, because
-    /// an unneeded record is harmless.
-    async fn may_exist(&self, group: &Arc<str>, namespace: NamespaceId) -> bool {
-        let is_stored = async {
-            let reader = self.broker.positions.reader(namespace, &reader_name(group)).await;
-            !reader.is_ok_and(|reader| reader.is_empty())
-        };
-        self.is_in_memory(namespace, group) || is_stored.await
-    }
-
     /// The range whose leader coordinates the groups of a namespace. Groups without a namespace belong to the catalog's
     /// leader.
     pub(super) fn coordinator_range(&self, namespace: Option<NamespaceId>) -> Option<RangeId> {
@@ -162,9 +143,9 @@ impl Coordinator {
     pub async fn remote_coordinator(
         &self,
         address: &GroupAddress,
-        touching: TopicEffect,
+        effect: TopicEffect,
     ) -> Result<Option<NodeId>, GroupError> {
-        let namespace = match touching {
+        let namespace = match effect {
             TopicEffect::Nothing => self.namespace(address),
             TopicEffect::Routed => self.namespace(address).or(address.topic_namespace),
             TopicEffect::Assigned => self.resolve_namespace_for_join(address).await?,
@@ -207,6 +188,16 @@ impl Coordinator {
     pub(super) fn can_be_coordinated(&self, namespace: NamespaceId) -> bool {
         let range_id = self.coordinator_range(Some(namespace));
         range_id.is_some_and(|range_id| self.has_majority(range_id))
+    }
+
+    /// The namespaces that this node coordinates, each with the term.
+    pub(super) fn coordinated_namespaces(&self) -> BTreeSet<(NamespaceId, u64)> {
+        let (view, table) = (self.broker.catalog().view(), self.broker.routes().table());
+        let leaders = view
+            .namespaces()
+            .filter_map(|n| Some((n.id, table.range(n.coordinator)?)));
+        let own = leaders.filter(|(_, leader)| leader.here);
+        own.map(|(namespace, leader)| (namespace, leader.epoch)).collect()
     }
 
     /// The term in which this node coordinates the namespace's groups.

@@ -19,7 +19,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 impl Coordinator {
     /// [`Coordinator::describe`] for a group on any coordinator.
     pub async fn describe_anywhere(&self, address: &GroupAddress) -> Result<Option<GroupDescription>, GroupError> {
-        let Some(node) = self.remote_coordinator(address, TopicEffect::Nothing).await? else {
+        let Some(node) = self.placement.remote_coordinator(address, TopicEffect::Nothing).await? else {
             return self.describe(address).await;
         };
         let query = Request::Group(GroupQuery {
@@ -46,12 +46,7 @@ impl Coordinator {
                     let refused = |refusal: GroupError| HandlerError(refusal.to_string());
                     let part = match request {
                         Request::Group(GroupQuery { group, scope }) => {
-                            let address = GroupAddress {
-                                group: group.into(),
-                                scope: scope.map(NamespaceId),
-                                topic_namespace: None,
-                                user: None,
-                            };
+                            let address = GroupAddress::new(&group, scope.map(NamespaceId));
                             let described = groups.describe(&address).await.map_err(refused)?;
                             let description = described.map(encode);
                             Part::Group(GroupAnswer { description })
@@ -79,21 +74,9 @@ fn encode(group: GroupDescription) -> proto::GroupDescription {
 }
 
 fn decode(group: proto::GroupDescription) -> GroupDescription {
-    use GroupState::*;
-    let states = [
-        Empty,
-        PreparingRebalance,
-        CompletingRebalance,
-        Assigning,
-        Reconciling,
-        Stable,
-    ];
     GroupDescription {
         group_type: GroupType::from_flag(group.is_consumer_type),
-        state: states
-            .into_iter()
-            .find(|state| state.name() == group.state)
-            .unwrap_or(Dead),
+        state: group.state.parse().unwrap_or(GroupState::Dead),
         protocol_type: group.protocol_type.into(),
         protocol: group.protocol.into(),
         members: group.members,

@@ -3,7 +3,7 @@
 use super::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
 use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
-use super::member::{JoinRequest, LeavingMember, MAX_METADATA, MemberClaim, Millis, SyncRequest};
+use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
 use cluster::ids::NamespaceId;
 
@@ -27,7 +27,7 @@ impl Coordinator {
         if session < bounds.start().as_millis() || session > bounds.end().as_millis() {
             return Err(GroupError::InvalidSessionTimeout);
         }
-        let namespace = self.resolve_namespace_for_join(address).await?;
+        let namespace = self.placement.resolve_namespace_for_join(address).await?;
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now: Millis| {
             let (ticket, answer) = live.wait();
@@ -59,7 +59,7 @@ impl Coordinator {
         if !self.has_room(bytes) {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        let (namespace, topics) = (self.namespace(address), self.topics());
+        let (namespace, topics) = (self.placement.namespace(address), self.topics());
         let answer = self.on_member(address, namespace, |live, now| {
             let (ticket, answer) = live.wait();
             live.group.sync(sync, ticket, &topics, now);
@@ -75,7 +75,7 @@ impl Coordinator {
     pub async fn heartbeat(&self, address: &GroupAddress, claim: &MemberClaim) -> Result<(), GroupError> {
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now| live.group.heartbeat(claim, &topics, now);
-        self.on_member(address, self.namespace(address), step).await
+        self.on_member(address, self.placement.namespace(address), step).await
     }
 
     /// LeaveGroup. Returns a result for each entry.
@@ -84,7 +84,7 @@ impl Coordinator {
         address: &GroupAddress,
         leaving: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        let left = self.on_member(address, self.namespace(address), |live, now| {
+        let left = self.on_member(address, self.placement.namespace(address), |live, now| {
             Ok(live.group.leave(leaving, now))
         });
         match left.await {
@@ -106,25 +106,22 @@ impl Coordinator {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
-        if request.bytes() > MAX_METADATA {
+        if request.bytes() > MAX_METADATA_BYTES {
             return Err(GroupError::MemberTooLarge);
         }
-        let namespace = self.resolve_namespace_for_join(address).await?;
+        let namespace = self.placement.resolve_namespace_for_join(address).await?;
         let settings = self.broker.catalog().view().group_settings(namespace, &address.group);
         let timing = Timing::new(&settings, self.groups.lock().members);
-        let mut answer = if request.epoch == 0 {
-            let step = |live: &mut LiveGroup, now| {
-                live.group
-                    .upgrade(&topics, now)?
-                    .heartbeat(request, timing, &topics, now)
+        let step = |live: &mut LiveGroup, now| {
+            let group = match request.epoch {
+                0 => live.group.upgrade(&topics, now)?,
+                _ => live.group.as_consumer().ok_or(GroupError::UnknownMember)?,
             };
-            self.on_joining(address, namespace, step).await?
-        } else {
-            let step = |live: &mut LiveGroup, now| {
-                let group = live.group.as_consumer().ok_or(GroupError::UnknownMember)?;
-                group.heartbeat(request, timing, &topics, now)
-            };
-            self.on_member(address, namespace, step).await?
+            group.heartbeat(request, timing, &topics, now)
+        };
+        let mut answer = match request.epoch {
+            0 => self.on_joining(address, namespace, step).await?,
+            _ => self.on_member(address, namespace, step).await?,
         };
         answer.interval = self
             .slow_answers
@@ -132,18 +129,15 @@ impl Coordinator {
             .interval(answer.interval, timing, arrived, self.clock.now());
         // A group without a namespace is not stored, so its members must not get partitions. Its first topic, which a
         // pattern has matched or which was created later, now decides the namespace. The member asks again there.
-        let first = answer
-            .assignment
-            .iter()
-            .flatten()
-            .next()
-            .filter(|_| namespace.is_none());
-        if let Some(topic) = first.and_then(|partition| topics.state.topic_by_id(partition.topic)) {
+        if namespace.is_none()
+            && let Some([first, ..]) = answer.assignment.as_deref()
+            && let Some(topic) = topics.state.topic_by_id(first.topic)
+        {
             let address = GroupAddress {
                 topic_namespace: Some(topic.namespace),
                 ..address.clone()
             };
-            if self.resolve_namespace_for_join(&address).await?.is_some() {
+            if self.placement.resolve_namespace_for_join(&address).await?.is_some() {
                 return Err(GroupError::NotCoordinator);
             }
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 const CONFIRMATION_LIFETIME: Millis = 1_000;
 /// If the lead can't be confirmed for so many milliseconds, the groups leave memory. Their members must not expire
 /// while their heartbeats are refused.
-const MAX_UNCONFIRMED: Millis = 2_000;
+const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a takeover is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -30,20 +30,13 @@ pub(super) struct Confirmation {
 /// Loads the groups of each namespace that this node begins to coordinate. Requests load their own group, but members
 /// that have died must expire, too.
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
-    let watches = coordinator.upgrade().map(|groups| {
-        let broker = &groups.broker;
-        (
-            broker.routes().changed(),
-            broker.catalog().changed(),
-            groups.unloaded.clone(),
-        )
-    });
-    let Some((mut routes, mut catalog, unloaded)) = watches else {
-        return;
-    };
+    let Some(groups) = coordinator.upgrade() else { return };
+    let (mut routes, mut catalog) = (groups.broker.routes().changed(), groups.broker.catalog().changed());
+    let unloaded = groups.unloaded.clone();
+    drop(groups);
     let mut loaded = BTreeSet::new();
     while let Some(groups) = coordinator.upgrade() {
-        let coordinated = groups.coordinated_namespaces();
+        let coordinated = groups.placement.coordinated_namespaces();
         loaded.retain(|key| coordinated.contains(key));
         for &(namespace, term) in &coordinated {
             if !loaded.contains(&(namespace, term)) && groups.load_all(namespace).await.is_ok() {
@@ -61,16 +54,6 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 }
 
 impl Coordinator {
-    /// The namespaces that this node coordinates, each with the term.
-    pub(super) fn coordinated_namespaces(&self) -> BTreeSet<(NamespaceId, u64)> {
-        let (view, table) = (self.broker.catalog().view(), self.broker.routes().table());
-        let leaders = view
-            .namespaces()
-            .filter_map(|n| Some((n.id, table.range(n.coordinator)?)));
-        let own = leaders.filter(|(_, leader)| leader.here);
-        own.map(|(namespace, leader)| (namespace, leader.epoch)).collect()
-    }
-
     /// Loads all groups of the namespace that have members and are not in memory.
     pub(super) async fn load_all(&self, namespace: NamespaceId) -> Result<(), GroupError> {
         self.coordinated(Some(namespace)).await?;
@@ -89,7 +72,7 @@ impl Coordinator {
     /// The term in which this node coordinates the namespace, as confirmed a moment ago. Waits briefly for a range that
     /// is starting.
     pub(super) async fn coordinated(&self, namespace: Option<NamespaceId>) -> Result<u64, GroupError> {
-        let term = self.term(namespace);
+        let term = self.placement.term(namespace);
         let Some(namespace) = namespace.filter(|_| term != Err(GroupError::NotCoordinator)) else {
             return term;
         };
@@ -107,13 +90,13 @@ impl Coordinator {
         // Boxed, because it is rare, and every request would have its size.
         if let Err(error) = Box::pin(self.broker.positions.read_barrier(namespace)).await {
             let last = self.groups.lock().confirmed.get(&namespace).copied();
-            if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED) {
+            if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
                 self.remove_where(|of, _| of == Some(namespace));
                 self.unloaded.notify_one();
             }
             return Err(error.into());
         }
-        let term = self.term(Some(namespace))?;
+        let term = self.placement.term(Some(namespace))?;
         self.groups
             .lock()
             .confirmed

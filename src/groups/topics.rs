@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Most bytes of a pattern, and of its compiled form.
-const MAX_PATTERN: usize = i16::MAX as usize;
-const MAX_COMPILED: usize = 1 << 20;
+const MAX_PATTERN_BYTES: usize = i16::MAX as usize;
+const MAX_COMPILED_BYTES: usize = 1 << 20;
 /// Approximate memory of a topic name in a set, without its text.
 pub(crate) const NAME_BYTES: usize = 64;
 
@@ -99,8 +99,8 @@ impl TopicView {
 /// # Errors
 /// Says what is wrong with it.
 pub fn check_pattern(pattern: &str) -> Result<(), String> {
-    if pattern.len() > MAX_PATTERN {
-        return Err(format!("it is longer than {MAX_PATTERN} bytes"));
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(format!("it is longer than {MAX_PATTERN_BYTES} bytes"));
     }
     // RE2 lacks these flags. With Unicode, a short pattern can take seconds to compile.
     let flags = |group: &str| {
@@ -124,7 +124,7 @@ fn compile(pattern: &str) -> Result<Regex, regex::Error> {
 fn build(pattern: &str) -> Result<Regex, regex::Error> {
     RegexBuilder::new(pattern)
         .unicode(false)
-        .size_limit(MAX_COMPILED)
+        .size_limit(MAX_COMPILED_BYTES)
         .build()
 }
 

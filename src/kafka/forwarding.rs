@@ -80,7 +80,7 @@ async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Opt
     if call.is_forwarded || !call.broker().forward().reaches_others() {
         return Vec::new();
     }
-    let (coordinator, mut places) = (&call.shared.groups, Vec::new());
+    let (placement, mut places) = (&call.shared.groups.placement, Vec::new());
     for (group, topics) in request.groups(call.version) {
         let address = {
             let state = call.view();
@@ -89,7 +89,7 @@ async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Opt
         };
         // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
         let place = match address {
-            Ok(address) => coordinator.remote_coordinator(&address, Q::TOPIC_EFFECT).await.ok(),
+            Ok(address) => placement.remote_coordinator(&address, Q::TOPIC_EFFECT).await.ok(),
             Err(_) => None,
         };
         places.push(place.flatten());
@@ -160,7 +160,7 @@ fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, Grou
     let brokers = call.brokers(&state);
     let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
     let here = broker_of(call.shared.node);
-    let others = call.shared.groups.other_coordinators(scope)?;
+    let others = call.shared.groups.placement.other_coordinators(scope)?;
     Ok(others.into_iter().filter(|node| broker_of(*node) == here).collect())
 }
 

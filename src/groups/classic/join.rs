@@ -7,6 +7,9 @@ use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, Ticke
 use std::collections::HashSet;
 use std::sync::Arc;
 
+/// A new member is removed if its first JoinGroup waits longer than this.
+const NEW_MEMBER_TIMEOUT: Millis = 5 * 60 * 1000;
+
 impl ClassicGroup {
     /// JoinGroup. [`GroupEffect::Joined`] answers `ticket`, now or when the next generation begins.
     pub(crate) fn join(&mut self, mut join: JoinRequest, ticket: Ticket, now: Millis) {
@@ -37,14 +40,14 @@ impl ClassicGroup {
 
     /// While a rebalance is being prepared, only waiting members count: a full group accepts those that rejoin first.
     fn has_room_for(&self, id: &str) -> bool {
-        let most = self.limits.max_members;
+        let max = self.limits.max_members;
         let member = self.members.get(id);
         let known = match self.state {
-            GroupState::Empty => return self.pending.len() < most || self.pending.contains_key(id),
-            GroupState::PreparingRebalance => member.is_some_and(|m| m.joining.is_some()) || self.joining < most,
-            _ => member.is_some() || self.members.len() < most,
+            GroupState::Empty => return self.pending.len() < max || self.pending.contains_key(id),
+            GroupState::PreparingRebalance => member.is_some_and(|m| m.joining.is_some()) || self.joining < max,
+            _ => member.is_some() || self.members.len() < max,
         };
-        known && (member.is_some() || self.pending.len() < most || self.pending.contains_key(id))
+        known && (member.is_some() || self.pending.len() < max || self.pending.contains_key(id))
     }
 
     /// By how much a join makes the group grow. A member may always rejoin with as much metadata as before.
@@ -90,11 +93,11 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
         }
-        if let Some(gathering) = &mut self.initial_rebalance {
-            gathering.joined = true;
+        if let Some(initial) = &mut self.initial_rebalance {
+            initial.joined = true;
         }
         let mut member = ClassicMember::new(id, join, ticket);
-        member.deadline = now + self.limits.new_member_timeout;
+        member.deadline = now + NEW_MEMBER_TIMEOUT;
         self.add(member);
         self.rebalance_or_complete(now);
     }

@@ -76,7 +76,6 @@ impl World {
     fn new(delay: Millis, rebalance_timeout: u32) -> Self {
         let limits = GroupLimits {
             initial_rebalance_delay: delay,
-            new_member_timeout: 300_000,
             max_members: CLIENTS - 1,
             max_bytes: 1 << 20,
             free_bytes: usize::MAX,

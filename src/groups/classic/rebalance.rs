@@ -11,25 +11,28 @@ use std::sync::Arc;
 pub(crate) struct InitialRebalance {
     /// A member has joined since the delay began.
     pub(crate) joined: bool,
-    /// The current delay, and the total time left for further ones.
-    delay: Millis,
+    /// The total time left for further delays.
     remaining: Millis,
 }
 
 impl ClassicGroup {
     pub(crate) fn on_join_deadline(&mut self, now: Millis) {
-        match &mut self.initial_rebalance {
-            Some(gathering) if gathering.joined && gathering.remaining > 0 => {
-                let delay = self.limits.initial_rebalance_delay.min(gathering.remaining);
-                *gathering = InitialRebalance {
-                    joined: false,
-                    delay,
-                    remaining: gathering.remaining.saturating_sub(gathering.delay),
-                };
-                self.join_deadline = now + delay;
+        match self.initial_rebalance {
+            Some(InitialRebalance { joined, remaining }) if joined && remaining > 0 => {
+                let delay = self.limits.initial_rebalance_delay.min(remaining);
+                self.wait_for_members(now + delay, remaining - delay);
             }
             _ => self.complete_join(now),
         }
+    }
+
+    /// Begins a delay of the initial rebalance.
+    fn wait_for_members(&mut self, until: Millis, remaining: Millis) {
+        self.initial_rebalance = Some(InitialRebalance {
+            joined: false,
+            remaining,
+        });
+        self.join_deadline = until;
     }
 
     /// Starts a rebalance after a change, or completes the current one if it waits for nothing else.
@@ -42,8 +45,8 @@ impl ClassicGroup {
     }
 
     pub(crate) fn complete_if_all_joined(&mut self, now: Millis) {
-        let gathers = self.initial_rebalance.is_some();
-        if self.state == GroupState::PreparingRebalance && !gathers && self.all_joined(now) {
+        let is_initial = self.initial_rebalance.is_some();
+        if self.state == GroupState::PreparingRebalance && !is_initial && self.all_joined(now) {
             self.complete_join(now);
         }
     }
@@ -67,16 +70,10 @@ impl ClassicGroup {
         self.state = GroupState::PreparingRebalance;
         if initial {
             let delay = self.limits.initial_rebalance_delay;
-            let remaining = self.rebalance_timeout().saturating_sub(delay);
             if delay == 0 {
                 return self.complete_join(now);
             }
-            self.initial_rebalance = Some(InitialRebalance {
-                joined: false,
-                delay,
-                remaining,
-            });
-            self.join_deadline = now + delay;
+            self.wait_for_members(now + delay, self.rebalance_timeout().saturating_sub(delay));
         } else if self.all_joined(now) {
             return self.complete_join(now);
         } else {
@@ -170,13 +167,13 @@ impl ClassicGroup {
                 *votes.entry(&choice.name).or_default() += 1;
             }
         }
-        let most = votes.values().copied().max().unwrap_or(0);
+        let max_votes = votes.values().copied().max().unwrap_or(0);
         let leader = self.leader.as_ref().and_then(|l| self.members.get(l));
         leader
             .into_iter()
             .chain(self.members.values())
             .flat_map(|m| &m.protocols)
-            .find(|p| votes.get(&p.name) == Some(&most))
+            .find(|p| votes.get(&p.name) == Some(&max_votes))
             .map(|p| p.name.clone())
             .unwrap_or_default()
     }

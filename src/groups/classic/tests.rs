@@ -11,7 +11,6 @@ const REBALANCE: u32 = 60_000;
 fn limits() -> GroupLimits {
     GroupLimits {
         initial_rebalance_delay: 0,
-        new_member_timeout: 300_000,
         max_members: 100,
         max_bytes: 1 << 20,
         free_bytes: usize::MAX,

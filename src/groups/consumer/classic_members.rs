@@ -76,13 +76,8 @@ impl ConsumerGroup {
         self.admit(replaced, member, subscription, now)?;
         self.update_targets(view, None, now);
         let owned = consumer_protocol::owned(&protocol.metadata).unwrap_or_default();
-        self.reconcile(
-            &id,
-            self.members[&id].epoch,
-            Some(&partition_ids(owned, view)),
-            view,
-            now,
-        );
+        let owned = partition_ids(owned, view);
+        self.reconcile(&id, self.members[&id].epoch, Some(&owned), view, now);
         let member = self.members.get_mut(&id).expect("it was admitted");
         if member.revoking.is_empty() {
             member.rebalance_deadline = NEVER;

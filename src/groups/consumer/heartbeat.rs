@@ -20,11 +20,11 @@ const HEARTBEAT_INTERVAL_MS: u32 = 1_000;
 const SESSION_TIMEOUT_MS: u32 = 45_000;
 /// The shortest heartbeat interval while a group reconciles, in milliseconds. It must cover a round trip and a
 /// replicated write, because librdkafka also uses it as the heartbeat's timeout.
-const MIN_INTERVAL: u32 = 250;
+const MIN_INTERVAL_MS: u32 = 250;
 /// The longest default interval, in milliseconds.
-const MAX_INTERVAL: u32 = 5_000;
+const MAX_INTERVAL_MS: u32 = 5_000;
 /// The default interval grows by so many milliseconds for each member of the coordinator.
-const INTERVAL_PER_MEMBER: usize = 4;
+const INTERVAL_MS_PER_MEMBER: usize = 4;
 
 /// A ConsumerGroupHeartbeat request. A field that is `None` has not changed since the member's last heartbeat.
 #[derive(Clone, Debug, Default)]
@@ -93,17 +93,17 @@ pub(crate) struct SlowAnswers {
 
 impl SlowAnswers {
     /// An answer that takes this long is slow.
-    const SLOW: Millis = HEARTBEAT_INTERVAL_MS as Millis / 2;
+    const THRESHOLD_MS: Millis = HEARTBEAT_INTERVAL_MS as Millis / 2;
     /// How long intervals stay long after it.
-    const LASTS: Millis = 30_000;
+    const BACKOFF_MS: Millis = 30_000;
 
     /// The interval for an answer that is ready `now`, to a heartbeat that has arrived at `arrived`.
     pub(crate) fn interval(&mut self, usual: u32, timing: Timing, arrived: Millis, now: Millis) -> u32 {
-        if now - arrived >= Self::SLOW {
+        if now - arrived >= Self::THRESHOLD_MS {
             self.last = Some(now);
         }
         match self.last {
-            Some(last) if now - last < Self::LASTS => usual.max(MAX_INTERVAL.min(timing.session_timeout / 3)),
+            Some(last) if now - last < Self::BACKOFF_MS => usual.max(MAX_INTERVAL_MS.min(timing.session_timeout / 3)),
             _ => usual,
         }
     }
@@ -114,8 +114,8 @@ impl Timing {
     pub(crate) fn new(settings: &GroupSettings, members: usize) -> Self {
         let get = |setting| settings.get(&setting).copied();
         let session_timeout = get(GroupSetting::SessionTimeout).unwrap_or(SESSION_TIMEOUT_MS);
-        let by_load = u32::try_from(members * INTERVAL_PER_MEMBER).unwrap_or(MAX_INTERVAL);
-        let by_load = by_load.clamp(HEARTBEAT_INTERVAL_MS, MAX_INTERVAL);
+        let by_load = u32::try_from(members * INTERVAL_MS_PER_MEMBER).unwrap_or(MAX_INTERVAL_MS);
+        let by_load = by_load.clamp(HEARTBEAT_INTERVAL_MS, MAX_INTERVAL_MS);
         Self {
             session_timeout,
             heartbeat_interval: get(GroupSetting::HeartbeatInterval)
@@ -170,7 +170,7 @@ impl ConsumerGroup {
     /// The heartbeat interval. Partitions move with the heartbeats, so it is short after a change, and then grows.
     fn interval(&self, timing: Timing, now: Millis) -> u32 {
         let quiet = self.changed_at.and_then(|at| u32::try_from((now - at) / 4).ok());
-        let shortest = MIN_INTERVAL.max(self.members.len() as u32 / 2);
+        let shortest = MIN_INTERVAL_MS.max(self.members.len() as u32 / 2);
         quiet.unwrap_or(u32::MAX).max(shortest).min(timing.heartbeat_interval)
     }
 
@@ -221,17 +221,10 @@ impl ConsumerGroup {
         };
         let subscribed = before.map(|before| self.subscriptions.get(before.subscription));
         // The host is left out: behind a balancer, it can change with each connection.
-        let fields = |m: &ConsumerMember| {
-            (
-                m.rack.clone(),
-                m.assignor,
-                m.session_timeout,
-                m.rebalance_timeout,
-                m.client.user,
-            )
-        };
+        let fields = |m: &ConsumerMember| (m.assignor, m.session_timeout, m.rebalance_timeout, m.client.user);
         let is_unchanged = before.zip(subscribed).is_some_and(|(before, subscribed)| {
             fields(before) == fields(&member)
+                && before.rack == member.rack
                 && request.topics.as_ref().is_none_or(|names| *names == subscribed.names)
                 && request
                     .pattern

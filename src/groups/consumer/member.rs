@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Partitions, each with the member epoch in which the member got it.
 pub(super) type HeldPartitions = BTreeMap<PartitionId, i32>;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ConsumerMember {
     pub(super) id: Arc<str>,
     pub(super) instance: Option<Arc<str>>,
@@ -48,21 +48,10 @@ impl ConsumerMember {
         Self {
             id,
             instance,
-            rack: None,
             client,
-            subscription: SubscriptionId::default(),
-            assignor: None,
-            protocols: Vec::new(),
-            session_timeout: 0,
-            rebalance_timeout: 0,
-            epoch: 0,
-            previous_epoch: 0,
-            target: BTreeSet::new(),
-            assigned: HeldPartitions::new(),
-            revoking: HeldPartitions::new(),
-            repeat_assignment_until: 0,
             session_deadline: NEVER,
             rebalance_deadline: NEVER,
+            ..Self::default()
         }
     }
 

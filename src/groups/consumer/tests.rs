@@ -16,7 +16,6 @@ const REBALANCE: u32 = 20_000;
 
 const LIMITS: GroupLimits = GroupLimits {
     initial_rebalance_delay: 0,
-    new_member_timeout: 300_000,
     max_members: 50,
     max_bytes: 1 << 20,
     free_bytes: usize::MAX,

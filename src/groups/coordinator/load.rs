@@ -1,7 +1,7 @@
 //! Brings groups into memory: stored ones, new ones, and those that have got a namespace.
 
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
-use crate::answer::{GroupError, GroupState};
+use crate::answer::GroupError;
 use crate::group::Group;
 use crate::member::NEVER;
 use crate::placement::{GroupAddress, reader_name};
@@ -37,7 +37,7 @@ impl Coordinator {
         if groups.closed {
             return Err(GroupError::NotCoordinator);
         }
-        let term = self.term(key.0);
+        let term = self.placement.term(key.0);
         match groups.by_key.get(key) {
             Some(live) if term == Ok(live.term) => return term,
             // Another coordinator may have run the group since this state was created.
@@ -72,20 +72,6 @@ impl Coordinator {
         let (metadata, members) = stored.unwrap_or_default();
         self.add(&mut groups, &key, term, self.restore(metadata, members));
         Ok(())
-    }
-
-    /// Removes an empty group from memory, before it is deleted.
-    pub(crate) fn unload(&self, key: &GroupKey) -> Result<(), GroupError> {
-        let mut groups = self.groups.lock();
-        match groups.by_key.get(key) {
-            Some(live) if live.group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
-            // The write would bring the group back.
-            Some(live) if !live.is_saved() => Err(GroupError::CoordinatorLoading),
-            _ => {
-                groups.remove(key);
-                Ok(())
-            }
-        }
     }
 
     /// Puts a group into memory, and starts its timer.

@@ -5,7 +5,7 @@ mod limits;
 mod remote;
 
 use super::*;
-use crate::{AssignmentProtocol, GroupTopics, JoinRequest, LeavingMember, MemberClaim, PartitionCommit, SyncRequest};
+use crate::{AssignmentProtocol, JoinRequest, LeavingMember, MemberClaim, PartitionCommit, SyncRequest};
 use broker::testing::member::until;
 use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::{NODE, Store, partitions};
@@ -156,7 +156,7 @@ async fn the_next_coordinator_continues_the_generations() {
     for id in [2, 3, 1] {
         many.give(coordinator_range, id).await;
         let groups = Coordinator::new(many.member(id).broker.clone(), quick());
-        let coordinates = || groups.term(Some(topic.namespace)).is_ok();
+        let coordinates = || groups.placement.term(Some(topic.namespace)).is_ok();
         until("the member knows that it coordinates the group", coordinates).await;
         let (member, generation) = settle(&groups, &address).await;
         assert!(generation > last, "{generation} follows {last}");
@@ -171,14 +171,17 @@ async fn a_group_keeps_its_members_when_it_gets_a_namespace() {
     let topic = store.topic("orders", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
     let (member, generation) = settle(&groups, &at("g", None)).await;
-    assert_eq!(groups.coordinator_of(&at("g", None)), Ok((SYSTEM_RANGE, NODE)));
+    assert_eq!(
+        groups.placement.coordinator_of(&at("g", None)),
+        Ok((SYSTEM_RANGE, NODE))
+    );
     let me = claim(&member, generation);
     groups
         .commit(&at("g", Some(&topic)), &me, commit(&topic, 0, 5))
         .await
         .unwrap();
     assert_eq!(groups.heartbeat(&at("g", None), &me).await, Ok(()));
-    assert_eq!(groups.namespace(&at("g", None)), Some(topic.namespace));
+    assert_eq!(groups.placement.namespace(&at("g", None)), Some(topic.namespace));
     assert_eq!(groups.list(None).await.unwrap().len(), 1);
     assert_eq!(groups.offsets(&at("g", None)).await.unwrap().len(), 1);
 }
@@ -248,13 +251,13 @@ async fn deleting_groups_and_offsets() {
     groups.commit(&address, &me, commit(&topic, 1, 2)).await.unwrap();
     assert_eq!(groups.delete(&address).await, Err(GroupError::NonEmptyGroup));
     let subscribed = groups.subscribed(&address).await.unwrap();
-    assert_eq!(subscribed, GroupTopics::To(["shop.orders.orders".to_owned()].into()));
+    assert_eq!(subscribed, Some(["shop.orders.orders".to_owned()].into()));
     let leaving = [LeavingMember {
         member_id: member,
         instance: None,
     }];
     assert_eq!(groups.leave(&address, &leaving).await, Ok(vec![Ok(())]));
-    assert_eq!(groups.subscribed(&address).await, Ok(GroupTopics::ToNothing));
+    assert_eq!(groups.subscribed(&address).await, Ok(Some([].into())));
     let first = PartitionId {
         topic: topic.id,
         index: 0,
@@ -403,7 +406,7 @@ async fn a_replaced_coordinator_answers_waiting_requests() {
     };
     many.give(range, 2).await;
     let groups = Coordinator::new(many.member(2).broker.clone(), quick());
-    let coordinates = || groups.term(Some(topic.namespace)).is_ok();
+    let coordinates = || groups.placement.term(Some(topic.namespace)).is_ok();
     until("the member knows that it coordinates the group", coordinates).await;
     let address = GroupAddress {
         scope: Some(topic.namespace),

@@ -157,7 +157,7 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
             _ => return Err(ResponseError::InvalidRequest),
         }
         let address = address(call, &access, Action::Read, key, [])?;
-        let (coordinator_range, node) = call.shared.groups.coordinator_of(&address).map_err(error)?;
+        let (coordinator_range, node) = call.shared.groups.placement.coordinator_of(&address).map_err(error)?;
         brokers
             .shown(node, coordinator_range)
             .ok_or(ResponseError::CoordinatorNotAvailable)

@@ -39,7 +39,7 @@ async fn a_pattern_decides_the_namespace_before_any_partition_is_assigned() {
     let groups = Coordinator::new(store.broker.clone(), quick());
     let (address, mut member) = (at("g", None), joining("m", Some(r".*\.ord.rs")));
     reach(&groups, &address, &mut member, 2).await;
-    assert_eq!(groups.namespace(&address), Some(topic.namespace));
+    assert_eq!(groups.placement.namespace(&address), Some(topic.namespace));
     groups.close();
 
     let store = store.crash().await;

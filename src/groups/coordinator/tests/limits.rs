@@ -98,7 +98,7 @@ async fn offsets_of_groups_without_members_expire() {
     let me = claim(&member, generation);
     soon(groups.commit(&busy, &me, commit(&topic, 0, 7))).await.unwrap();
 
-    let term = groups.term(Some(topic.namespace)).unwrap();
+    let term = groups.placement.term(Some(topic.namespace)).unwrap();
     let later = || store.broker.now_ms() + 1;
     let kept = async |address: &GroupAddress| groups.offsets(address).await.unwrap().len();
     groups.expire(topic.namespace, term, later() - 60_000).await;

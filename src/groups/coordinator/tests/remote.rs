@@ -11,9 +11,10 @@ async fn coordinated_by_second(many: &ReplicatedCluster, namespace: NamespaceId)
     many.give(coordinator_range, 2).await;
     let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
     until("everybody knows the coordinator", || {
-        let knows =
-            |groups: &Arc<Coordinator>| groups.coordinator(Some(namespace)) == Ok((coordinator_range, NodeId(2)));
-        groups.iter().all(knows) && groups[1].term(Some(namespace)).is_ok()
+        let knows = |groups: &Arc<Coordinator>| {
+            groups.placement.coordinator(Some(namespace)) == Ok((coordinator_range, NodeId(2)))
+        };
+        groups.iter().all(knows) && groups[1].placement.term(Some(namespace)).is_ok()
     })
     .await;
     groups

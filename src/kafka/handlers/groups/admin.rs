@@ -7,7 +7,7 @@ use crate::call::KafkaCall;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
 use cluster::ids::{NamespaceId, TopicId};
-use consumer_groups::{GroupAddress, GroupTopics, GroupType};
+use consumer_groups::{GroupAddress, GroupType};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -83,8 +83,8 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
 /// True if the caller may describe all existing topics that the members read, as
 /// subscriptions and assignments contain their names.
 async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> bool {
-    let Ok(GroupTopics::To(topics)) = call.shared.groups.subscribed(address).await else {
-        // No members, or none with topics.
+    let Ok(Some(topics)) = call.shared.groups.subscribed(address).await else {
+        // No such group, or its topics are unknown.
         return true;
     };
     may_describe_all(call, access, &topics)
@@ -187,14 +187,8 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
     let groups = &call.shared.groups;
     let subscribed = groups.subscribed(&address).await.map_err(error)?;
     // Members may use another name of the topic.
-    let read: HashSet<TopicId> = match &subscribed {
-        GroupTopics::To(names) => names
-            .iter()
-            .filter_map(|name| call.shared.names.topic(&state, name).ok())
-            .map(|topic| topic.id)
-            .collect(),
-        GroupTopics::ToNothing | GroupTopics::ToAnything => HashSet::new(),
-    };
+    let topic_id = |name: &String| Some(call.shared.names.topic(&state, name).ok()?.id);
+    let read: HashSet<TopicId> = subscribed.iter().flatten().filter_map(topic_id).collect();
     let mut deleted = Vec::new();
     let requested = request
         .topics
@@ -204,7 +198,7 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
         let partitions = topic.partitions.iter().map(|p| {
             let error = match partition(&access, &topic.name, p.partition_index) {
                 Err(error) => Some(error),
-                Ok(id) if subscribed == GroupTopics::ToAnything || read.contains(&id.topic) => {
+                Ok(id) if subscribed.is_none() || read.contains(&id.topic) => {
                     Some(ResponseError::GroupSubscribedToTopic)
                 }
                 Ok(id) => {
