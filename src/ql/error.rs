@@ -67,18 +67,9 @@ pub enum ErrorKind {
     AlreadyExists { kind: ObjectKind, name: String },
     #[error("the {kind} {name} does not exist")]
     Unknown { kind: ObjectKind, name: String },
-    /// DROP of an object that still contains `count` others, the first of them named `first`.
-    #[error(
-        "the {kind} {name} still holds {count} {inside}{}, first {first}; drop what is inside first",
-        if *count == 1 { "" } else { "s" }
-    )]
-    NotEmpty {
-        kind: ObjectKind,
-        name: String,
-        count: usize,
-        inside: ObjectKind,
-        first: String,
-    },
+    /// DROP of an object that still contains others.
+    #[error("{0}; drop what is inside first")]
+    NotEmpty(String),
     #[error("no namespace is selected; USE NAMESPACE selects one")]
     NoNamespaceSelected,
     #[error("no database is selected; USE DATABASE selects one")]
@@ -158,7 +149,7 @@ impl ErrorKind {
                 Code::Forbidden
             }
             Self::AlreadyExists { .. }
-            | Self::NotEmpty { .. }
+            | Self::NotEmpty(_)
             | Self::GroupHasMembers(_)
             | Self::NodeTombstoned(_)
             | Self::LastGrant(_)

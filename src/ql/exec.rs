@@ -30,7 +30,7 @@ mod wait;
 #[cfg(test)]
 mod tests;
 
-pub use append::{AppendedMessage, MessageWriter, Prepared, too_large};
+pub use append::{MessageWriter, too_large};
 pub use outcome::{Note, Outcome, ResultRecord};
 
 use super::ast::{Administration, LocatedStatement, Statement};
@@ -129,7 +129,7 @@ pub struct Engine {
     broker: Arc<Broker>,
     auth: Arc<Auth>,
     settings: Settings,
-    /// Appends messages, also for other ports.
+    /// Appends messages, and encodes those of other ports.
     pub writer: Arc<MessageWriter>,
     reader: MessageReader,
     groups: GroupDirectory,
@@ -157,12 +157,12 @@ struct ResultBudget {
 
 impl ResultBudget {
     /// Reserves `bytes`, if they are left. The first message always succeeds.
-    fn take(&mut self, bytes: usize) -> bool {
-        let fits = self.left == self.size || bytes <= self.left;
-        if fits {
-            self.left = self.left.saturating_sub(bytes);
+    fn take(&mut self, bytes: usize) -> Result<(), ErrorKind> {
+        if self.left != self.size && bytes > self.left {
+            return Err(ErrorKind::AnswerTooLarge(self.size));
         }
-        fits
+        self.left = self.left.saturating_sub(bytes);
+        Ok(())
     }
 }
 
@@ -173,7 +173,11 @@ impl Engine {
         Self {
             writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
             reader: MessageReader::new(broker.clone(), groups.clone()),
-            members: MemberDirectory::new(settings.node),
+            members: MemberDirectory {
+                node: settings.node,
+                membership: None,
+                load: None,
+            },
             groups,
             broker,
             auth,
@@ -186,7 +190,7 @@ impl Engine {
 
     /// Adds the load of this node, and access to the other members of the store if it can have some.
     pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
-        self.members.observe(members, load);
+        (self.members.membership, self.members.load) = (members, Some(load));
         self
     }
 
@@ -250,11 +254,8 @@ impl ScriptRun<'_> {
             }
             Statement::Info(info) => {
                 let value = info::info(engine, info, &rights).boxed().await?;
-                return if self.answer.take(value.to_string().len()) {
-                    Ok(Outcome::Value(value))
-                } else {
-                    Err(ErrorKind::AnswerTooLarge(engine.answer_bytes))
-                };
+                self.answer.take(value.to_string().len())?;
+                return Ok(Outcome::Value(value));
             }
             Statement::Declare(declaration) => {
                 compaction::check_stored_keys(&engine.broker, &declaration, &rights)
@@ -262,10 +263,7 @@ impl ScriptRun<'_> {
                     .await?;
                 let command = rights.declare(declaration, &engine.settings.kafka_names)?;
                 check_writable(&engine.broker)?;
-                match &mut self.group {
-                    Some(group) => group.add(command)?,
-                    None => self.propose(by, command).await?,
-                }
+                self.apply(by, command, None).await?;
             }
             Statement::Administer(change) => {
                 let line = self.session.audit_line(change.clone());
@@ -274,46 +272,31 @@ impl ScriptRun<'_> {
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
-                match &mut self.group {
-                    Some(group) => {
-                        group.add(command)?;
-                        group.audit_lines.push(line);
-                    }
-                    None => self.propose_and_log(by, command, &[line]).await?,
-                }
+                self.apply(by, command, Some(line)).await?;
             }
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),
             Statement::Cancel => self.group = None,
             Statement::Commit => {
                 if let Some(group) = self.group.take().filter(|group| !group.commands.is_empty()) {
-                    self.propose_and_log(group.by, CatalogCommand::Batch(group.commands), &group.audit_lines)
-                        .await?;
+                    let batch = CatalogCommand::Batch(group.commands);
+                    self.propose(group.by, batch, &group.audit_lines).await?;
                 }
             }
         }
         Ok(Outcome::Done)
     }
 
-    /// Proposes a command, and writes these lines to the audit log unless nothing was changed.
-    async fn propose_and_log(
-        &self,
-        by: Requester,
-        command: CatalogCommand,
-        audit_lines: &[String],
-    ) -> Result<(), ErrorKind> {
-        let result = self.propose(by, command).await;
-        if let Some(outcome) = audit_outcome(&result) {
-            let audit = self.engine.auth.audit();
-            audit_lines
-                .iter()
-                .for_each(|line| audit.changed(self.caller, outcome, line));
+    /// Adds a command to the declarations since BEGIN, or else proposes it.
+    async fn apply(&mut self, by: Requester, command: CatalogCommand, audit: Option<String>) -> Result<(), ErrorKind> {
+        match &mut self.group {
+            Some(group) => group.add(command, audit),
+            None => self.propose(by, command, audit.as_slice()).await,
         }
-        result
     }
 
     /// Proposes a command on behalf of `by`. The catalog refuses it if the user has changed since its
-    /// rights were checked: hashing a password takes long.
-    async fn propose(&self, by: Requester, command: CatalogCommand) -> Result<(), ErrorKind> {
+    /// rights were checked: hashing a password takes long. Writes `audit_lines` unless nothing was changed.
+    async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: &[String]) -> Result<(), ErrorKind> {
         let broker = &self.engine.broker;
         let dropped = match &command {
             CatalogCommand::DropTopic { topic } => broker.catalog().view().topic_by_id(*topic).cloned(),
@@ -324,7 +307,7 @@ impl ScriptRun<'_> {
             Subject::Anonymous | Subject::User(_) => Some(by),
         };
         let command = command.on_behalf_of(by);
-        retry_without_leader(broker, || async {
+        let result = retry_without_leader(broker, || async {
             let done = match &dropped {
                 // This also deletes the data.
                 Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
@@ -337,7 +320,13 @@ impl ScriptRun<'_> {
             }
             Ok(done?)
         })
-        .await
+        .await;
+        if let Some(outcome) = audit_outcome(&result) {
+            for line in audit_lines {
+                self.engine.auth.audit().changed(self.caller, outcome, line);
+            }
+        }
+        result
     }
 }
 

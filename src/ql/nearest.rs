@@ -15,12 +15,13 @@ pub(super) fn nearest<C: AsRef<str>>(name: &str, candidates: impl IntoIterator<I
     }
     let name = name.to_lowercase();
     let letters = name.chars().count();
-    let most = MAX_TYPOS.min(letters / 3);
+    let max_typos = MAX_TYPOS.min(letters / 3);
     let near = candidates.into_iter().take(MAX_CANDIDATES).filter_map(|candidate| {
         let other = candidate.as_ref().to_lowercase();
         // A typo inserts, deletes or replaces a letter, or swaps two.
-        let typos = (other.chars().count().abs_diff(letters) <= most).then(|| strsim::osa_distance(&name, &other))?;
-        (typos <= most).then_some((typos, candidate))
+        let typos =
+            (other.chars().count().abs_diff(letters) <= max_typos).then(|| strsim::osa_distance(&name, &other))?;
+        (typos <= max_typos).then_some((typos, candidate))
     });
     near.min_by_key(|(typos, _)| *typos).map(|(_, candidate)| candidate)
 }

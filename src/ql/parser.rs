@@ -64,10 +64,7 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
         }
         let start = parser.peek()?.1.start;
         let statement = parser.statement()?;
-        let span = Span {
-            start,
-            end: parser.last.end,
-        };
+        let span = parser.since(start);
         let invalid = |why| Err(ErrorKind::InvalidGroup(why).at(span));
         match (&statement, group) {
             (Statement::Begin, None) => group = Some(span),
@@ -121,16 +118,11 @@ pub fn is_complete(script: &str) -> bool {
             Ok(_) => at_start = false,
             // Only an open string can still be completed.
             Err(error) => {
-                return !error
-                    .span
-                    .is_some_and(|span| span.end == script.len() && opens_string(script, span));
+                let is_open = |span: Span| span.end == script.len() && lexer.text(span).starts_with(['\'', '"']);
+                return !error.span.is_some_and(is_open);
             }
         }
     }
-}
-
-fn opens_string(script: &str, span: Span) -> bool {
-    matches!(script.as_bytes().get(span.start), Some(b'\'' | b'"'))
 }
 
 /// Parses a single literal, such as a parameter's value.
@@ -201,8 +193,7 @@ impl<'s> Parser<'s> {
     }
 
     fn statement(&mut self) -> Result<Statement, Error> {
-        let verb = self.peek()?.clone();
-        let Token::Word(word) = verb.0 else {
+        let (Token::Word(word), span) = *self.peek()? else {
             return Err(self.unexpected("a statement"));
         };
         self.next()?;
@@ -225,10 +216,8 @@ impl<'s> Parser<'s> {
             "CANCEL" => Ok(Statement::Cancel),
             _ => {
                 self.tried = VERBS.to_vec();
-                Err(self.unexpected_at(
-                    "a statement (USE, DEFINE, ALTER, DROP, CREATE, INSERT, READ, INFO, ..)",
-                    verb.1,
-                ))
+                let expected = "a statement (USE, DEFINE, ALTER, DROP, CREATE, INSERT, READ, INFO, ..)";
+                Err(self.unexpected_at(expected, span))
             }
         }
     }

@@ -26,13 +26,8 @@ impl Display for Statement {
                 }
                 messages => {
                     write!(f, "INSERT INTO {topic} (")?;
-                    list(
-                        f,
-                        messages
-                            .iter()
-                            .take(1)
-                            .flat_map(|message| message.keys().map(|name| FieldName(name))),
-                    )?;
+                    let names = messages.iter().take(1).flat_map(|message| message.keys());
+                    list(f, names.map(|name| FieldName(name)))?;
                     f.write_str(") VALUES ")?;
                     for (at, message) in messages.iter().enumerate() {
                         f.write_str(if at > 0 { ", (" } else { "(" })?;

@@ -5,6 +5,7 @@ use super::decode::CommandLimits;
 use super::errors::{ErrorWord, RespError};
 use super::keys::{Key, shown};
 use super::reply::RespVersion;
+use super::table::CommandRow;
 use super::transaction::Transaction;
 use super::watch::CatalogChanges;
 use auth::topic_names::{NameError, TopicAccessError};
@@ -20,11 +21,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio_util::sync::CancellationToken;
 
+/// Size limits of a command before sign-in, if the store has users.
+const ANONYMOUS_LIMITS: CommandLimits = CommandLimits {
+    bytes: 16 << 10,
+    arguments: 32,
+};
+
 /// State shared by all connections of the port.
 pub(crate) struct RespContext {
     pub config: RespConfig,
     pub broker: Arc<Broker>,
-    /// Appends messages, as CREATE does.
+    /// Encodes messages, as CREATE does.
     pub writer: Arc<MessageWriter>,
     pub auth: Arc<Auth>,
     pub budget: MemoryBudget,
@@ -45,24 +52,11 @@ impl RespContext {
     pub fn is_open(&self) -> bool {
         self.view().is_open()
     }
-
-    /// True if the client has signed in, or needs not.
-    pub fn is_authenticated(&self, peer: &RespPeer) -> bool {
-        matches!(peer.subject(), Subject::User(_)) || self.is_open()
-    }
-
-    /// The command limits that apply to the connection now.
-    pub fn limits(&self, peer: &RespPeer) -> CommandLimits {
-        if self.is_authenticated(peer) {
-            self.config.limits
-        } else {
-            self.config.limits_before_sign_in
-        }
-    }
 }
 
 /// The state of a client connection that other tasks may see.
 pub(crate) struct RespPeer {
+    pub shared: Arc<RespContext>,
     pub remote: SocketAddr,
     /// Denials that were logged already.
     pub refusals: DenialLog,
@@ -74,11 +68,12 @@ pub(crate) struct RespPeer {
 }
 
 impl RespPeer {
-    pub fn new(remote: SocketAddr, quota: ResponseQuota) -> Self {
+    pub fn new(shared: Arc<RespContext>, remote: SocketAddr) -> Self {
         Self {
             remote,
             refusals: DenialLog::default(),
-            quota,
+            quota: shared.budget.answers.quota(remote.ip().to_canonical()),
+            shared,
             has_ended: AtomicBool::new(false),
             subject: Mutex::new(Subject::Anonymous),
         }
@@ -86,6 +81,20 @@ impl RespPeer {
 
     pub fn subject(&self) -> Subject {
         self.subject.lock().clone()
+    }
+
+    /// True if the client has signed in, or needs not.
+    pub fn is_authenticated(&self) -> bool {
+        matches!(self.subject(), Subject::User(_)) || self.shared.is_open()
+    }
+
+    /// The command limits that apply to the connection now.
+    pub fn limits(&self) -> CommandLimits {
+        if self.is_authenticated() {
+            self.shared.config.limits
+        } else {
+            ANONYMOUS_LIMITS
+        }
     }
 
     /// Changes the user.
@@ -101,11 +110,11 @@ impl RespPeer {
     }
 
     /// Resolves once the signed-in user is dropped or its password changes.
-    pub async fn ended(&self, shared: &RespContext) {
-        let mut users = shared.changes.users.subscribe();
+    pub async fn ended(&self) {
+        let mut users = self.shared.changes.users.subscribe();
         loop {
             users.mark_unchanged();
-            if auth::access_rights(&shared.view(), &self.subject()).err() == Some(NotAuthenticated::UserChanged) {
+            if auth::access_rights(&self.shared.view(), &self.subject()).err() == Some(NotAuthenticated::UserChanged) {
                 return;
             }
             if users.changed().await.is_err() {
@@ -117,25 +126,24 @@ impl RespPeer {
 }
 
 /// Connection settings that the client can change.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RespSession {
     /// Number of the connection, from 1.
     pub number: u64,
     pub protocol: RespVersion,
     /// The client's name; empty if it has set none.
     pub name: String,
-    /// The client sent QUIT.
+    /// The client sent QUIT, or disconnected during a blocking read.
     pub is_closing: bool,
     /// Commands queued since MULTI.
     pub transaction: Option<Transaction>,
 }
 
 pub(crate) struct RespCall<'c> {
-    pub shared: &'c Arc<RespContext>,
-    pub peer: &'c Arc<RespPeer>,
-    /// The command's name, in lower case.
-    pub name: &'static str,
-    /// Its row in the command table.
+    pub shared: &'c RespContext,
+    pub peer: &'c RespPeer,
+    pub row: &'static CommandRow,
+    /// The index of the row in the command table.
     pub number: usize,
     /// Within EXEC: bytes of the replies to the commands before this one.
     pub exec_bytes: Option<usize>,
@@ -158,13 +166,8 @@ impl RespCall<'_> {
         let view = self.shared.view();
         let subject = self.peer.subject();
         let access_rights = auth::access_rights(&view, &subject)?;
-        let name = Key::parse(key)?.name;
-        match self
-            .shared
-            .config
-            .names
-            .resolve(&view, Some(&access_rights), action, name)
-        {
+        let names = &self.shared.config.names;
+        match names.resolve(&view, Some(&access_rights), action, Key::parse(key)?.name) {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),
             Err(TopicAccessError::Name(error)) => Err(error.into()),
@@ -172,22 +175,15 @@ impl RespCall<'_> {
         }
     }
 
-    /// Like [`RespCall::topic`], but a missing topic is an error.
-    pub fn declared(&self, action: Action, key: &[u8]) -> Result<Arc<Topic>, RespError> {
-        self.topic(action, key)?.ok_or_else(|| NameError::Unknown.into())
-    }
-
     fn forbidden(&self, action: Action, key: &[u8]) -> RespError {
         let (number, key) = (i16::try_from(self.number).unwrap_or(i16::MAX), shown(key));
+        let name = self.row.name;
         self.peer.refusals.log_once(number, &key, || {
-            let line = format!("{}: {action:?} {key}", self.name);
+            let line = format!("{name}: {action:?} {key}");
             let audit = self.shared.auth.audit();
             audit.refused(&self.peer.subject(), &self.peer.origin(), &line);
         });
-        let why = format!(
-            "this user has no permissions to run the '{}' command on {key}",
-            self.name
-        );
+        let why = format!("this user has no permissions to run the '{name}' command on {key}");
         RespError::new(ErrorWord::NoPerm, why)
     }
 }

@@ -11,8 +11,6 @@ pub struct RespConfig {
     pub names: TopicNames,
     /// Size limits of a command. Default 100 MiB and 65,536 arguments.
     pub limits: CommandLimits,
-    /// The same before sign-in, if the store has users. Default 16 KiB and 32 arguments.
-    pub limits_before_sign_in: CommandLimits,
     /// Limits of the port's connections and of their memory.
     pub port: PortLimits,
     /// Maximum size of the entries in a response. XREAD returns the first entry whatever its size. Default 16 MiB.
@@ -30,10 +28,6 @@ impl Default for RespConfig {
             limits: CommandLimits {
                 bytes: 100 << 20,
                 arguments: 65_536,
-            },
-            limits_before_sign_in: CommandLimits {
-                bytes: 16 << 10,
-                arguments: 32,
             },
             port: PortLimits::default(),
             answer_bytes: 16 << 20,

@@ -10,9 +10,9 @@
 use super::call::{RespContext, RespPeer, RespSession};
 use super::command_metrics::count_done;
 use super::decode::{Command, CommandDecoder, ProtocolError};
-use super::dispatch::{self, CommandDuration, KnownCommand};
+use super::dispatch::{self, CommandDuration, Request};
 use super::errors::RespError;
-use super::reply::{Reply, RespVersion};
+use super::reply::Reply;
 use super::transaction::Transaction;
 use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
@@ -32,9 +32,9 @@ use tls::ClientStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Size up to which buffered input needs no memory permits.
-pub(super) const READ_AHEAD: usize = 8 << 10;
+pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
 /// Completed responses are written together up to this size.
-const WRITE_BATCH: usize = 64 << 10;
+const WRITE_BATCH_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RespEnd {
@@ -54,55 +54,51 @@ pub(crate) enum RespEnd {
 /// An unanswered XADD.
 struct PendingAppend {
     answer: BoxFuture<'static, Reply>,
-    timed: Timed,
+    start: CommandStart,
     _held: BytePermit,
 }
 
 /// Start of a command, for its metrics.
-struct Timed {
+struct CommandStart {
     number: usize,
     since: Instant,
 }
 
 pub(crate) async fn serve(
     stream: TrackedStream<&mut ClientStream>,
-    shared: Arc<RespContext>,
-    peer: Arc<RespPeer>,
+    peer: &RespPeer,
     activity: Arc<ConnectionActivity>,
 ) -> RespEnd {
     let session = RespSession {
-        number: shared.clients.fetch_add(1, Relaxed) + 1,
-        protocol: RespVersion::Two,
-        name: String::new(),
-        is_closing: false,
-        transaction: None,
+        number: peer.shared.clients.fetch_add(1, Relaxed) + 1,
+        ..RespSession::default()
     };
-    let line = RespConnection {
+    let connection = RespConnection {
         stream,
         activity,
         session,
         decoder: CommandDecoder::default(),
         buffer: BytesMut::new(),
-        buffer_size: READ_AHEAD,
+        buffer_size: READ_AHEAD_BYTES,
         part: BytePermit::default(),
         pending: VecDeque::new(),
         out: Vec::new(),
         answer: ResponsePermit::default(),
         throttle: Duration::ZERO,
-        shared: shared.clone(),
-        peer: peer.clone(),
+        shared: &peer.shared,
+        peer,
     };
     tokio::select! {
         biased;
-        () = peer.ended(&shared) => RespEnd::Revoked,
-        ended = line.run() => ended.unwrap_or_else(RespEnd::Io),
+        () = peer.ended() => RespEnd::Revoked,
+        ended = connection.run() => ended.unwrap_or_else(RespEnd::Io),
     }
 }
 
 struct RespConnection<'s> {
     stream: TrackedStream<&'s mut ClientStream>,
-    shared: Arc<RespContext>,
-    peer: Arc<RespPeer>,
+    shared: &'s RespContext,
+    peer: &'s RespPeer,
     activity: Arc<ConnectionActivity>,
     session: RespSession,
     decoder: CommandDecoder,
@@ -110,7 +106,7 @@ struct RespConnection<'s> {
     buffer: BytesMut,
     /// Maximum size of the buffer.
     buffer_size: usize,
-    /// Permits for the part beyond [`READ_AHEAD`].
+    /// Permits for the part beyond [`READ_AHEAD_BYTES`].
     part: BytePermit,
     pending: VecDeque<PendingAppend>,
     out: Vec<u8>,
@@ -122,15 +118,15 @@ struct RespConnection<'s> {
 
 impl RespConnection<'_> {
     async fn run(mut self) -> io::Result<RespEnd> {
-        let most = self.shared.config.pipeline.max(1);
+        let max_pending = self.shared.config.pipeline.max(1);
         loop {
-            while self.pending.len() < most && !self.shared.stopping.is_cancelled() {
-                let limits = self.shared.limits(&self.peer);
-                match self.decoder.next(&mut self.buffer, limits) {
+            while self.pending.len() < max_pending && !self.shared.stopping.is_cancelled() {
+                match self.decoder.next(&mut self.buffer, self.peer.limits()) {
                     Ok(Some(command)) => {
                         self.free_buffer(&command);
-                        if let Some(ended) = self.take(command).await? {
-                            return Ok(ended);
+                        self.handle(Request::new(command)).await?;
+                        if self.session.is_closing {
+                            return Ok(RespEnd::Closed);
                         }
                         self.wait_for_quota().await?;
                     }
@@ -153,9 +149,9 @@ impl RespConnection<'_> {
                 self.flush().await?;
                 return Ok(RespEnd::Stopping);
             }
-            let stopping = self.shared.stopping.clone();
+            let stopping = &self.shared.stopping;
             let mut pending = std::mem::take(&mut self.pending);
-            let may_read = pending.len() < most;
+            let may_read = pending.len() < max_pending;
             // Wait for both: input may arrive before the next response is ready.
             let mut got = Ok(1);
             let reply = tokio::select! {
@@ -183,9 +179,9 @@ impl RespConnection<'_> {
     /// Reads more input; 0 at its end. Cancel safe.
     async fn read(&mut self) -> io::Result<usize> {
         // A transaction that holds memory counts as an incomplete request, so the stall timeout applies.
-        let is_half = self.session.transaction.as_ref().is_some_and(Transaction::holds_memory);
+        let is_incomplete = self.session.transaction.as_ref().is_some_and(Transaction::holds_memory);
         if self.buffer.is_empty() {
-            if is_half {
+            if is_incomplete {
                 self.activity.frame_progress();
             } else {
                 self.activity.frame_paused();
@@ -194,7 +190,7 @@ impl RespConnection<'_> {
             if self.buffer.capacity() == 0 {
                 let mut first = [0];
                 let got = self.stream.read(&mut first).await?;
-                self.buffer.reserve(READ_AHEAD);
+                self.buffer.reserve(READ_AHEAD_BYTES);
                 self.buffer.extend_from_slice(&first[..got]);
                 self.activity.frame_paused();
                 return Ok(got);
@@ -203,15 +199,12 @@ impl RespConnection<'_> {
         if self.buffer.len() >= self.buffer_size {
             let more = self.buffer_size * 2;
             self.activity.frame_paused();
-            self.shared
-                .budget
-                .arriving
-                .grow(&mut self.part, more - self.buffer_size)
-                .await;
+            let arriving = &self.shared.budget.arriving;
+            arriving.grow(&mut self.part, more - self.buffer_size).await;
             self.activity.set_frame_length(more);
             self.buffer_size = more;
         }
-        if is_half || !self.buffer.is_empty() {
+        if is_incomplete || !self.buffer.is_empty() {
             self.activity.frame_progress();
         }
         let left = self.buffer_size - self.buffer.len();
@@ -223,73 +216,62 @@ impl RespConnection<'_> {
 
     /// A command was taken off the buffer and has its own memory now.
     fn free_buffer(&mut self, command: &Command) {
-        if command.weight() > READ_AHEAD || self.buffer_size > READ_AHEAD {
+        if command.weight() > READ_AHEAD_BYTES || self.buffer_size > READ_AHEAD_BYTES {
             self.buffer = BytesMut::from(&self.buffer[..]);
-            if self.buffer.len() <= READ_AHEAD {
+            if self.buffer.len() <= READ_AHEAD_BYTES {
                 self.part = BytePermit::default();
-                self.buffer_size = READ_AHEAD;
+                self.buffer_size = READ_AHEAD_BYTES;
                 self.activity.set_frame_length(0);
             }
         }
     }
 
     /// Starts a command, and completes it if the next one must wait for it.
-    async fn take(&mut self, command: Command) -> io::Result<Option<RespEnd>> {
-        let (shared, peer) = (self.shared.clone(), self.peer.clone());
-        let known = KnownCommand::of(&command);
-        let timed = Timed {
-            number: known.number,
+    async fn handle(&mut self, request: Request) -> io::Result<()> {
+        let (shared, peer) = (self.shared, self.peer);
+        let start = CommandStart {
+            number: request.number,
             since: Instant::now(),
         };
         self.activity.request_arrived();
-        if let Err(above) = self.admit(&known, &command) {
+        if let Err(above) = self.admit(&request) {
             self.answer_all().await?;
             if let Some(transaction) = &mut self.session.transaction {
                 transaction.refuse();
             }
-            self.done(&timed, RespError::try_again(above).into());
-            return Ok(None);
+            self.done(&start, RespError::try_again(above).into());
+            return Ok(());
         }
-        if self.session.transaction.is_some() && known.waits_for_exec() {
-            return self.queue(&timed, known, command).await;
-        }
-        if self.session.transaction.is_some() {
+        let mut weight = request.command.weight();
+        if let Some(transaction) = &self.session.transaction {
+            if request.waits_for_exec() {
+                return self.queue(&start, request).await;
+            }
             self.activity.set_frame_length(0);
+            if request.is_exec() {
+                weight += transaction.bytes();
+            }
         }
-        let queued = self.session.transaction.as_ref().filter(|_| known.is_exec());
-        let weight = command.weight() + queued.map_or(0, Transaction::bytes);
         let mut held = BytePermit::default();
         self.while_answering(shared.budget.memory.grow(&mut held, weight))
             .await?;
-        if known.is_append() {
-            let begun = dispatch::begin(&shared, &peer, &known, &command);
-            let answer = self.while_answering(begun).await?;
+        if request.is_append() {
+            let answer = self.while_answering(dispatch::begin(peer, &request)).await?;
             self.pending.push_back(PendingAppend {
                 answer,
-                timed,
+                start,
                 _held: held,
             });
-            return Ok(None);
+            return Ok(());
         }
         self.answer_all().await?;
-        let lasts = known.duration(&command);
-        if lasts == CommandDuration::MayBlock {
-            // Send the earlier responses before blocking.
-            self.flush().await?;
-        }
-        let reply = match lasts {
-            CommandDuration::Short => {
-                let Self { session, answer, .. } = self;
-                dispatch::execute(&shared, &peer, session, &known, &command, answer).await
-            }
-            lasts => match self.watched(&shared, &peer, &known, &command, lasts).await? {
-                Some(reply) => reply,
-                None => return Ok(Some(RespEnd::Closed)),
-            },
+        let Some(reply) = self.execute(&request).await? else {
+            self.session.is_closing = true;
+            return Ok(());
         };
         let before = self.out.len();
-        self.done(&timed, reply);
-        if known.is_read() && shared.is_authenticated(&peer) {
+        self.done(&start, reply);
+        if request.is_read() && peer.is_authenticated() {
             self.charge(QuotaKind::Read, self.out.len() - before);
         }
         // A refused MULTI, EXEC or DISCARD leaves the transaction as it was.
@@ -298,28 +280,28 @@ impl RespConnection<'_> {
         }
         // Return the memory of the data read, or of a response that was replaced by an error.
         self.answer.shrink_to(self.out.len());
-        if self.out.len() >= WRITE_BATCH || self.session.is_closing {
+        if self.out.len() >= WRITE_BATCH_BYTES || self.session.is_closing {
             self.flush().await?;
         }
-        if !self.activity.is_admitted() && shared.is_authenticated(&peer) {
+        if !self.activity.is_admitted() && peer.is_authenticated() {
             self.activity.admit();
         }
-        Ok(self.session.is_closing.then_some(RespEnd::Closed))
+        Ok(())
     }
 
     /// Checks the quota of a command that writes or reads entries, and counts what it writes.
-    fn admit(&mut self, known: &KnownCommand, command: &Command) -> Result<(), AboveQuota> {
-        let kind = match known {
-            _ if known.is_append() => QuotaKind::Write,
+    fn admit(&mut self, request: &Request) -> Result<(), AboveQuota> {
+        let kind = match request {
+            _ if request.is_append() => QuotaKind::Write,
             // The commands of a transaction were checked when they were queued.
-            _ if known.is_read() && !known.is_exec() => QuotaKind::Read,
+            _ if request.is_read() && !request.is_exec() => QuotaKind::Read,
             _ => return Ok(()),
         };
-        if self.shared.is_authenticated(&self.peer) {
+        if self.peer.is_authenticated() {
             let subject = &self.peer.subject();
             self.shared.auth.quotas.admit(QuotaClient { subject, id: None }, kind)?;
             if kind == QuotaKind::Write {
-                self.charge(kind, command.from(1).map(<[u8]>::len).sum());
+                self.charge(kind, request.command.from(1).map(<[u8]>::len).sum());
             }
         }
         Ok(())
@@ -345,56 +327,51 @@ impl RespConnection<'_> {
     }
 
     /// Queues a command for EXEC. Nothing is pending, as MULTI waited for that.
-    async fn queue(&mut self, timed: &Timed, known: KnownCommand, command: Command) -> io::Result<Option<RespEnd>> {
+    async fn queue(&mut self, start: &CommandStart, request: Request) -> io::Result<()> {
         let Some(transaction) = &mut self.session.transaction else {
-            return Ok(None);
+            return Ok(());
         };
-        let claim = transaction.bytes() + command.weight();
-        if claim > READ_AHEAD {
+        let claim = transaction.bytes() + request.command.weight();
+        if claim > READ_AHEAD_BYTES {
             self.activity.set_frame_length(claim);
         }
-        let reply = transaction.queue(&self.shared, &self.peer, known, command).await;
-        match reply.refused() {
-            Some(_) => self.done(timed, reply),
+        match transaction.queue(self.peer, request).await {
+            Err(refusal) => self.done(start, refusal.into()),
             // Its metrics are counted when it runs.
-            None => {
-                reply.write(self.session.protocol, &mut self.out);
+            Ok(()) => {
+                Reply::Simple("QUEUED").write(self.session.protocol, &mut self.out);
                 self.activity.request_answered();
             }
         }
-        if self.out.len() >= WRITE_BATCH {
+        if self.out.len() >= WRITE_BATCH_BYTES {
             self.flush().await?;
         }
-        Ok(None)
+        Ok(())
     }
 
-    /// Runs a command that may take long, and watches for a disconnect. `None`: the client disconnected during a
+    /// Runs a command, and watches for a disconnect if it may take long. `None`: the client disconnected during a
     /// blocking read.
-    async fn watched(
-        &mut self,
-        shared: &Arc<RespContext>,
-        peer: &Arc<RespPeer>,
-        known: &KnownCommand,
-        command: &Command,
-        lasts: CommandDuration,
-    ) -> io::Result<Option<Reply>> {
-        let Self {
-            stream,
-            buffer,
-            session,
-            answer,
-            ..
-        } = self;
-        let mut running = pin!(dispatch::execute(shared, peer, session, known, command, answer));
+    async fn execute(&mut self, request: &Request) -> io::Result<Option<Reply>> {
+        let duration = request.duration();
+        if duration == CommandDuration::MayBlock {
+            // Send the earlier responses before blocking.
+            self.flush().await?;
+        }
+        let (stream, buffer, peer) = (&mut self.stream, &mut self.buffer, self.peer);
+        let running = pin!(dispatch::execute(peer, &mut self.session, request, &mut self.answer));
+        let mut running = running.map(|reply| reply.unwrap_or_else(Reply::Refused));
+        if duration == CommandDuration::Short {
+            return Ok(Some(running.await));
+        }
         let mut open = true;
         loop {
-            let left = READ_AHEAD.saturating_sub(buffer.len());
+            let left = READ_AHEAD_BYTES.saturating_sub(buffer.len());
             make_room(buffer, left);
             tokio::select! {
                 biased;
                 reply = &mut running => return Ok(Some(reply)),
                 got = async { stream.read_buf(&mut (&mut *buffer).limit(left)).await }, if open && left > 0 => match got? {
-                    0 if lasts == CommandDuration::MayBlock => return Ok(None),
+                    0 if duration == CommandDuration::MayBlock => return Ok(None),
                     // The client may only have closed its sending side and still wait for the response.
                     0 => {
                         peer.has_ended.store(true, Relaxed);
@@ -425,8 +402,8 @@ impl RespConnection<'_> {
         let mut next = Some(reply);
         while let Some(reply) = next.take() {
             let Some(first) = self.pending.pop_front() else { return };
-            self.done(&first.timed, reply);
-            if self.out.len() < WRITE_BATCH && !self.pending.is_empty() {
+            self.done(&first.start, reply);
+            if self.out.len() < WRITE_BATCH_BYTES && !self.pending.is_empty() {
                 next = front(&mut self.pending).now_or_never();
             }
         }
@@ -437,21 +414,21 @@ impl RespConnection<'_> {
         while !self.pending.is_empty() {
             let reply = front(&mut self.pending).await;
             self.answered(reply);
-            if self.out.len() >= WRITE_BATCH {
+            if self.out.len() >= WRITE_BATCH_BYTES {
                 self.flush().await?;
             }
         }
         Ok(())
     }
 
-    fn done(&mut self, timed: &Timed, reply: Reply) {
+    fn done(&mut self, start: &CommandStart, reply: Reply) {
         let word = reply.refused();
         match reply {
             // Move it instead of copying, as it may be large.
             Reply::Written(bytes) if self.out.is_empty() => self.out = bytes,
             reply => reply.write(self.session.protocol, &mut self.out),
         }
-        count_done(&self.shared.metrics, timed.number, timed.since, word);
+        count_done(&self.shared.metrics, start.number, start.since, word);
         self.activity.request_answered();
     }
 
@@ -464,7 +441,7 @@ impl RespConnection<'_> {
         self.stream.write_all(&self.out).await?;
         self.stream.flush().await?;
         self.out.clear();
-        self.out.shrink_to(WRITE_BATCH);
+        self.out.shrink_to(WRITE_BATCH_BYTES);
         self.answer = ResponsePermit::default();
         Ok(())
     }
@@ -473,7 +450,7 @@ impl RespConnection<'_> {
 /// Makes room for a read of up to `bytes` if the buffer is nearly full. A buffer shrinks as commands are taken off its
 /// front.
 fn make_room(buffer: &mut BytesMut, bytes: usize) {
-    if buffer.capacity() - buffer.len() < bytes.min(READ_AHEAD / 2) {
+    if buffer.capacity() - buffer.len() < bytes.min(READ_AHEAD_BYTES / 2) {
         buffer.reserve(bytes);
     }
 }

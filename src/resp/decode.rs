@@ -11,9 +11,9 @@ use super::number::integer;
 use bytes::{Bytes, BytesMut};
 
 /// Longest line with a count or a length: a sign, 19 digits, CRLF.
-const NUMBER_LINE: usize = 22;
+const MAX_NUMBER_LINE_BYTES: usize = 22;
 /// Longest inline command, as in Redis.
-const WORDS_LINE: usize = 64 << 10;
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// Size limits of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,9 +81,14 @@ impl Command {
         self.bytes.get(from as usize..to as usize)
     }
 
+    /// The same, but empty if there is none.
+    pub(crate) fn argument(&self, at: usize) -> &[u8] {
+        self.get(at).unwrap_or_default()
+    }
+
     /// The command's name as sent.
     pub fn name(&self) -> &[u8] {
-        self.get(0).unwrap_or_default()
+        self.argument(0)
     }
 
     /// The arguments from this index on.
@@ -134,17 +139,15 @@ impl CommandDecoder {
         loop {
             match &mut self.stage {
                 Stage::Start => {
-                    if buffer.starts_with(&TLS) {
-                        return Err(ProtocolError::Tls);
-                    }
-                    let first = match &buffer[..] {
+                    match buffer[..] {
+                        [TLS_HANDSHAKE, TLS_VERSION, ..] => return Err(ProtocolError::Tls),
                         // It may be a TLS client; the next byte decides.
-                        [] | [0x16] => return Ok(None),
-                        [first, ..] => first,
-                    };
-                    if *first != b'*' {
-                        self.stage = Stage::Words(0);
-                        continue;
+                        [] | [TLS_HANDSHAKE] => return Ok(None),
+                        [b'*', ..] => {}
+                        _ => {
+                            self.stage = Stage::Words(0);
+                            continue;
+                        }
                     }
                     let Some((count, parsed)) = number(buffer, 1).ok_or(ProtocolError::Count)? else {
                         return Ok(None);
@@ -166,21 +169,15 @@ impl CommandDecoder {
                     });
                 }
                 Stage::Words(seen) => {
-                    let most = WORDS_LINE.min(limits.bytes);
-                    let Some(end) = buffer[*seen..].iter().position(|byte| *byte == b'\n') else {
-                        *seen = buffer.len();
-                        return if buffer.len() > most {
-                            Err(ProtocolError::Line)
-                        } else {
-                            Ok(None)
-                        };
-                    };
-                    let end = *seen + end;
-                    if end > most {
+                    *seen += buffer[*seen..].iter().take_while(|byte| **byte != b'\n').count();
+                    if *seen > MAX_INLINE_BYTES.min(limits.bytes) {
                         return Err(ProtocolError::Line);
                     }
+                    if *seen == buffer.len() {
+                        return Ok(None);
+                    }
+                    let line = buffer.split_to(*seen + 1);
                     self.stage = Stage::Start;
-                    let line = buffer.split_to(end + 1);
                     if let Some(command) = words(line.trim_ascii(), limits)? {
                         return Ok(Some(command));
                     }
@@ -242,15 +239,16 @@ impl Array {
 }
 
 /// The first bytes of a TLS client: a handshake record of version 3 (RFC 8446, section 5.1).
-const TLS: [u8; 2] = [0x16, 0x03];
+const TLS_HANDSHAKE: u8 = 0x16;
+const TLS_VERSION: u8 = 3;
 
 /// The number in the line at `at`, and the start of the next line. `Some(None)`: incomplete; `None`: invalid.
 #[allow(clippy::option_option)]
 fn number(buffer: &[u8], at: usize) -> Option<Option<(i64, usize)>> {
     let rest = buffer.get(at..)?;
-    let line = &rest[..rest.len().min(NUMBER_LINE)];
+    let line = &rest[..rest.len().min(MAX_NUMBER_LINE_BYTES)];
     let Some(end) = line.iter().position(|byte| *byte == b'\n') else {
-        return (rest.len() < NUMBER_LINE).then_some(None);
+        return (rest.len() < MAX_NUMBER_LINE_BYTES).then_some(None);
     };
     let digits = line[..end].strip_suffix(b"\r")?;
     Some(Some((integer(digits)?, at + end + 1)))
@@ -276,7 +274,7 @@ fn words(line: &[u8], limits: CommandLimits) -> Result<Option<Command>, Protocol
         bytes: bytes.freeze(),
         arguments,
     };
-    let last = command.get(command.len() - 1).unwrap_or_default();
+    let last = command.argument(command.len() - 1);
     let name = command.name();
     if last.starts_with(b"HTTP/1.") || name.eq_ignore_ascii_case(b"host:") || name.eq_ignore_ascii_case(b"post") {
         return Err(ProtocolError::Http);

@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// Maximum number of fields. A larger object becomes the single field `value`.
-const MOST_FIELDS: usize = 65_536;
+const MAX_FIELDS: usize = 65_536;
 
 /// The fields of a JSON object in order, including repeated ones.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
@@ -34,7 +34,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Fields<'a> {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut fields = Vec::new();
                 while let Some(field) = map.next_entry()? {
-                    if fields.len() == MOST_FIELDS {
+                    if fields.len() == MAX_FIELDS {
                         return Err(A::Error::custom("too many fields"));
                     }
                     fields.push(field);
@@ -186,7 +186,7 @@ mod tests {
             assert_eq!(entry(value(json), false), ["value", json]);
         }
         assert_eq!(entry(NewRecord::default(), false), [""; 0]);
-        let many = (0..=MOST_FIELDS).map(|n| format!("\"{n}\":0")).collect::<Vec<_>>();
+        let many = (0..=MAX_FIELDS).map(|n| format!("\"{n}\":0")).collect::<Vec<_>>();
         let json = format!("{{{}}}", many.join(","));
         assert_eq!(entry(value(&json), false), ["value", &json]);
     }

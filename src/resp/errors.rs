@@ -56,6 +56,10 @@ impl RespError {
         Self::invalid("syntax error")
     }
 
+    pub(crate) fn wrong_arity(command: &str) -> Self {
+        Self::invalid(format!("wrong number of arguments for '{command}' command"))
+    }
+
     /// A Redis command that is not supported.
     pub(crate) fn not_supported(command: &str, why: &str) -> Self {
         Self::invalid(format!("{command} is not supported: {why}"))

@@ -4,7 +4,7 @@
 //! returns an id that tells which partition was chosen.
 //!
 //! Readers store the last id they have read under the stream's name. If a topic is dropped and declared again, its ids
-//! must therefore be larger than all earlier ones: they grow by the topic's id in the catalog times [`PER_TOPIC`].
+//! must therefore be larger than all earlier ones: they grow by the topic's id in the catalog times [`IDS_PER_TOPIC`].
 //! Offsets begin at 0 again, because Kafka clients recognise the new topic by its id.
 
 use super::errors::RespError;
@@ -13,7 +13,7 @@ use partition_log::Offset;
 use ql::MessagePosition;
 
 /// Ids reserved per topic. They fit an `i64`, which some clients use, for up to eight million topics.
-const PER_TOPIC: u64 = 1 << 40;
+const IDS_PER_TOPIC: u64 = 1 << 40;
 
 /// An id as sent by a client: any two numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,16 +34,11 @@ impl Id {
                 Err(wrong())
             }
         };
-        Ok(match text.split_once('-') {
-            Some((first, second)) => Self {
-                first: number(first)?,
-                second: number(second)?,
-            },
-            None => Self {
-                first: number(text)?,
-                second: missing,
-            },
-        })
+        let (first, second) = match text.split_once('-') {
+            Some((first, second)) => (number(first)?, number(second)?),
+            None => (number(text)?, missing),
+        };
+        Ok(Self { first, second })
     }
 }
 
@@ -57,7 +52,7 @@ pub(crate) struct Ids {
 
 impl Ids {
     pub(crate) fn new(topic: &Topic, partition: u32) -> Self {
-        let base = topic.previous.map_or(0, |_| topic.id.0.saturating_mul(PER_TOPIC));
+        let base = topic.previous.map_or(0, |_| topic.id.0.saturating_mul(IDS_PER_TOPIC));
         Self { base, partition }
     }
 
@@ -120,7 +115,7 @@ mod tests {
         let (earlier, ids) = (
             first_of_its_name(3),
             Ids {
-                base: 2 * PER_TOPIC,
+                base: 2 * IDS_PER_TOPIC,
                 partition: 3,
             },
         );

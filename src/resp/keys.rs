@@ -9,7 +9,7 @@ use super::errors::RespError;
 use cluster::catalog::Topic;
 
 /// Bytes of a key that an error message repeats.
-const SHOWN: usize = 200;
+const MAX_SHOWN_BYTES: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Key<'a> {
@@ -67,7 +67,7 @@ impl<'a> Key<'a> {
 
 /// A key as shown in error messages and the audit log.
 pub(crate) fn shown(key: &[u8]) -> String {
-    String::from_utf8_lossy(&key[..key.len().min(SHOWN)]).into_owned()
+    String::from_utf8_lossy(&key[..key.len().min(MAX_SHOWN_BYTES)]).into_owned()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::call::RespCall;
 use super::errors::RespError;
-use super::stream::{EncodedEntries, EntryRange, FEW_BYTES, StreamPartition};
+use super::stream::{EncodedEntries, EntryRange, SMALL_READ_BYTES, StreamPartition};
 use broker::{AccessError, BatchQuery, BatchRun};
 use connections::ResponsePermit;
 use partition_log::Offset;
@@ -10,7 +10,7 @@ use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::ops::Range;
 
 /// No encoded entry is smaller, in bytes.
-const SMALLEST_ENTRY: usize = 16;
+const MIN_ENTRY_BYTES: usize = 16;
 
 impl StreamPartition {
     /// Reads the last `span.count` entries of a span, the oldest first.
@@ -29,7 +29,7 @@ impl StreamPartition {
             if taken.is_cut || taken.len() == span.count || from <= span.from {
                 return Ok(taken);
             }
-            let missing = (span.count - taken.len()).min(span.bytes / SMALLEST_ENTRY + 1);
+            let missing = (span.count - taken.len()).min(span.bytes / MIN_ENTRY_BYTES + 1);
             drop(taken);
             from = self.start_of_last(call, span.from..from, missing).await?;
         }
@@ -48,7 +48,7 @@ impl StreamPartition {
                 topic: self.topic.clone(),
                 index: self.index,
                 offset,
-                max_bytes: FEW_BYTES,
+                max_bytes: SMALL_READ_BYTES,
                 backwards: true,
             };
             let run = call.shared.broker.queries.read_batch_runs(vec![query]).await.pop();

@@ -12,6 +12,7 @@ use super::session::unknown_subcommand;
 use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader};
 use super::table::CommandKind;
 use auth::Action;
+use auth::topic_names::NameError;
 use broker::{OffsetQuery, PartitionQuery};
 use connections::ResponsePermit;
 use partition_log::Offset;
@@ -20,18 +21,18 @@ use partition_log::Offset;
 pub(crate) fn exists(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let mut count = 0;
     for key in command.from(1) {
-        count += i64::from(is_there(call, key)?);
+        count += i64::from(key_exists(call, key)?);
     }
     Ok(Reply::Int(count))
 }
 
 /// TYPE key.
 pub(crate) fn kind(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
-    let there = is_there(call, command.get(1).unwrap_or_default())?;
+    let there = key_exists(call, command.argument(1))?;
     Ok(Reply::Simple(if there { "stream" } else { "none" }))
 }
 
-fn is_there(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
+fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
     let key = Key::parse(raw)?;
     let topic = call.topic(Action::Describe, raw)?;
     Ok(topic.is_some_and(|topic| key.partition_of(&topic).is_ok()))
@@ -40,7 +41,7 @@ fn is_there(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
 /// XLEN key: the number of entries, including those that compaction removed. Without a partition, the sum over all
 /// of them.
 pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
-    let raw = command.get(1).unwrap_or_default();
+    let raw = command.argument(1);
     let key = Key::parse(raw)?;
     let Some(topic) = call.topic(Action::Read, raw)? else {
         return Ok(Reply::Int(0));
@@ -68,8 +69,8 @@ pub(crate) async fn xrange(
     command: &Command,
     permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
-    let backwards = super::table::TABLE[call.number].kind == CommandKind::Xrevrange;
-    let part = |at| command.get(at).unwrap_or_default();
+    let backwards = call.row.kind == CommandKind::Xrevrange;
+    let part = |at| command.argument(at);
     let key = Key::parse(part(1))?;
     let (start, end) = if backwards {
         (part(3), part(2))
@@ -81,13 +82,8 @@ pub(crate) async fn xrange(
         6 if part(4).eq_ignore_ascii_case(b"count") => count(part(5))?,
         _ => return Err(RespError::syntax()),
     };
-    let stream = match call.topic(Action::Read, part(1))? {
-        Some(topic) => Some(StreamPartition {
-            index: key.stream_of(&topic)?,
-            topic,
-        }),
-        None => None,
-    };
+    let topic = call.topic(Action::Read, part(1))?;
+    let stream = topic.map(|topic| StreamPartition::new(&key, topic)).transpose()?;
     let ids = stream.as_ref().map_or_else(Ids::default, StreamPartition::ids);
     let (from, to) = ids.range(start, end)?;
     let Some(stream) = stream.filter(|_| count > 0) else {
@@ -129,31 +125,13 @@ pub(crate) fn count(text: &[u8]) -> Result<usize, RespError> {
     Ok(usize::try_from(number.max(0)).unwrap_or(usize::MAX))
 }
 
-/// The first entry of an offset range.
-async fn entry(
-    call: &RespCall<'_>,
-    stream: &StreamPartition,
-    (from, to): (Offset, Offset),
-    before: usize,
-    permit: &mut ResponsePermit,
-) -> Result<EncodedEntries, RespError> {
-    let span = EntryRange {
-        from: from.max(Offset(0)),
-        to,
-        count: 1,
-        bytes: call.answer_bytes(),
-        first_whole: true,
-    };
-    stream.read_entries(call, span, before, permit).await
-}
-
 /// XINFO STREAM key.
 pub(crate) async fn xinfo(
     call: &RespCall<'_>,
     command: &Command,
     permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
-    let subcommand = command.get(1).unwrap_or_default();
+    let subcommand = command.argument(1);
     match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
         (b"stream", 3) => {}
         (b"stream", 4..) => {
@@ -168,35 +146,36 @@ pub(crate) async fn xinfo(
         }
         _ => return Err(unknown_subcommand("XINFO", subcommand)),
     }
-    let raw = command.get(2).unwrap_or_default();
-    let topic = call.declared(Action::Read, raw)?;
-    let index = Key::parse(raw)?.stream_of(&topic)?;
-    let stream = StreamPartition { topic, index };
+    let raw = command.argument(2);
+    let topic = call.topic(Action::Read, raw)?.ok_or(NameError::Unknown)?;
+    let stream = StreamPartition::new(&Key::parse(raw)?, topic)?;
     let now = stream.marks(call).await?;
     let (start, end) = (now.log_start, now.high_watermark);
-    let first = entry(call, &stream, (start, end), 0, permit).await?;
-    let last = entry(call, &stream, (end - 1, end), first.size(), permit).await?;
+    let entry_at = |offset: Offset| EntryRange {
+        from: offset.max(Offset(0)),
+        to: end,
+        count: 1,
+        bytes: call.answer_bytes(),
+        first_whole: true,
+    };
+    let first = stream.read_entries(call, entry_at(start), 0, permit).await?;
+    let last = stream
+        .read_entries(call, entry_at(end - 1), first.size(), permit)
+        .await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
-    let nothing = || "0-0".to_owned();
-    let of = |offset: Offset| {
-        if offset < Offset(0) {
-            nothing()
-        } else {
-            stream.ids().of(offset)
-        }
+    let id = |offset: Offset| match offset {
+        Offset(..0) => Reply::text("0-0"),
+        _ => Reply::text(stream.ids().of(offset)),
     };
     let facts = [
         ("length", Reply::Int(end - start)),
-        ("last-generated-id", Reply::text(of(end - 1))),
-        ("max-deleted-entry-id", Reply::text(of(start - 1))),
+        ("last-generated-id", id(end - 1)),
+        ("max-deleted-entry-id", id(start - 1)),
         ("entries-added", Reply::Int(end.0)),
-        (
-            "recorded-first-entry-id",
-            Reply::text(first.first_offset.map_or_else(nothing, of)),
-        ),
+        ("recorded-first-entry-id", id(first.first_offset.unwrap_or(Offset::MIN))),
         ("groups", Reply::Int(0)),
         ("first-entry", shown(first)),
         ("last-entry", shown(last)),
     ];
-    Ok(Reply::Map(facts.map(|(name, value)| (Reply::text(name), value)).into()))
+    Ok(Reply::Map(facts.into()))
 }

@@ -3,12 +3,13 @@
 use super::errors::{ErrorWord, RespError};
 use bytes::Bytes;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RespVersion {
     /// RESP2, the initial version of every connection.
-    Two,
+    #[default]
+    Two = 2,
     /// RESP3, after `HELLO 3`. It has maps and a single null.
-    Three,
+    Three = 3,
 }
 
 #[derive(Debug, derive_more::From)]
@@ -21,7 +22,7 @@ pub(crate) enum Reply {
     NullArray,
     Array(Vec<Reply>),
     /// Names and values in order; a flat array in RESP2.
-    Map(Vec<(Reply, Reply)>),
+    Map(Vec<(&'static str, Reply)>),
     /// An encoded reply that is the same in both versions.
     Written(Vec<u8>),
     #[from]
@@ -60,7 +61,7 @@ impl Reply {
                     RespVersion::Three => line(out, b'%', &fields.len().to_string()),
                 }
                 for (name, value) in fields {
-                    name.write(protocol, out);
+                    bulk(out, name.as_bytes());
                     value.write(protocol, out);
                 }
             }
@@ -111,7 +112,7 @@ mod tests {
             (Reply::Null, "$-1\r\n", "_\r\n"),
             (Reply::NullArray, "*-1\r\n", "_\r\n"),
             (
-                Reply::Map(vec![(Reply::text("a"), Reply::Array(vec![Reply::Int(1), Reply::Null]))]),
+                Reply::Map(vec![("a", Reply::Array(vec![Reply::Int(1), Reply::Null]))]),
                 "*2\r\n$1\r\na\r\n*2\r\n:1\r\n$-1\r\n",
                 "%1\r\n$1\r\na\r\n*2\r\n:1\r\n_\r\n",
             ),

@@ -80,9 +80,8 @@ impl Protocol for RespContext {
         _local: SocketAddr,
         activity: Arc<ConnectionActivity>,
     ) -> RespEnd {
-        let peer = RespPeer::new(remote, self.budget.answers.quota(remote.ip().to_canonical()));
         let stream = TrackedStream::new(stream, activity.clone());
-        connection::serve(stream, self, Arc::new(peer), activity).await
+        connection::serve(stream, &RespPeer::new(self, remote), activity).await
     }
 
     fn reason(ended: &RespEnd) -> Option<CloseReason> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 const REDIS_VERSION: &str = "7.2.0";
 /// Delay of the response to a failed sign-in, to slow down guessing.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
-const MAX_NAME: usize = 256;
+const MAX_CLIENT_NAME_BYTES: usize = 256;
 
 /// AUTH user password.
 pub(crate) async fn sign_in(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
@@ -38,25 +38,18 @@ async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Resu
         // User names are UTF-8.
         Err(_) => Err(SignInError::Refused),
     };
-    match signed_in {
-        Ok(principal) => {
-            let before = peer.subject();
-            peer.set_subject(Subject::User(principal));
-            // If the user was dropped meanwhile, the connection would never be notified.
-            if auth::access_rights(&shared.view(), &peer.subject()).is_err() {
-                peer.set_subject(before);
-                return Err(SignInError::Refused.into());
-            }
-            Ok(())
-        }
-        Err(error) => {
-            tokio::select! {
-                () = tokio::time::sleep(REFUSAL_PAUSE) => {}
-                () = shared.stopping.cancelled() => {}
-            }
-            Err(error.into())
-        }
+    if signed_in.is_err() {
+        let pause = tokio::time::sleep(REFUSAL_PAUSE);
+        shared.stopping.run_until_cancelled(pause).await;
     }
+    let before = peer.subject();
+    peer.set_subject(Subject::User(signed_in?));
+    // If the user was dropped meanwhile, the connection would never be notified.
+    if auth::access_rights(&shared.view(), &peer.subject()).is_err() {
+        peer.set_subject(before);
+        return Err(SignInError::Refused.into());
+    }
+    Ok(())
 }
 
 /// HELLO [version [AUTH user password] [SETNAME name]].
@@ -75,23 +68,15 @@ pub(crate) async fn hello(
         },
     };
     let (mut credentials, mut name) = (None, None);
-    let mut at = 2;
-    while let Some(option) = command.get(at) {
-        match (
-            option.to_ascii_lowercase().as_slice(),
-            command.get(at + 1),
-            command.get(at + 2),
-        ) {
-            (b"auth", Some(user), Some(password)) => {
-                credentials = Some((user, password));
-                at += 3;
-            }
-            (b"setname", Some(given), _) => {
-                name = Some(client_name(given)?);
-                at += 2;
-            }
-            // Don't repeat the option: it may be part of a password.
-            _ => return Err(RespError::invalid("syntax error in HELLO")),
+    let mut arguments = command.from(2);
+    // Don't repeat the option: it may be part of a password.
+    let syntax = || RespError::invalid("syntax error in HELLO");
+    while let Some(option) = arguments.next() {
+        let mut value = || arguments.next().ok_or_else(syntax);
+        match option.to_ascii_lowercase().as_slice() {
+            b"auth" => credentials = Some((value()?, value()?)),
+            b"setname" => name = Some(client_name(value()?)?),
+            _ => return Err(syntax()),
         }
     }
     if let Some((user, password)) = credentials {
@@ -110,13 +95,13 @@ pub(crate) async fn hello(
     let facts = [
         ("server", Reply::text("tessaridb")),
         ("version", Reply::text(REDIS_VERSION)),
-        ("proto", Reply::Int(if protocol == RespVersion::Two { 2 } else { 3 })),
+        ("proto", Reply::Int(protocol as i64)),
         ("id", number(session)),
         ("mode", Reply::text("standalone")),
         ("role", Reply::text("master")),
         ("modules", Reply::Array(Vec::new())),
     ];
-    Ok(Reply::Map(facts.map(|(name, value)| (Reply::text(name), value)).into()))
+    Ok(Reply::Map(facts.into()))
 }
 
 /// RESET: restores the initial state of the connection.
@@ -155,7 +140,7 @@ fn is_plain(text: &[u8]) -> bool {
 
 fn client_name(name: &[u8]) -> Result<String, RespError> {
     match std::str::from_utf8(name) {
-        Ok(text) if name.len() <= MAX_NAME && is_plain(name) => Ok(text.to_owned()),
+        Ok(text) if name.len() <= MAX_CLIENT_NAME_BYTES && is_plain(name) => Ok(text.to_owned()),
         _ => Err(RespError::invalid(
             "Client names cannot contain spaces, newlines or special characters.",
         )),
@@ -164,7 +149,7 @@ fn client_name(name: &[u8]) -> Result<String, RespError> {
 
 /// CLIENT ID, GETNAME, SETNAME, SETINFO, INFO.
 pub(crate) fn client(call: &RespCall<'_>, session: &mut RespSession, command: &Command) -> Result<Reply, RespError> {
-    let subcommand = command.get(1).unwrap_or_default();
+    let subcommand = command.argument(1);
     match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
         (b"id", 2) => Ok(number(session)),
         (b"getname", 2) => Ok(match session.name.as_str() {
@@ -172,12 +157,12 @@ pub(crate) fn client(call: &RespCall<'_>, session: &mut RespSession, command: &C
             name => Reply::text(name),
         }),
         (b"setname", 3) => {
-            session.name = client_name(command.get(2).unwrap_or_default())?;
+            session.name = client_name(command.argument(2))?;
             Ok(Reply::Simple("OK"))
         }
         // Library names are accepted and ignored.
-        (b"setinfo", 4) => match command.get(2).unwrap_or_default().to_ascii_lowercase().as_slice() {
-            option @ (b"lib-name" | b"lib-ver") if !is_plain(command.get(3).unwrap_or_default()) => {
+        (b"setinfo", 4) => match command.argument(2).to_ascii_lowercase().as_slice() {
+            option @ (b"lib-name" | b"lib-ver") if !is_plain(command.argument(3)) => {
                 let option = String::from_utf8_lossy(option);
                 Err(RespError::invalid(format!(
                     "{option} cannot contain spaces, newlines or special characters."
@@ -191,7 +176,7 @@ pub(crate) fn client(call: &RespCall<'_>, session: &mut RespSession, command: &C
                 Subject::User(user) => user.name.to_string(),
                 Subject::Anonymous | Subject::LocalShell => "default".to_owned(),
             };
-            let version = if session.protocol == RespVersion::Two { 2 } else { 3 };
+            let version = session.protocol as u8;
             Ok(Reply::text(format!(
                 "id={} addr={} name={} db=0 user={user} resp={version}\n",
                 session.number, call.peer.remote, session.name
@@ -231,15 +216,13 @@ pub(crate) fn info(call: &RespCall<'_>, command: &Command) -> Reply {
 
 /// COMMAND, COMMAND COUNT, LIST, INFO. COMMAND DOCS is empty.
 pub(crate) fn command(command: &Command) -> Result<Reply, RespError> {
-    let done = || TABLE.iter().filter(|row| !matches!(row.kind, CommandKind::Refused(_)));
-    let Some(subcommand) = command.get(1) else {
-        return Ok(Reply::Array(done().map(described).collect()));
-    };
+    let supported = || TABLE.iter().filter(|row| !matches!(row.kind, CommandKind::Refused(_)));
+    let subcommand = command.argument(1);
     match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
-        (b"count", 2) => Ok(Reply::Int(done().count() as i64)),
-        (b"list", 2) => Ok(Reply::Array(done().map(|row| Reply::text(row.name)).collect())),
+        (b"count", 2) => Ok(Reply::Int(supported().count() as i64)),
+        (b"list", 2) => Ok(Reply::Array(supported().map(|row| Reply::text(row.name)).collect())),
         (b"docs", _) => Ok(Reply::Map(Vec::new())),
-        (b"info", 2) => Ok(Reply::Array(done().map(described).collect())),
+        (_, 1) | (b"info", 2) => Ok(Reply::Array(supported().map(described).collect())),
         (b"info", _) => {
             let known = |name| find(name).filter(|(_, row)| !matches!(row.kind, CommandKind::Refused(_)));
             let rows = command
@@ -252,8 +235,8 @@ pub(crate) fn command(command: &Command) -> Result<Reply, RespError> {
 }
 
 fn described(row: &CommandRow) -> Reply {
-    let least = i64::try_from(row.least).unwrap_or(i64::MAX);
-    let arity = if row.least == row.most { least } else { -least };
+    let (min, max) = row.arguments.clone().into_inner();
+    let arity = if min == max { min as i64 } else { -(min as i64) };
     let (first, last, step) = row.keys;
     Reply::Array(vec![
         Reply::text(row.name),

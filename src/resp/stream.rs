@@ -4,6 +4,7 @@ use super::call::RespCall;
 use super::entries;
 use super::errors::RespError;
 use super::id::Ids;
+use super::keys::Key;
 use super::reply::array;
 use broker::{OffsetQuery, PartitionOffsets};
 use bytes::Bytes;
@@ -17,9 +18,9 @@ use std::sync::Arc;
 /// Bytes of stored batches per read.
 const RUN_BYTES: usize = 1 << 20;
 /// The size of the first read, and of all reads if few entries are wanted.
-pub(super) const FEW_BYTES: usize = SMALL_RESPONSE_BYTES / 2;
-/// The number of entries that counts as few.
-const FEW: usize = 16;
+pub(super) const SMALL_READ_BYTES: usize = SMALL_RESPONSE_BYTES / 2;
+/// A read of up to so many entries is small.
+const SMALL_READ_ENTRIES: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(crate) struct StreamPartition {
@@ -91,6 +92,11 @@ pub(crate) async fn wait_for_leader(call: &RespCall<'_>, topic: &Topic, index: u
 }
 
 impl StreamPartition {
+    /// The stream that a key of `topic` stands for.
+    pub(crate) fn new(key: &Key<'_>, topic: Arc<Topic>) -> Result<Self, RespError> {
+        key.stream_of(&topic).map(|index| Self { topic, index })
+    }
+
     pub(crate) fn partition(&self) -> PartitionId {
         PartitionId::new(self.topic.id.0, self.index)
     }
@@ -115,20 +121,20 @@ impl StreamPartition {
         before: usize,
         permit: &mut ResponsePermit,
     ) -> Result<EncodedEntries, RespError> {
-        let (shared, quota) = (call.shared, &call.peer.quota);
-        let most = shared.config.answer_bytes;
+        let (queries, quota) = (&call.shared.broker.queries, &call.peer.quota);
+        let max_bytes = call.shared.config.answer_bytes;
         let before = call.bytes_before() + before;
         let mut taken = EncodedEntries {
             next: span.from,
             ..EncodedEntries::default()
         };
         // Most reads find little and should not wait for the memory of a large one.
-        let mut bytes_wanted = FEW_BYTES;
+        let mut bytes_wanted = SMALL_READ_BYTES;
         while taken.next < span.to && taken.len() < span.count {
-            quota.grow(permit, before + taken.size() + bytes_wanted, most).await;
-            let run = shared
-                .broker
-                .queries
+            quota
+                .grow(permit, before + taken.size() + bytes_wanted, max_bytes)
+                .await;
+            let run = queries
                 .read_batches(&self.topic, self.index, taken.next, bytes_wanted)
                 .await?;
             // Skip offsets that retention has removed.
@@ -143,7 +149,7 @@ impl StreamPartition {
             taken = tokio::task::spawn_blocking(work)
                 .await
                 .map_err(|_| RespError::invalid("internal error: the read failed"))??;
-            quota.grow(permit, before + taken.size(), most).await;
+            quota.grow(permit, before + taken.size(), max_bytes).await;
             if taken.is_cut {
                 break;
             }
@@ -156,8 +162,8 @@ impl StreamPartition {
                 );
                 return Err(RespError::invalid("the stored entries cannot be read"));
             }
-            if span.count > FEW {
-                bytes_wanted = RUN_BYTES.min(span.bytes.max(FEW_BYTES));
+            if span.count > SMALL_READ_ENTRIES {
+                bytes_wanted = RUN_BYTES.min(span.bytes.max(SMALL_READ_BYTES));
             }
         }
         Ok(taken)

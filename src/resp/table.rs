@@ -1,5 +1,7 @@
 //! The command table: what COMMAND reports, and the handler of each command.
 
+use std::ops::RangeInclusive;
+
 /// The handler of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommandKind {
@@ -48,102 +50,94 @@ impl CommandKind {
 pub(crate) struct CommandRow {
     /// In lower case.
     pub name: &'static str,
-    /// Minimum number of arguments, including the name.
-    pub least: usize,
-    /// Maximum number of arguments.
-    pub most: usize,
+    /// Number of arguments, including the name.
+    pub arguments: RangeInclusive<usize>,
     pub flags: &'static [&'static str],
     /// First and last key and the step between them, as COMMAND reports them. Zeros: no keys, or at variable positions.
     pub keys: (i64, i64, i64),
     pub kind: CommandKind,
 }
 
-const GROUPS: &str = "use Kafka's consumer groups or READ .. FOR CONSUMER in TessariQL; XREAD reads without a group";
+const NO_GROUPS: &str = "use Kafka's consumer groups or READ .. FOR CONSUMER in TessariQL; XREAD reads without a group";
 const APPEND_ONLY: &str = "a topic is append-only; XTRIM or the topic's RETAIN removes its oldest entries";
 const NO_CONDITIONS: &str = "transactions can't be made conditional; MULTI and EXEC work without it";
 
-const MANY: usize = usize::MAX;
+const UNLIMITED: usize = usize::MAX;
 const READ: &[&str] = &["readonly"];
 const FAST: &[&str] = &["readonly", "fast"];
+const BLOCKING: &[&str] = &["readonly", "blocking", "movablekeys"];
 const WRITE: &[&str] = &["write"];
-const NONE: &[&str] = &[];
+const NO_FLAGS: &[&str] = &[];
 const CONTROL: &[&str] = &["fast"];
-const STRANGER: &[&str] = &["fast", "no_auth"];
+const NO_AUTH: &[&str] = &["fast", "no_auth"];
 const KEY: (i64, i64, i64) = (1, 1, 1);
 const NO_KEY: (i64, i64, i64) = (0, 0, 0);
 
 const fn row(
     name: &'static str,
-    (least, most): (usize, usize),
+    arguments: RangeInclusive<usize>,
     flags: &'static [&'static str],
     keys: (i64, i64, i64),
-    does: CommandKind,
+    kind: CommandKind,
 ) -> CommandRow {
     CommandRow {
         name,
-        least,
-        most,
+        arguments,
         flags,
         keys,
-        kind: does,
+        kind,
     }
 }
 
 const fn refused(name: &'static str, why: &'static str) -> CommandRow {
-    row(name, (1, MANY), NONE, NO_KEY, CommandKind::Refused(why))
+    row(name, 1..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Refused(why))
 }
 
 /// All commands, sorted by name.
 pub(crate) const TABLE: &[CommandRow] = &[
-    row("auth", (2, 3), STRANGER, NO_KEY, CommandKind::Auth),
-    row("client", (2, MANY), NONE, NO_KEY, CommandKind::Client),
-    row("command", (1, MANY), NONE, NO_KEY, CommandKind::Command),
+    row("auth", 2..=3, NO_AUTH, NO_KEY, CommandKind::Auth),
+    row("client", 2..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Client),
+    row("command", 1..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Command),
     refused("del", APPEND_ONLY),
-    row("discard", (1, 1), CONTROL, NO_KEY, CommandKind::Discard),
-    row("echo", (2, 2), FAST, NO_KEY, CommandKind::Echo),
-    row("exec", (1, 1), CONTROL, NO_KEY, CommandKind::Exec),
-    row("exists", (2, MANY), FAST, (1, -1, 1), CommandKind::Exists),
-    row("hello", (1, MANY), STRANGER, NO_KEY, CommandKind::Hello),
-    row("info", (1, MANY), NONE, NO_KEY, CommandKind::Info),
-    row("multi", (1, 1), CONTROL, NO_KEY, CommandKind::Multi),
-    row("ping", (1, 2), FAST, NO_KEY, CommandKind::Ping),
-    row("quit", (1, MANY), STRANGER, NO_KEY, CommandKind::Quit),
-    row("reset", (1, 1), STRANGER, NO_KEY, CommandKind::Reset),
-    row("select", (2, 2), FAST, NO_KEY, CommandKind::Select),
-    row("type", (2, 2), FAST, KEY, CommandKind::Type),
+    row("discard", 1..=1, CONTROL, NO_KEY, CommandKind::Discard),
+    row("echo", 2..=2, FAST, NO_KEY, CommandKind::Echo),
+    row("exec", 1..=1, CONTROL, NO_KEY, CommandKind::Exec),
+    row("exists", 2..=UNLIMITED, FAST, (1, -1, 1), CommandKind::Exists),
+    row("hello", 1..=UNLIMITED, NO_AUTH, NO_KEY, CommandKind::Hello),
+    row("info", 1..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Info),
+    row("multi", 1..=1, CONTROL, NO_KEY, CommandKind::Multi),
+    row("ping", 1..=2, FAST, NO_KEY, CommandKind::Ping),
+    row("quit", 1..=UNLIMITED, NO_AUTH, NO_KEY, CommandKind::Quit),
+    row("reset", 1..=1, NO_AUTH, NO_KEY, CommandKind::Reset),
+    row("select", 2..=2, FAST, NO_KEY, CommandKind::Select),
+    row("type", 2..=2, FAST, KEY, CommandKind::Type),
     refused("unlink", APPEND_ONLY),
     refused("watch", NO_CONDITIONS),
-    refused("xack", GROUPS),
-    refused("xackdel", GROUPS),
-    row("xadd", (5, MANY), WRITE, KEY, CommandKind::Xadd),
-    refused("xautoclaim", GROUPS),
-    refused("xclaim", GROUPS),
+    refused("xack", NO_GROUPS),
+    refused("xackdel", NO_GROUPS),
+    row("xadd", 5..=UNLIMITED, WRITE, KEY, CommandKind::Xadd),
+    refused("xautoclaim", NO_GROUPS),
+    refused("xclaim", NO_GROUPS),
     refused("xdel", APPEND_ONLY),
     refused("xdelex", APPEND_ONLY),
-    refused("xgroup", GROUPS),
-    row("xinfo", (2, MANY), READ, (2, 2, 1), CommandKind::Xinfo),
-    row("xlen", (2, 2), FAST, KEY, CommandKind::Xlen),
-    refused("xpending", GROUPS),
-    row("xrange", (4, 6), READ, KEY, CommandKind::Xrange),
-    row(
-        "xread",
-        (4, MANY),
-        &["readonly", "blocking", "movablekeys"],
-        NO_KEY,
-        CommandKind::Xread,
-    ),
-    refused("xreadgroup", GROUPS),
-    row("xrevrange", (4, 6), READ, KEY, CommandKind::Xrevrange),
+    refused("xgroup", NO_GROUPS),
+    row("xinfo", 2..=UNLIMITED, READ, (2, 2, 1), CommandKind::Xinfo),
+    row("xlen", 2..=2, FAST, KEY, CommandKind::Xlen),
+    refused("xpending", NO_GROUPS),
+    row("xrange", 4..=6, READ, KEY, CommandKind::Xrange),
+    row("xread", 4..=UNLIMITED, BLOCKING, NO_KEY, CommandKind::Xread),
+    refused("xreadgroup", NO_GROUPS),
+    row("xrevrange", 4..=6, READ, KEY, CommandKind::Xrevrange),
     refused("xsetid", APPEND_ONLY),
-    row("xtrim", (4, MANY), WRITE, KEY, CommandKind::Xtrim),
+    row("xtrim", 4..=UNLIMITED, WRITE, KEY, CommandKind::Xtrim),
 ];
 
-/// Length of the longest name in the table.
-const LONGEST: usize = 16;
+/// No name in the table is longer.
+const MAX_NAME_BYTES: usize = 16;
 
 /// Finds a command and its index. Names are case-insensitive.
 pub(crate) fn find(name: &[u8]) -> Option<(usize, &'static CommandRow)> {
-    if name.len() > LONGEST {
+    if name.len() > MAX_NAME_BYTES {
         return None;
     }
     let name = name.to_ascii_lowercase();
@@ -159,7 +153,7 @@ mod tests {
     fn rows_are_in_order_and_found_in_any_case() {
         assert!(TABLE.is_sorted_by_key(|row| row.name));
         for (at, row) in TABLE.iter().enumerate() {
-            assert!(row.name.len() <= LONGEST && row.least >= 1 && row.least <= row.most);
+            assert!(row.name.len() <= MAX_NAME_BYTES && *row.arguments.start() >= 1 && !row.arguments.is_empty());
             let found = find(row.name.to_ascii_uppercase().as_bytes());
             assert_eq!(found.map(|(number, row)| (number, row.name)), Some((at, row.name)));
         }

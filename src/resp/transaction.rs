@@ -9,26 +9,24 @@
 //!
 //! Until EXEC, the queued commands count as an incomplete request (see `connections`).
 
-use super::call::{RespContext, RespPeer, RespSession};
+use super::call::{RespPeer, RespSession};
 use super::command_metrics::count_done;
-use super::connection::READ_AHEAD;
-use super::decode::Command;
-use super::dispatch::{self, KnownCommand};
+use super::connection::READ_AHEAD_BYTES;
+use super::dispatch::{self, Request};
 use super::errors::{ErrorWord, RespError};
 use super::reply::{Reply, array};
 use super::table::CommandKind;
-use super::write::append;
+use super::write::{append, xadd};
 use connections::{BytePermit, ResponsePermit};
-use std::sync::Arc;
 use std::time::Instant;
 
 #[derive(Default, derive_more::Debug)]
 #[debug("Transaction {{ commands: {}, .. }}", commands.len())]
 pub(crate) struct Transaction {
-    commands: Vec<(KnownCommand, Command)>,
+    commands: Vec<Request>,
     /// Memory used by the commands, in bytes.
     bytes: usize,
-    /// Permits for what is beyond [`READ_AHEAD`].
+    /// Permits for what is beyond [`READ_AHEAD_BYTES`].
     held: BytePermit,
     /// A command was refused, so EXEC will run none.
     is_refused: bool,
@@ -46,46 +44,28 @@ impl Transaction {
 
     /// True if it holds shared memory.
     pub(crate) fn holds_memory(&self) -> bool {
-        self.bytes > READ_AHEAD
+        self.bytes > READ_AHEAD_BYTES
     }
 
     /// Queues a command. Waits while too much memory is in use. After a refusal, EXEC runs nothing.
-    pub(crate) async fn queue(
-        &mut self,
-        shared: &Arc<RespContext>,
-        peer: &RespPeer,
-        known: KnownCommand,
-        command: Command,
-    ) -> Reply {
-        match self.check(shared, peer, &known, &command) {
-            Ok(bytes) if !self.is_refused => {
-                let more = bytes.saturating_sub(READ_AHEAD) - self.bytes.saturating_sub(READ_AHEAD);
-                shared.budget.arriving.grow(&mut self.held, more).await;
-                self.bytes = bytes;
-                self.commands.push((known, command));
-                Reply::Simple("QUEUED")
-            }
-            // EXEC will fail, so the command is not stored.
-            Ok(_) => Reply::Simple("QUEUED"),
-            Err(refusal) => {
-                *self = Self {
-                    is_refused: true,
-                    ..Self::default()
-                };
-                refusal.into()
-            }
+    pub(crate) async fn queue(&mut self, peer: &RespPeer, request: Request) -> Result<(), RespError> {
+        let bytes = self.check(peer, &request).inspect_err(|_| {
+            *self = Self::default();
+            self.refuse();
+        })?;
+        // If EXEC will fail, the command is not stored.
+        if !self.is_refused {
+            let more = bytes.saturating_sub(READ_AHEAD_BYTES) - self.bytes.saturating_sub(READ_AHEAD_BYTES);
+            peer.shared.budget.arriving.grow(&mut self.held, more).await;
+            self.bytes = bytes;
+            self.commands.push(request);
         }
+        Ok(())
     }
 
     /// Size of the transaction including this command, if the command is allowed in it.
-    fn check(
-        &self,
-        shared: &RespContext,
-        peer: &RespPeer,
-        known: &KnownCommand,
-        command: &Command,
-    ) -> Result<usize, RespError> {
-        let row = known.admit(shared, peer, command)?;
+    fn check(&self, peer: &RespPeer, request: &Request) -> Result<usize, RespError> {
+        let row = request.admit(peer)?.row;
         match row.kind {
             CommandKind::Refused(why) => return Err(RespError::not_supported(row.name, why)),
             // The following commands would run as another user, or be answered in another protocol version.
@@ -94,10 +74,10 @@ impl Transaction {
             }
             _ => {}
         }
-        let bytes = self.bytes + command.weight() + size_of::<(KnownCommand, Command)>();
-        match shared.config.transaction_bytes {
-            most if bytes > most => Err(RespError::invalid(format!(
-                "the transaction is too large: its commands may have {most} bytes"
+        let bytes = self.bytes + request.command.weight() + size_of::<Request>();
+        match peer.shared.config.transaction_bytes {
+            max_bytes if bytes > max_bytes => Err(RespError::invalid(format!(
+                "the transaction is too large: its commands may have {max_bytes} bytes"
             ))),
             _ => Ok(bytes),
         }
@@ -121,51 +101,52 @@ pub(crate) fn discard(session: &mut RespSession) -> Result<Reply, RespError> {
 
 /// EXEC: runs the queued commands. An error takes the place of its command's reply. The following commands still run.
 pub(crate) async fn exec(
-    shared: &Arc<RespContext>,
-    peer: &Arc<RespPeer>,
+    peer: &RespPeer,
     session: &mut RespSession,
     permit: &mut ResponsePermit,
-) -> Reply {
+) -> Result<Reply, RespError> {
     let Some(transaction) = session.transaction.take() else {
-        return RespError::invalid("EXEC without MULTI").into();
+        return Err(RespError::invalid("EXEC without MULTI"));
     };
     if transaction.is_refused {
         let why = "Transaction discarded because of previous errors.";
-        return RespError::new(ErrorWord::ExecAbort, why).into();
+        return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
     let Transaction { commands, held, .. } = transaction;
     // The connection now holds the same amount in the budget for complete requests.
     drop(held);
     let mut out = Vec::new();
     array(&mut out, commands.len());
-    let both_append =
-        |(one, _): &(KnownCommand, Command), (next, _): &(KnownCommand, Command)| one.is_append() && next.is_append();
-    for run in commands.chunk_by(both_append) {
+    let max_bytes = peer.shared.config.answer_bytes;
+    for run in commands.chunk_by(|one, next| one.is_append() && next.is_append()) {
         let since = Instant::now();
-        let replies = match run {
-            [(known, command)] if !known.is_append() => {
-                vec![dispatch::run(shared, peer, session, known, command, permit, Some(out.len())).await]
-            }
-            appends => append_together(shared, peer, appends).await,
+        let replies = if run[0].is_append() {
+            append_together(peer, run).await
+        } else if out.len() >= max_bytes {
+            let why = format!("not run: the replies of this transaction exceed {max_bytes} bytes");
+            vec![RespError::invalid(why).into()]
+        } else {
+            let reply = async {
+                let mut call = run[0].admit(peer)?;
+                call.exec_bytes = Some(out.len());
+                dispatch::run(&call, session, &run[0].command, permit).await
+            };
+            vec![reply.await.unwrap_or_else(Reply::Refused)]
         };
-        for ((known, _), reply) in run.iter().zip(replies) {
-            count_done(&shared.metrics, known.number, since, reply.refused());
+        for (request, reply) in run.iter().zip(replies) {
+            count_done(&peer.shared.metrics, request.number, since, reply.refused());
             reply.write(session.protocol, &mut out);
         }
     }
-    Reply::Written(out)
+    Ok(Reply::Written(out))
 }
 
 /// Submits XADDs together. Returns a reply for each.
-async fn append_together(
-    shared: &Arc<RespContext>,
-    peer: &Arc<RespPeer>,
-    commands: &[(KnownCommand, Command)],
-) -> Vec<Reply> {
+async fn append_together(peer: &RespPeer, commands: &[Request]) -> Vec<Reply> {
     let mut entries = Vec::with_capacity(commands.len());
     let mut replies = Vec::with_capacity(commands.len());
-    for (known, command) in commands {
-        replies.push(match dispatch::prepare(shared, peer, known, command).await {
+    for request in commands {
+        replies.push(match xadd(peer, request).await {
             Ok(Some(entry)) => {
                 entries.push(entry);
                 None
@@ -174,7 +155,7 @@ async fn append_together(
             Err(refusal) => Some(refusal.into()),
         });
     }
-    let mut stored = append(shared, entries).await.await.into_iter();
+    let mut stored = append(&peer.shared, entries).await.await.into_iter();
     let answered = replies.into_iter().map(|reply| reply.or_else(|| stored.next()));
     answered.map(|reply| reply.unwrap_or(Reply::Null)).collect()
 }

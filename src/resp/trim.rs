@@ -12,7 +12,7 @@ use cluster::catalog::{CleanupPolicy, Topic};
 use partition_log::Offset;
 
 /// With `~`, XADD trims only when this many entries can go, because each trim is a replicated and synced command.
-const SLACK: i64 = 100;
+const MIN_TRIM_ENTRIES: i64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trim {
@@ -20,7 +20,7 @@ pub(crate) struct Trim {
     /// `~`: more entries may stay.
     is_approximate: bool,
     /// Maximum number of entries to remove.
-    most: Option<i64>,
+    limit: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,13 +34,13 @@ enum TrimThreshold {
 impl Trim {
     /// Parses the clause at argument `at`. Returns the index of the argument behind it.
     pub(crate) fn parse(command: &Command, at: usize) -> Result<(Self, usize), RespError> {
-        let argument = |at| command.get(at).unwrap_or_default();
+        let argument = |at| command.argument(at);
         let by_id = match argument(at).to_ascii_lowercase().as_slice() {
             b"minid" => true,
             b"maxlen" => false,
             _ => return Err(RespError::syntax()),
         };
-        let (is_rough, at) = match argument(at + 1) {
+        let (is_approximate, at) = match argument(at + 1) {
             b"~" => (true, at + 2),
             b"=" => (false, at + 2),
             _ => (false, at + 1),
@@ -52,19 +52,19 @@ impl Trim {
         };
         let mut trim = Self {
             keep,
-            is_approximate: is_rough,
-            most: None,
+            is_approximate,
+            limit: None,
         };
         if !argument(at + 1).eq_ignore_ascii_case(b"limit") {
             return Ok((trim, at + 1));
         }
-        if !is_rough {
+        if !is_approximate {
             return Err(RespError::invalid(
                 "syntax error, LIMIT cannot be used without the special ~ option",
             ));
         }
         // As in Redis, 0 means no limit.
-        trim.most = Some(count(argument(at + 2), "The LIMIT argument must be >= 0.")?).filter(|most| *most > 0);
+        trim.limit = Some(count(argument(at + 2), "The LIMIT argument must be >= 0.")?).filter(|limit| *limit > 0);
         Ok((trim, at + 3))
     }
 
@@ -85,19 +85,19 @@ impl Trim {
             TrimThreshold::Newest(count) => end - count,
             TrimThreshold::From(id) => ids.at_or_after(id),
         };
-        let most = self.most.unwrap_or(i64::MAX);
-        let to = to.min(end).min(start.saturating_add(most));
+        let limit = self.limit.unwrap_or(i64::MAX);
+        let to = to.min(end).min(start.saturating_add(limit));
         (to > start).then_some(to)
     }
 
-    /// The same after an XADD, which also applies [`SLACK`].
+    /// The same after an XADD, which also applies [`MIN_TRIM_ENTRIES`].
     pub(crate) fn start_behind_append(&self, ids: Ids, (start, end): (Offset, Offset)) -> Option<Offset> {
-        let least = match (self.is_approximate, self.most) {
+        let min_entries = match (self.is_approximate, self.limit) {
             (false, _) => 1,
-            (true, None) => SLACK,
-            (true, Some(most)) => SLACK.min(most),
+            (true, None) => MIN_TRIM_ENTRIES,
+            (true, Some(limit)) => MIN_TRIM_ENTRIES.min(limit),
         };
-        self.start(ids, (start, end)).filter(|to| *to - start >= least)
+        self.start(ids, (start, end)).filter(|to| *to - start >= min_entries)
     }
 }
 

@@ -1,40 +1,42 @@
 //! XADD and XTRIM.
 
-use super::call::{RespCall, RespContext};
+use super::call::{RespCall, RespContext, RespPeer};
 use super::decode::Command;
+use super::dispatch::Request;
 use super::errors::RespError;
 use super::keys::Key;
 use super::reply::Reply;
 use super::stream::StreamPartition;
 use super::trim::Trim;
 use auth::Action;
-use cluster::catalog::Topic;
+use broker::AppendBatch;
 use cluster::ids::PartitionId;
 use partition_log::Offset;
-use ql::exec::{Prepared, too_large};
+use ql::exec::too_large;
 use ql::json::byte_name;
-use ql::{Object, Value};
+use ql::{ErrorKind, Object, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A validated and encoded entry, ready to be appended.
 pub(crate) struct PreparedEntry {
-    topic: Arc<Topic>,
-    message: Prepared,
+    stream: StreamPartition,
+    batch: AppendBatch,
     /// The trim to apply after the append.
     trim: Option<Trim>,
 }
 
 /// XADD key [NOMKSTREAM] [trim] * field value ..: appends a message, as CREATE does. `None`:
 /// NOMKSTREAM, and the topic does not exist.
-pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Option<PreparedEntry>, RespError> {
-    let raw = command.get(1).unwrap_or_default();
+pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<PreparedEntry>, RespError> {
+    let (call, command) = (request.admit(peer)?, &request.command);
+    let raw = command.argument(1);
     let key = Key::parse(raw)?;
     let mut at = 2;
     let mut declared_only = false;
     let mut trim = None;
     loop {
-        match command.get(at).unwrap_or_default().to_ascii_lowercase().as_slice() {
+        match command.argument(at).to_ascii_lowercase().as_slice() {
             b"nomkstream" => {
                 declared_only = true;
                 at += 1;
@@ -46,14 +48,12 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
             }
             b"maxlen" | b"minid" | b"keepref" | b"delref" | b"acked" => return Err(RespError::syntax()),
             b"*" => break,
-            _ => {
-                return Err(RespError::invalid("the store assigns the ids: use * as the id of XADD"));
-            }
+            _ => return Err(RespError::invalid("the store assigns the ids: use * as the id of XADD")),
         }
     }
     let fields = command.from(at + 1);
     if fields.len() == 0 || !fields.len().is_multiple_of(2) {
-        return Err(RespError::invalid("wrong number of arguments for 'xadd' command"));
+        return Err(RespError::wrong_arity("xadd"));
     }
     let topic = match call.topic(Action::Write, raw)? {
         Some(topic) => topic,
@@ -70,54 +70,50 @@ pub(crate) async fn xadd(call: &RespCall<'_>, command: &Command) -> Result<Optio
         }
     };
     let limit = call.shared.writer.max_message_bytes(&topic);
-    if least_json(command.from(at + 1)) > limit {
+    if min_json_bytes(command.from(at + 1)) > limit {
         return Err(too_large(&topic, limit).into());
     }
     let (value, byte_names) = object(fields)?;
     let writer = &call.shared.writer;
-    let message = writer.prepare(&topic, partition, value, byte_names).await?;
-    Ok(Some(PreparedEntry { topic, message, trim }))
+    let batch = writer.prepare(&topic, partition, value, byte_names).await?;
+    let index = batch.partition.index;
+    let stream = StreamPartition { topic, index };
+    Ok(Some(PreparedEntry { stream, batch, trim }))
 }
 
 /// Appends entries. On return, their order among the connection's appends is fixed. The future resolves with one
-/// reply each, once they are durable and the trims are done.
+/// reply each, once they are durable and the trims are done. Entries for one partition are stored atomically, with
+/// consecutive offsets.
 pub(crate) async fn append(
     shared: &Arc<RespContext>,
     entries: Vec<PreparedEntry>,
 ) -> impl Future<Output = Vec<Reply>> + Send + use<> {
     let parts = entries
         .into_iter()
-        .map(|entry| ((entry.topic, entry.trim), entry.message));
-    let (whereto, messages): (Vec<_>, Vec<_>) = parts.unzip();
-    let placed = shared.writer.submit(messages).await;
+        .map(|entry| ((entry.stream, entry.trim), entry.batch));
+    let (targets, batches): (Vec<_>, Vec<_>) = parts.unzip();
+    let appended = shared.broker.appender.append(batches).await;
     let shared = shared.clone();
     async move {
         // If several entries trim one stream, the last one trims most.
         let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
-        let mut answers = Vec::with_capacity(whereto.len());
-        for ((topic, trim), placed) in whereto.into_iter().zip(placed.await) {
-            answers.push(match placed {
-                Ok(placed) => {
-                    let stream = StreamPartition {
-                        topic,
-                        index: placed.partition,
-                    };
+        let mut answers = Vec::with_capacity(targets.len());
+        for ((stream, trim), appended) in targets.into_iter().zip(appended.await) {
+            answers.push(match appended {
+                Ok(appended) => {
                     let ids = stream.ids();
-                    let held = (placed.log_start, placed.offset + 1);
+                    let held = (appended.log_start, appended.base_offset + 1);
                     if let Some(to) = trim.and_then(|trim| trim.start_behind_append(ids, held)) {
                         starts.insert(stream.partition(), (stream, to));
                     }
-                    Reply::text(ids.of(placed.offset))
+                    Reply::text(ids.of(appended.base_offset))
                 }
-                Err(error) => RespError::from(error).into(),
+                Err(error) => RespError::from(ErrorKind::from(error)).into(),
             });
         }
+        let deleter = &shared.broker.deleter;
         for (stream, to) in starts.into_values() {
-            let removed = shared
-                .broker
-                .deleter
-                .delete_records(&stream.topic, stream.index, Some(to))
-                .await;
+            let removed = deleter.delete_records(&stream.topic, stream.index, Some(to)).await;
             // The entry is stored, so its id is returned. The next XADD repeats the trim.
             if let Err(error) = removed {
                 tracing::debug!(error = %RespError::from(error), "a stream could not be trimmed");
@@ -128,7 +124,7 @@ pub(crate) async fn append(
 }
 
 /// Minimum size of these fields as a JSON object, without escapes.
-fn least_json<'a>(fields: impl ExactSizeIterator<Item = &'a [u8]>) -> usize {
+fn min_json_bytes<'a>(fields: impl ExactSizeIterator<Item = &'a [u8]>) -> usize {
     // Per field two quotes and a colon, comma or brace; the opening brace.
     let around = 1 + 3 * fields.len();
     fields.map(<[u8]>::len).sum::<usize>() + around
@@ -161,7 +157,7 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
 
 /// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the right to alter the topic.
 pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
-    let raw = command.get(1).unwrap_or_default();
+    let raw = command.argument(1);
     let key = Key::parse(raw)?;
     let (trim, end) = Trim::parse(command, 2)?;
     if end != command.len() {
@@ -171,14 +167,13 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
         return Ok(Reply::Int(0));
     };
     trim.check(&topic)?;
-    let index = key.stream_of(&topic)?;
-    let stream = StreamPartition { topic, index };
+    let stream = StreamPartition::new(&key, topic)?;
     let marks = stream.marks(call).await?;
     let Some(to) = trim.start(stream.ids(), (marks.log_start, marks.high_watermark)) else {
         return Ok(Reply::Int(0));
     };
     let deleter = &call.shared.broker.deleter;
-    let now = deleter.delete_records(&stream.topic, index, Some(to)).await?;
+    let now = deleter.delete_records(&stream.topic, stream.index, Some(to)).await?;
     Ok(Reply::Int((now - marks.log_start).max(0)))
 }
 
@@ -197,7 +192,7 @@ mod tests {
         assert_eq!(object.len(), 2);
         let fields = [&b"total"[..], b"120.00", b"customer", b"c-17"];
         let json = r#"{"customer":"c-17","total":"120.00"}"#;
-        assert_eq!(least_json(fields.into_iter()), json.len());
+        assert_eq!(min_json_bytes(fields.into_iter()), json.len());
         assert!(of(&[b"a", b"1", b"a", b"2"]).is_err());
     }
 

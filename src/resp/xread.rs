@@ -25,15 +25,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// Maximum number of keys of an XREAD.
-pub(crate) const MOST_KEYS: usize = 1000;
+pub(crate) const MAX_KEYS: usize = 1000;
 /// A longer BLOCK counts as unlimited: 30 years in milliseconds.
-const LONGEST: u64 = 30 * 366 * 24 * 60 * 60 * 1000;
+const MAX_BLOCK_MS: u64 = 30 * 366 * 24 * 60 * 60 * 1000;
 
 /// The arguments of XREAD.
 pub(crate) struct XreadArguments<'c> {
     count: usize,
     /// How long to block; `None`: not at all; zero: without limit.
-    block: Option<Duration>,
+    pub block: Option<Duration>,
     /// Keys, each with its start.
     streams: Vec<(&'c [u8], Start)>,
 }
@@ -51,24 +51,18 @@ enum Start {
 impl<'c> XreadArguments<'c> {
     /// Parses XREAD [COUNT n] [BLOCK ms] STREAMS key .. id ..
     pub(crate) fn parse(command: &'c Command) -> Result<Self, RespError> {
-        let (mut most, mut block) = (usize::MAX, None);
+        let (mut max_entries, mut block) = (0, None);
         let mut at = 1;
         loop {
             let option = command.get(at).ok_or_else(RespError::syntax)?.to_ascii_lowercase();
             let argument = command.get(at + 1).ok_or_else(RespError::syntax)?;
             match option.as_slice() {
-                b"count" => {
-                    // As in Redis, 0 means no limit.
-                    most = match count(argument)? {
-                        0 => usize::MAX,
-                        most => most,
-                    };
-                }
+                b"count" => max_entries = count(argument)?,
                 b"block" => {
                     let wrong = || RespError::invalid("timeout is not an integer or out of range");
                     let millis = integer(argument).ok_or_else(wrong)?;
                     let millis = u64::try_from(millis).map_err(|_| RespError::invalid("timeout is negative"))?;
-                    block = Some(Duration::from_millis(millis.min(LONGEST)));
+                    block = Some(Duration::from_millis(millis.min(MAX_BLOCK_MS)));
                 }
                 b"streams" => break,
                 _ => return Err(RespError::syntax()),
@@ -82,9 +76,9 @@ impl<'c> XreadArguments<'c> {
             ));
         }
         let half = names.len() / 2;
-        if half > MOST_KEYS {
+        if half > MAX_KEYS {
             return Err(RespError::invalid(format!(
-                "too many streams: an XREAD may have {MOST_KEYS}"
+                "too many streams: an XREAD may have {MAX_KEYS}"
             )));
         }
         let start = |id: &[u8]| match id {
@@ -97,19 +91,11 @@ impl<'c> XreadArguments<'c> {
         };
         let ids = command.from(at + 1 + half).map(start).collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
-            count: most,
+            // As in Redis, 0 means no limit.
+            count: if max_entries == 0 { usize::MAX } else { max_entries },
             block,
             streams: command.from(at + 1).take(half).zip(ids).collect(),
         })
-    }
-
-    /// The same without blocking, as within a transaction.
-    pub(crate) fn at_once(self) -> Self {
-        Self { block: None, ..self }
-    }
-
-    pub(crate) fn blocks(&self) -> bool {
-        self.block.is_some()
     }
 }
 
@@ -123,44 +109,38 @@ struct StreamCursor<'c> {
 
 pub(crate) async fn xread(
     call: &RespCall<'_>,
-    requested: &XreadArguments<'_>,
+    command: &Command,
     protocol: RespVersion,
     permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
     let shared = call.shared;
-    let deadline = requested
-        .block
-        .filter(|block| !block.is_zero())
-        .map(|block| Instant::now() + block);
-    let mut places: Vec<_> = requested
-        .streams
-        .iter()
-        .map(|(key, start)| StreamCursor {
-            key,
-            start: *start,
-            at: None,
-        })
-        .collect();
+    let requested = XreadArguments::parse(command)?;
+    // A transaction never blocks.
+    let block = requested.block.filter(|_| call.exec_bytes.is_none());
+    let timeout = block.filter(|block| !block.is_zero());
+    let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    let cursor = |(key, start)| StreamCursor { key, start, at: None };
+    let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
     let mut first = true;
     loop {
         changes.mark_unchanged();
         let mut routes = shared.broker.routes().changed();
-        for place in &mut places {
-            place.look_up(call, first).await?;
+        for cursor in &mut cursors {
+            cursor.look_up(call, first).await?;
         }
         first = false;
-        let streams = || places.iter().filter_map(|place| place.at.as_ref());
+        let streams = || cursors.iter().filter_map(|cursor| cursor.at.as_ref());
         let partitions: Vec<PartitionId> = streams().map(|(stream, _)| stream.partition()).collect();
         // Subscribe before reading, so that no append is missed in between.
         let mut subscription = shared.broker.local.subscribe(&partitions);
-        let found = read(call, requested, &mut places, permit).await?;
+        let found = read(call, requested.count, &mut cursors, permit).await?;
         if !found.is_empty() {
             return Ok(written(&found, protocol));
         }
         // Release the memory budget while blocked.
         *permit = ResponsePermit::default();
-        let left = match (requested.block, deadline) {
+        let left = match (block, deadline) {
             (None, _) => Duration::ZERO,
             (Some(_), None) => Duration::MAX,
             (Some(_), Some(deadline)) => deadline.saturating_duration_since(Instant::now()),
@@ -168,7 +148,7 @@ pub(crate) async fn xread(
         if left.is_zero() || shared.stopping.is_cancelled() {
             return Ok(Reply::NullArray);
         }
-        let ends = places.iter().filter_map(|place| place.at.as_ref());
+        let ends = cursors.iter().filter_map(|cursor| cursor.at.as_ref());
         let ends = ends.map(|(stream, next)| (stream.topic.clone(), stream.index, *next));
         let remote = shared.broker.remote.wait_for_records(ends.collect(), left);
         tokio::select! {
@@ -191,9 +171,8 @@ impl StreamCursor<'_> {
             self.at = None;
             return Ok(());
         };
-        let index = key.stream_of(&topic)?;
         let known = self.at.as_ref().filter(|(stream, _)| stream.topic.id == topic.id);
-        let stream = StreamPartition { topic, index };
+        let stream = StreamPartition::new(&key, topic)?;
         let next = match (known, self.start) {
             (Some((_, next)), _) => *next,
             (None, Start::After(id)) => stream.ids().after(id),
@@ -211,35 +190,35 @@ impl StreamCursor<'_> {
 /// disconnected or the node stops. The next XREAD gets the rest.
 async fn read<'c>(
     call: &RespCall<'_>,
-    requested: &XreadArguments<'_>,
-    places: &mut [StreamCursor<'c>],
+    max_entries: usize,
+    cursors: &mut [StreamCursor<'c>],
     permit: &mut ResponsePermit,
 ) -> Result<Vec<(&'c [u8], EncodedEntries)>, RespError> {
     let mut found: Vec<(&[u8], EncodedEntries)> = Vec::new();
     let shared = call.shared;
-    let most = call.answer_bytes();
+    let max_bytes = call.answer_bytes();
     let mut size = 0;
-    let count = places.len();
-    for (at, place) in places.iter_mut().enumerate() {
-        let ends = size >= most || call.peer.has_ended.load(Relaxed);
+    let count = cursors.len();
+    for (at, cursor) in cursors.iter_mut().enumerate() {
+        let ends = size >= max_bytes || call.peer.has_ended.load(Relaxed);
         if shared.stopping.is_cancelled() || (ends && !found.is_empty()) {
             break;
         }
-        let Some((stream, next)) = &mut place.at else { continue };
+        let Some((stream, next)) = &mut cursor.at else { continue };
         wait_for_leader(call, &stream.topic, stream.index).await?;
         let span = EntryRange {
             from: *next,
             to: Offset::MAX,
-            count: requested.count,
+            count: max_entries,
             // A share of the remaining size, so that the first streams don't use up the reply.
-            bytes: most.saturating_sub(size) / (count - at),
+            bytes: max_bytes.saturating_sub(size) / (count - at),
             first_whole: found.is_empty(),
         };
         let taken = stream.read_entries(call, span, size, permit).await?;
         *next = taken.next;
         size += taken.size();
         if taken.len() > 0 {
-            found.push((place.key, taken));
+            found.push((cursor.key, taken));
         }
     }
     Ok(found)
@@ -316,14 +295,14 @@ mod tests {
                 .is_ok_and(|requested| requested.count == usize::MAX)
         );
         let most = format!("xread BLOCK {} STREAMS a 0", i64::MAX);
-        assert!(XreadArguments::parse(&command(&most)).is_ok_and(|requested| requested.blocks()));
+        assert!(XreadArguments::parse(&command(&most)).is_ok_and(|requested| requested.block.is_some()));
     }
 
     #[test]
     fn thousands_of_streams_are_refused() {
         let line = |streams: usize| format!("xread STREAMS {}{}", "a ".repeat(streams), "0 ".repeat(streams));
-        assert!(XreadArguments::parse(&command(&line(MOST_KEYS))).is_ok());
-        let refusal = XreadArguments::parse(&command(&line(MOST_KEYS + 1))).err().unwrap();
+        assert!(XreadArguments::parse(&command(&line(MAX_KEYS))).is_ok());
+        let refusal = XreadArguments::parse(&command(&line(MAX_KEYS + 1))).err().unwrap();
         assert!(refusal.to_string().contains("may have 1000"), "{refusal}");
     }
 }

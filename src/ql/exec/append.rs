@@ -1,4 +1,4 @@
-//! CREATE and INSERT, and appends by other ports ([`MessageWriter::prepare`], [`MessageWriter::submit`]).
+//! CREATE and INSERT, and appends by other ports ([`MessageWriter::prepare`]).
 //!
 //! The messages of a statement are appended with one command per partition, so their positions are consecutive. They
 //! form one batch, or several if one would exceed the topic's limit.
@@ -16,7 +16,6 @@ use cluster::catalog::Topic;
 use cluster::clock::own_ms;
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
-use partition_log::Offset;
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,7 +67,7 @@ impl MessageWriter {
             let at = match open.get(&partition).copied() {
                 Some(at) if has_room(&builders[at].1, key, &document, limit) => at,
                 _ => {
-                    builders.push((partition, documents()));
+                    builders.push((partition, document_batch()));
                     open.insert(partition, builders.len() - 1);
                     builders.len() - 1
                 }
@@ -78,37 +77,25 @@ impl MessageWriter {
             push(builder, key, &document)?;
         }
 
-        let partitions: Vec<u32> = builders.iter().map(|(partition, _)| *partition).collect();
-        let batches = builders
-            .into_iter()
-            .map(|(index, builder)| batch(topic, index, builder));
-        let batches = batches.collect::<Result<_, _>>()?;
-        let answers = with_commit_timeout(self.append_with_retry(batches)).await?;
-        if let Some(failure) = failure(&partitions, &answers) {
-            return Err(failure);
-        }
+        let build = |(index, builder)| batch(topic, index, builder);
+        let batches: Vec<_> = builders.into_iter().map(build).collect::<Result<_, _>>()?;
+        let appended = self.store(&batches).await?;
+        let records = places.into_iter().zip(values).map(|((at, place), value)| {
+            let (offset, time) = (appended[at].base_offset + place, appended[at].log_append_time);
+            let partition = (topic.partitions.len() > 1).then_some(batches[at].partition.index);
+            ResultRecord::message(topic, partition, offset, time, Value::Object(value))
+        });
+        Ok(Outcome::appended(records.collect()))
+    }
 
-        let several = topic.partitions.len() > 1;
-        let mut records = Vec::with_capacity(values.len());
-        for ((at, place), value) in places.into_iter().zip(values) {
-            let (Some(&partition), Some(Ok(appended))) = (partitions.get(at), answers.get(at)) else {
-                return Err(ErrorKind::OutcomeUnknown("the response is incomplete".to_owned()));
-            };
-            let (offset, time) = (appended.base_offset + place, appended.log_append_time);
-            let partition = several.then_some(partition);
-            records.push(ResultRecord::message(
-                topic,
-                partition,
-                offset,
-                time,
-                Value::Object(value),
-            ));
+    /// Stores the batches of a statement. Returns where each was appended, or fails if one was not.
+    pub(super) async fn store(&self, batches: &[AppendBatch]) -> Result<Vec<Appended>, ErrorKind> {
+        let answers = with_commit_timeout(self.append_with_retry(batches)).await?;
+        let partitions: Vec<u32> = batches.iter().map(|batch| batch.partition.index).collect();
+        match failure(&partitions, &answers) {
+            Some(failure) => Err(failure),
+            None => Ok(answers.into_iter().flatten().collect()),
         }
-        Ok(Outcome::Records {
-            records,
-            next: Vec::new(),
-            notes: Vec::new(),
-        })
     }
 
     /// Maximum size of a message of this topic, as JSON.
@@ -116,7 +103,7 @@ impl MessageWriter {
         topic.max_bytes.unwrap_or(self.max_message_bytes) as usize
     }
 
-    /// Prepares a message like CREATE does, for the given partition or for the one that its value determines. The
+    /// Encodes a message like CREATE does, for the given partition or for the one that its value determines. The
     /// caller has checked the right to append. `byte_names` are the fields named by [`byte_name`].
     ///
     /// [`byte_name`]: crate::json::byte_name
@@ -129,57 +116,33 @@ impl MessageWriter {
         partition: Option<u32>,
         mut value: Object,
         byte_names: Vec<String>,
-    ) -> Result<Prepared, ErrorKind> {
+    ) -> Result<AppendBatch, ErrorKind> {
         check_writable(&self.broker)?;
         prune(&mut value);
-        let large = texts(&value) > MAX_INLINE_BYTES;
+        let large = text_bytes(&value) > MAX_INLINE_BYTES;
         let limit = self.max_message_bytes(topic);
         let key = message_key(topic, &value)?;
         let partition = partition.unwrap_or_else(|| self.placement.partition(topic, key.as_deref(), &value));
         let topic = topic.clone();
         let encode = move || {
-            let mut builder = documents();
+            let mut builder = document_batch();
             let document = document(&topic, limit, &value, &byte_names)?;
             push(&mut builder, key.as_deref(), &document)?;
             batch(&topic, partition, builder)
         };
-        let batch = if large {
+        if large {
             let encoded = cluster::threads::blocking(encode).await;
             encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
         } else {
             encode()
-        };
-        Ok(Prepared { batch: batch? })
-    }
-
-    /// Submits messages. On return, their order among the caller's appends is fixed. The future resolves with one
-    /// result per message, once they are durable. Messages for one partition are stored atomically, with consecutive
-    /// offsets.
-    pub async fn submit(
-        &self,
-        messages: Vec<Prepared>,
-    ) -> impl Future<Output = Vec<Result<AppendedMessage, ErrorKind>>> + Send + use<> {
-        let partitions: Vec<u32> = messages.iter().map(|message| message.batch.partition.index).collect();
-        let batches = messages.into_iter().map(|message| message.batch).collect();
-        let appended = self.broker.appender.append(batches).await;
-        async move {
-            let placed = |(partition, appended): (u32, Result<Appended, AppendError>)| {
-                let appended = appended?;
-                Ok(AppendedMessage {
-                    partition,
-                    offset: appended.base_offset,
-                    log_start: appended.log_start,
-                })
-            };
-            partitions.into_iter().zip(appended.await).map(placed).collect()
         }
     }
 
     /// Appends batches, and retries those that were refused for lack of a leader. Batches of one partition
     /// are refused together, so they keep their order.
-    pub(super) async fn append_with_retry(&self, batches: Vec<AppendBatch>) -> Vec<Result<Appended, AppendError>> {
-        let mut elections = LeaderRetry::new(&self.broker);
-        let mut answers = self.broker.appender.append(batches.clone()).await.await;
+    async fn append_with_retry(&self, batches: &[AppendBatch]) -> Vec<Result<Appended, AppendError>> {
+        let mut retry = LeaderRetry::new(&self.broker);
+        let mut answers = self.broker.appender.append(batches.to_vec()).await.await;
         loop {
             let refused =
                 |at: &usize| matches!(answers[*at], Err(AppendError::Propose(ProposeError::NotLeader { .. })));
@@ -187,7 +150,7 @@ impl MessageWriter {
             let Some(Err(error)) = left.first().map(|at| &answers[*at]) else {
                 return answers;
             };
-            if !elections.wait_for_retry(&error.clone().into()).await {
+            if !retry.wait_for_retry(&error.clone().into()).await {
                 return answers;
             }
             let again = left.iter().filter_map(|at| batches.get(*at).cloned()).collect();
@@ -206,7 +169,7 @@ fn has_room(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document, lim
 }
 
 /// The error of the statement, unless all batches were stored. `partitions` are those of the batches.
-pub(super) fn failure(partitions: &[u32], answers: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
+fn failure(partitions: &[u32], answers: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
     let errors = || answers.iter().filter_map(|answer| answer.as_ref().err());
     // If the outcome of one batch is unknown, so is that of the statement.
     let unknown = errors().find(|error| matches!(error, AppendError::Propose(ProposeError::Unknown(_))));
@@ -224,23 +187,6 @@ pub(super) fn failure(partitions: &[u32], answers: &[Result<Appended, AppendErro
     )))
 }
 
-/// A validated and encoded message with its partition, ready to be submitted.
-#[derive(Debug)]
-pub struct Prepared {
-    batch: AppendBatch,
-}
-
-/// The location of an appended message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AppendedMessage {
-    /// Its partition.
-    pub partition: u32,
-    /// Its offset in the partition. The position is one more.
-    pub offset: Offset,
-    /// The partition's first offset at that time.
-    pub log_start: Offset,
-}
-
 /// The stored form of a message, unless it exceeds `limit` bytes.
 fn document(topic: &Topic, limit: usize, value: &Object, byte_names: &[String]) -> Result<Document, ErrorKind> {
     Document::encode(value, byte_names, limit).ok_or_else(|| too_large(topic, limit))
@@ -255,7 +201,7 @@ pub fn too_large(topic: &Topic, limit: usize) -> ErrorKind {
 }
 
 /// Size of the strings, byte strings and names in a message's fields.
-fn texts(value: &Object) -> usize {
+fn text_bytes(value: &Object) -> usize {
     let text = |(name, value): (&String, &Value)| match value {
         Value::String(text) => name.len() + text.len(),
         Value::Bytes(bytes) => name.len() + bytes.len(),
@@ -265,7 +211,7 @@ fn texts(value: &Object) -> usize {
 }
 
 /// A new batch with the current time.
-fn documents() -> BatchBuilder {
+fn document_batch() -> BatchBuilder {
     BatchBuilder::new()
         .attributes(BatchHeader::DOCUMENTS)
         .append_time(own_ms())
@@ -302,6 +248,7 @@ pub(super) fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use partition_log::Offset;
 
     fn stored() -> Result<Appended, AppendError> {
         Ok(Appended {

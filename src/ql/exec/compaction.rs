@@ -120,13 +120,13 @@ pub(super) async fn check_stored_keys(
 async fn ends_have_keys(broker: &Broker, topic: &Arc<Topic>, index: u32) -> Result<bool, ErrorKind> {
     wait_for_leaders(broker, topic, index..index + 1).await?;
     let mut batches = Vec::new();
-    for (offset, backwards) in [(Offset(0), false), (Offset::MAX, true)] {
+    for offset in [Offset(0), Offset::MAX] {
         let query = BatchQuery {
             topic: topic.clone(),
             index,
             offset,
             max_bytes: 1,
-            backwards,
+            backwards: offset == Offset::MAX,
         };
         for run in broker.queries.read_batch_runs(vec![query]).await {
             batches.extend(run?.batches);

@@ -1,6 +1,6 @@
 //! Converts declarations to catalog commands, single or grouped by BEGIN and COMMIT. Checks the caller's rights.
 
-use super::super::ast::{Administration, AlterUserClause, Credential, Declaration, Grant, SecretText};
+use super::super::ast::{Administration, AlterUserClause, Credential, Declaration, SecretText};
 use super::super::error::ErrorKind;
 use super::check_writable;
 use super::compaction::topic_changes;
@@ -13,7 +13,6 @@ use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
 };
 use cluster::clock::own_ms;
-use cluster::ids::TopicId;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -42,7 +41,7 @@ impl DeclarationGroup {
     }
 
     /// Adds a declaration after validating it.
-    pub(super) fn add(&mut self, mut command: CatalogCommand) -> Result<(), ErrorKind> {
+    pub(super) fn add(&mut self, mut command: CatalogCommand, audit_line: Option<String>) -> Result<(), ErrorKind> {
         // A topic gets its id when the group is applied.
         if let CatalogCommand::AlterTopic { topic, .. }
         | CatalogCommand::DropTopic { topic }
@@ -65,6 +64,7 @@ impl DeclarationGroup {
         }
         self.pending.apply(command.clone())?;
         self.commands.push(command);
+        self.audit_lines.extend(audit_line);
         Ok(())
     }
 }
@@ -213,24 +213,16 @@ impl Rights<'_> {
                 self.state.check_knows_quotas()?;
                 CatalogCommand::AlterQuota { entity, changes }
             }
-            Administration::Grant(grant) => {
-                let (topic, user) = self.grant(&grant)?;
-                let privileges = grant.privileges;
-                CatalogCommand::Grant {
-                    user,
-                    topic,
-                    privileges,
-                }
-            }
-            Administration::Revoke(grant) => {
-                let (topic, user) = self.grant(&grant)?;
-                let privileges = grant.privileges;
-                CatalogCommand::Revoke {
-                    user,
-                    topic,
-                    privileges,
-                }
-            }
+            Administration::Grant(grant) => CatalogCommand::Grant {
+                topic: self.topic(&grant.topic, Action::Administer)?.id,
+                user: reference(self.user(&grant.user)?),
+                privileges: grant.privileges,
+            },
+            Administration::Revoke(grant) => CatalogCommand::Revoke {
+                topic: self.topic(&grant.topic, Action::Administer)?.id,
+                user: reference(self.user(&grant.user)?),
+                privileges: grant.privileges,
+            },
         })
     }
 
@@ -241,11 +233,6 @@ impl Rights<'_> {
             return Err(ErrorKind::InvalidValue(why.to_owned()));
         }
         Ok(CatalogCommand::Member(command))
-    }
-
-    fn grant(&self, grant: &Grant) -> Result<(TopicId, UserRef), ErrorKind> {
-        let topic = self.topic(&grant.topic, Action::Administer)?;
-        Ok((topic.id, reference(self.user(&grant.user)?)))
     }
 }
 

@@ -5,7 +5,7 @@ use super::super::nearest::{MAX_CANDIDATES, nearest};
 use super::ScriptRun;
 use super::groups::group_name;
 use super::rights::Rights;
-use auth::{AccessTarget, Action, access_rights};
+use auth::{AccessTarget, access_rights};
 use cluster::catalog::ObjectKind;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -54,19 +54,20 @@ impl ScriptRun<'_> {
 /// The names that the caller may see. Topics have two: the full one, and their own in the selected database.
 fn names(kind: ObjectKind, rights: &Rights<'_>) -> Vec<String> {
     let state = rights.state;
-    let sees = |on: AccessTarget<'_>| rights.access.may(Action::Describe, on);
     match kind {
         ObjectKind::Namespace => {
-            let seen = state.namespaces().filter(|one| sees(AccessTarget::Namespace(one)));
+            let seen = state
+                .namespaces()
+                .filter(|one| rights.sees(AccessTarget::Namespace(one)));
             seen.map(|namespace| namespace.name.clone()).collect()
         }
         ObjectKind::Database => {
             let all = state.namespaces().flat_map(|namespace| state.databases(namespace.id));
-            let seen = all.filter(|one| sees(AccessTarget::Database(one)));
+            let seen = all.filter(|one| rights.sees(AccessTarget::Database(one)));
             seen.map(|database| database.name.clone()).collect()
         }
         ObjectKind::Topic => {
-            let seen = state.topics().filter(|one| sees(AccessTarget::Topic(one)));
+            let seen = state.topics().filter(|one| rights.sees(AccessTarget::Topic(one)));
             let names = seen.flat_map(|topic| {
                 let own = rights.is_selected(topic).then(|| topic.name.clone());
                 own.into_iter().chain([topic.full_name()])
@@ -78,7 +79,7 @@ fn names(kind: ObjectKind, rights: &Rights<'_>) -> Vec<String> {
             seen.map(|user| user.name.clone()).collect()
         }
         ObjectKind::Replica => {
-            let seen = state.members().filter(|_| sees(AccessTarget::Store));
+            let seen = state.members().filter(|_| rights.sees(AccessTarget::Store));
             seen.filter_map(|member| member.name.clone()).collect()
         }
     }

@@ -17,13 +17,11 @@ impl From<CatalogError> for ErrorKind {
                 count,
                 inside,
                 first,
-            } => Self::NotEmpty {
-                kind,
-                name,
-                count,
-                inside,
-                first,
-            },
+            } => {
+                let s = if count == 1 { "" } else { "s" };
+                let why = format!("the {kind} {name} still holds {count} {inside}{s}, first {first}");
+                Self::NotEmpty(why)
+            }
             CatalogError::LastGrant { name } => Self::LastGrant(name),
             CatalogError::LastOwner { name } => Self::LastOwner(name),
             CatalogError::OutsideScope { name } => Self::OutsideScope(name),
@@ -51,9 +49,8 @@ impl From<ProposeError> for ErrorKind {
         match error {
             ProposeError::NotLeader { .. } => Self::NoLeader(error.to_string()),
             ProposeError::Stalled(_) => Self::Retry(error.to_string()),
-            ProposeError::NoSpace => Self::Unavailable(error.to_string()),
+            ProposeError::NoSpace | ProposeError::Fatal(_) => Self::Unavailable(error.to_string()),
             ProposeError::Unknown(why) => Self::OutcomeUnknown(why.to_owned()),
-            ProposeError::Fatal(_) => Self::Unavailable(error.to_string()),
         }
     }
 }

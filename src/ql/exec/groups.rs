@@ -10,7 +10,7 @@ use crate::MessagePosition;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
-use cluster::catalog::{CatalogState, Namespace, Topic};
+use cluster::catalog::{Namespace, Topic};
 use cluster::ids::{NamespaceId, TopicId};
 use consumer_groups::{
     Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, GroupType,
@@ -61,7 +61,7 @@ pub(super) fn group_name(name: &str) -> &str {
     group_of_reader(name).unwrap_or(name)
 }
 
-fn unlisted(why: GroupError) -> ErrorKind {
+fn list_error(why: GroupError) -> ErrorKind {
     ErrorKind::NoLeader(format!("can't list the consumer groups: {why}"))
 }
 
@@ -89,7 +89,7 @@ impl GroupDirectory {
     pub(super) async fn info_group(&self, name: &str, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
         let found = retry_without_leader(&self.broker, || self.find_group(name, None, rights)).await?;
         let namespace = found.namespace.map(NamespaceId);
-        let described = self.described(&found.group, namespace).await?;
+        let described = self.describe(&found.group, namespace).await?;
         let described = described.ok_or_else(|| ErrorKind::NoSuchGroup(name.to_owned()))?;
         let mut backlogs = self.backlogs(&found, rights);
         self.measure(backlogs.iter_mut().collect()).await;
@@ -145,8 +145,8 @@ impl GroupDirectory {
     pub(super) async fn group_rows(&self, rights: &Rights<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
         let selected = selected_namespace(rights);
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        let mut pages = self.coordinator.pages(None).map_err(unlisted)?;
-        while let Some(mut groups) = pages.next().await.map_err(unlisted)? {
+        let mut pages = self.coordinator.pages(None).map_err(list_error)?;
+        while let Some(mut groups) = pages.next().await.map_err(list_error)? {
             groups.retain(|group| {
                 let is_selected = selected.is_none_or(|selected| group.namespace == Some(selected.0));
                 is_selected && self.is_visible(group, rights)
@@ -201,8 +201,8 @@ impl GroupDirectory {
     ) -> Result<GroupSummary, ErrorKind> {
         let group = group_name(name);
         let mut found = Vec::new();
-        let mut pages = self.coordinator.pages(Some(group)).map_err(unlisted)?;
-        while let Some(groups) = pages.next().await.map_err(unlisted)? {
+        let mut pages = self.coordinator.pages(Some(group)).map_err(list_error)?;
+        while let Some(groups) = pages.next().await.map_err(list_error)? {
             found.extend(groups.into_iter().filter(|group| is_listed(group, rights)));
         }
         let is_hidden = !found.is_empty();
@@ -218,7 +218,7 @@ impl GroupDirectory {
         };
         match found.into_iter().max_by_key(preference) {
             Some(group) => Ok(group),
-            None if is_hidden => Err(rights.refusal(Action::Read, false, name)),
+            None if is_hidden => Err(rights.refusal(Action::Read, name)),
             None => Err(ErrorKind::NoSuchGroup(name.to_owned())),
         }
     }
@@ -229,7 +229,7 @@ impl GroupDirectory {
         let Some(group) = group_of_reader(reader) else {
             return Ok(());
         };
-        match self.described(group, Some(namespace)).await? {
+        match self.describe(group, Some(namespace)).await? {
             Some(described) if !described.members.is_empty() => Err(ErrorKind::GroupHasMembers(reader.to_owned())),
             _ => Ok(()),
         }
@@ -237,13 +237,8 @@ impl GroupDirectory {
 
     /// Asks the group's coordinator; `None` if the group does not exist. Without `scope`, uses the group's own
     /// namespace.
-    async fn described(&self, group: &str, scope: Option<NamespaceId>) -> Result<Option<GroupDescription>, ErrorKind> {
-        let address = GroupAddress {
-            group: Arc::from(group),
-            scope,
-            topic_namespace: None,
-            user: None,
-        };
+    async fn describe(&self, group: &str, scope: Option<NamespaceId>) -> Result<Option<GroupDescription>, ErrorKind> {
+        let address = GroupAddress::new(group, scope);
         retry_without_leader(&self.broker, || async {
             match self.coordinator.describe_anywhere(&address).await {
                 Err(GroupError::InvalidGroupId) => Ok(None),
@@ -267,11 +262,12 @@ impl GroupDirectory {
         let committed = positions
             .keys()
             .filter_map(|(topic, _)| state.topic_by_id(TopicId(*topic)));
-        let named = group.topics.iter().filter_map(|name| self.topic_called(state, name));
+        let names = group.topics.iter();
+        let named = names.filter_map(|name| self.kafka_names.topic(state, name).ok());
         let topics: BTreeMap<TopicId, &Arc<Topic>> = committed.chain(named).map(|topic| (topic.id, topic)).collect();
         let seen = topics
             .into_values()
-            .filter(|topic| rights.access.may(Action::Describe, AccessTarget::Topic(topic)));
+            .filter(|topic| rights.sees(AccessTarget::Topic(topic)));
         let partitions = seen.flat_map(|topic| (0..topic.partitions.len() as u32).map(move |index| (topic, index)));
         let backlog = |(topic, partition): (&'s Arc<Topic>, u32)| Backlog {
             topic,
@@ -285,10 +281,9 @@ impl GroupDirectory {
 
     /// Fills in what is unread, with one query to each leader.
     async fn measure(&self, backlogs: Vec<&mut Backlog<'_>>) {
-        let query = |part: &&mut Backlog<'_>| PartitionQuery {
-            topic: part.topic.clone(),
-            index: part.partition,
-            query: OffsetQuery::AppendTime(part.position.unwrap_or(Offset(0))),
+        let query = |part: &&mut Backlog<'_>| {
+            let next = part.position.unwrap_or(Offset(0));
+            PartitionQuery::new(part.topic, part.partition, OffsetQuery::AppendTime(next))
         };
         let queries = backlogs.iter().map(query).collect();
         let results = self.broker.queries.query_offsets(queries).await;
@@ -299,11 +294,6 @@ impl GroupDirectory {
                 part.behind_since = found.filter(|_| lag > 0).map(|(_, append_ms, _)| append_ms);
             }
         }
-    }
-
-    /// Finds a topic by its name in a subscription.
-    fn topic_called<'s>(&self, state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
-        self.kafka_names.topic(state, name).ok()
     }
 
     fn is_visible(&self, group: &GroupSummary, rights: &Rights<'_>) -> bool {
@@ -318,8 +308,8 @@ impl GroupDirectory {
         let on = namespace_of(group, rights).map_or(AccessTarget::Store, AccessTarget::Namespace);
         group.topics.iter().all(|name| {
             if name.contains('.') {
-                let topic = self.topic_called(rights.state, name);
-                topic.is_none_or(|topic| rights.access.may(Action::Describe, AccessTarget::Topic(topic)))
+                let topic = self.kafka_names.topic(rights.state, name).ok();
+                topic.is_none_or(|topic| rights.sees(AccessTarget::Topic(topic)))
             } else {
                 rights.sees_all(on)
             }

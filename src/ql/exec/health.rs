@@ -7,10 +7,10 @@ use super::groups::{GroupDirectory, GroupRow};
 use super::members::{MemberDirectory, ObservedMember};
 use super::rights::Rights;
 use super::topics::RangeReplicas;
-use auth::{AccessTarget, Action};
+use auth::AccessTarget;
 use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
-use cluster::ids::{NodeId, RangeId};
+use cluster::ids::RangeId;
 use cluster::membership::MemberState;
 use cluster::peer::proto::MemberLoad;
 use cluster::routes::MemberStatus;
@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Appends that take longer on average are slow.
-const SLOW_APPEND: Duration = Duration::from_millis(500);
+const SLOW_APPEND_TIME: Duration = Duration::from_millis(500);
 /// The disk is nearly full if less than this many times its headroom is free.
-const LOW_DISK: u64 = 10;
+const LOW_DISK_FACTOR: u64 = 10;
 /// A certificate needs attention this long before it expires.
-const CERTIFICATE_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+const EXPIRY_WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// A group is far behind if its oldest unread message is older.
-const FAR_BEHIND: Duration = Duration::from_secs(60 * 60);
+const MAX_BACKLOG_AGE: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of groups in the answer.
 const MAX_GROUPS: usize = 10;
 /// Maximum time to look at the groups.
@@ -42,6 +42,17 @@ struct Problem {
     subject: String,
     what: String,
     advice: &'static str,
+}
+
+impl Problem {
+    fn new(severity: &'static str, subject: &str, what: String, advice: &'static str) -> Self {
+        Self {
+            severity,
+            subject: subject.to_owned(),
+            what,
+            advice,
+        }
+    }
 }
 
 /// Callers learn only about members, topics and groups that they may see.
@@ -64,16 +75,15 @@ pub(super) async fn info_health(
         (None, true) => "ok",
         (None, false) => "degraded",
     };
-    if rights.access.may(Action::Describe, AccessTarget::Store) {
+    if rights.sees(AccessTarget::Store) {
         problems.extend(members);
     }
     match no_majority {
-        Some(missing) => problems.push(Problem {
-            severity: CRITICAL,
-            subject: "store".to_owned(),
-            what: format!("there is no majority, so nothing can be stored: {missing}"),
-            advice: "Start the missing members, or repair the network between them.",
-        }),
+        Some(missing) => {
+            let what = format!("there is no majority, so nothing can be stored: {missing}");
+            let advice = "Start the missing members, or repair the network between them.";
+            problems.push(Problem::new(CRITICAL, "store", what, advice));
+        }
         // The store is well even if a consumer is not.
         None => problems.extend(group_problems(broker, groups, rights).await),
     }
@@ -106,32 +116,27 @@ fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {
         if ranges.is_empty() {
             return 0;
         }
-        let may_see = |topic: &&Arc<Topic>| rights.access.may(Action::Describe, AccessTarget::Topic(topic));
+        let may_see = |topic: &&Arc<Topic>| rights.sees(AccessTarget::Topic(topic));
         let partitions = state.topics().filter(may_see).flat_map(|topic| &topic.partitions);
         partitions.filter(|range| ranges.contains(*range)).count()
     };
-    let problem = |severity, count: usize, what: &str, advice| {
-        let partitions = if count == 1 { "partition" } else { "partitions" };
-        (count > 0).then(|| Problem {
-            severity,
-            subject: "partitions".to_owned(),
-            what: format!("{count} {partitions} {what}"),
-            advice,
-        })
-    };
-    let leaderless = problem(
-        CRITICAL,
-        count(&leaderless),
-        "without a leader, which clients can't use",
-        "Start the unreachable members. If all copies of a topic are lost, declare it again.",
-    );
-    let incomplete = problem(
-        WARNING,
-        count(&incomplete),
-        "with a copy that is unreachable or behind",
-        "Do not stop another member until the copies are complete again.",
-    );
-    leaderless.into_iter().chain(incomplete).collect()
+    let mut problems = Vec::new();
+    if let Some(partitions) = counted(count(&leaderless), "partition") {
+        let what = format!("{partitions} without a leader, which clients can't use");
+        let advice = "Start the unreachable members. If all copies of a topic are lost, declare it again.";
+        problems.push(Problem::new(CRITICAL, "partitions", what, advice));
+    }
+    if let Some(partitions) = counted(count(&incomplete), "partition") {
+        let what = format!("{partitions} with a copy that is unreachable or behind");
+        let advice = "Do not stop another member until the copies are complete again.";
+        problems.push(Problem::new(WARNING, "partitions", what, advice));
+    }
+    problems
+}
+
+/// `1 partition` or `2 partitions`; `None` for 0.
+fn counted(count: usize, noun: &str) -> Option<String> {
+    (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
 }
 
 /// Groups whose positions are unknown at the moment are left out.
@@ -146,12 +151,9 @@ async fn group_problems(broker: &Broker, groups: &GroupDirectory, rights: &Right
 
 fn stopped_connector(GroupRow { name, lag, .. }: GroupRow) -> Problem {
     let waiting = if lag == 1 { "message waits" } else { "messages wait" };
-    Problem {
-        severity: WARNING,
-        subject: format!("group {name}"),
-        what: format!("the connector {name} has stopped, and {lag} {waiting} for it"),
-        advice: "Read the end of its log, then start it. If it is no longer needed, delete its group.",
-    }
+    let what = format!("the connector {name} has stopped, and {lag} {waiting} for it");
+    let advice = "Read the end of its log, then start it. If it is no longer needed, delete its group.";
+    Problem::new(WARNING, &format!("group {name}"), what, advice)
 }
 
 /// The groups that are furthest behind.
@@ -159,7 +161,7 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
     let late = rows.into_iter().filter_map(|row| {
         let age_ms = now_ms.saturating_sub(row.behind_since?);
         let age = Duration::from_millis(u64::try_from(age_ms).ok()?);
-        (age > FAR_BEHIND).then_some((age, row))
+        (age > MAX_BACKLOG_AGE).then_some((age, row))
     });
     let mut late: Vec<(Duration, GroupRow)> = late.collect();
     late.sort_by_key(|(age, _)| Reverse(*age));
@@ -167,12 +169,9 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
     let problem = |(age, row): (Duration, GroupRow)| {
         let (name, lag) = (row.name, row.lag);
         let hours = Value::Duration(Duration::from_secs(age.as_secs() / 3600 * 3600));
-        Problem {
-            severity: WARNING,
-            subject: format!("group {name}"),
-            what: format!("{name} has {lag} messages to read, the oldest for {hours}"),
-            advice: "INFO FOR GROUP shows whether its consumers run, and which partitions they don't read.",
-        }
+        let what = format!("{name} has {lag} messages to read, the oldest for {hours}");
+        let advice = "INFO FOR GROUP shows whether its consumers run, and which partitions they don't read.";
+        Problem::new(WARNING, &format!("group {name}"), what, advice)
     };
     late.into_iter().map(problem).collect()
 }
@@ -180,41 +179,34 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
 fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Vec<Problem> {
     // The node of a store without declared members has no name.
     let name = member.name.as_deref().unwrap_or("this node");
-    let subject = member
-        .name
-        .as_ref()
-        .map_or_else(|| name.to_owned(), |name| format!("member {name}"));
-    let problem = |severity, what, advice| Problem {
-        severity,
-        subject: subject.clone(),
-        what,
-        advice,
-    };
+    let subject = format!("{}{name}", if member.name.is_some() { "member " } else { "" });
+    let mut problems = Vec::new();
+    let mut report = |severity, what, advice| problems.push(Problem::new(severity, &subject, what, advice));
     let why = |why: &Option<String>| why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
-    let state = match observed.as_ref().map(|observed| &observed.state) {
-        Some(MemberState::Unreachable(reason)) => Some(problem(
-            CRITICAL,
-            format!("{name} does not answer{}", why(reason)),
-            "Look at its log, then start it. If it runs, check the network and the certificates between members.",
-        )),
-        Some(MemberState::Joining(reason)) => Some(problem(
-            WARNING,
-            format!("{name} has not joined the store{}", why(reason)),
-            "Start it. If it runs, check its address, and the certificates between members.",
-        )),
+    match observed.as_ref().map(|observed| &observed.state) {
+        Some(MemberState::Unreachable(reason)) => {
+            let advice =
+                "Look at its log, then start it. If it runs, check the network and the certificates between members.";
+            report(CRITICAL, format!("{name} does not answer{}", why(reason)), advice);
+        }
+        Some(MemberState::Joining(reason)) => {
+            let what = format!("{name} has not joined the store{}", why(reason));
+            let advice = "Start it. If it runs, check its address, and the certificates between members.";
+            report(WARNING, what, advice);
+        }
         // Without a majority, no leader knows what the member lacks. The store's problem says what to do.
-        Some(MemberState::CatchingUp(_)) if no_majority => None,
-        Some(MemberState::CatchingUp(bytes)) => Some(problem(
-            WARNING,
-            format!("{name} is catching up, with {} left", megabytes(*bytes)),
-            "Do not stop another member until it has finished.",
-        )),
+        Some(MemberState::CatchingUp(_)) if no_majority => {}
+        Some(MemberState::CatchingUp(bytes)) => {
+            let what = format!("{name} is catching up, with {} left", megabytes(*bytes));
+            report(WARNING, what, "Do not stop another member until it has finished.");
+        }
         // An operator drains a member on purpose.
-        Some(MemberState::Voting | MemberState::Following | MemberState::Draining) | None => None,
-    };
-    let load = load.iter().flat_map(|load| load_problems(name, load));
-    let load = load.map(|(severity, what, advice)| problem(severity, what, advice));
-    state.into_iter().chain(load).collect()
+        Some(MemberState::Voting | MemberState::Following | MemberState::Draining) | None => {}
+    }
+    if let Some(load) = load {
+        check_load(name, load, report);
+    }
+    problems
 }
 
 /// The members whose Kafka port has other flags than most. Clients would get answers that depend on the member.
@@ -231,118 +223,83 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
         "" => "neither --kafka-plain-names nor --kafka-auto-create".to_owned(),
         flags => flags.to_owned(),
     };
-    let problem = |&(name, own): &(&str, &str)| Problem {
-        severity: WARNING,
-        subject: format!("member {name}"),
-        what: format!("{name} runs with {}, but {example} with {}", shown(own), shown(usual)),
-        advice: "Start all members with the same flags.",
+    let problem = |&(name, own): &(&str, &str)| {
+        let what = format!("{name} runs with {}, but {example} with {}", shown(own), shown(usual));
+        let advice = "Start all members with the same flags.";
+        Problem::new(WARNING, &format!("member {name}"), what, advice)
     };
     flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
 /// What this node has noticed about the members.
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
-    let problem = |severity, node: &NodeId, what: String, advice| {
-        let name = state.member_name(*node);
-        let (subject, what) = (format!("member {name}"), format!("{name} {what}"));
-        Problem {
-            severity,
-            subject,
-            what,
-            advice,
-        }
-    };
     let diverged = members.diverged.iter().map(|(node, range)| {
+        let name = state.member_name(*node);
+        let what = format!("{name} has another state of range {range} than the other members");
         let advice =
             "Keep a copy of its folder, and report this. If the other members agree, start it with an empty folder.";
-        problem(
-            CRITICAL,
-            node,
-            format!("has another state of range {range} than the other members"),
-            advice,
-        )
+        Problem::new(CRITICAL, &format!("member {name}"), what, advice)
     });
     let moved = members.moved.iter().map(|(node, at)| {
+        let name = state.member_name(*node);
+        let what = format!("{name} answers at {at}, and not at its declared address");
         let advice = "Declare the new address with ALTER REPLICA .. AT.";
-        problem(
-            WARNING,
-            node,
-            format!("answers at {at}, and not at its declared address"),
-            advice,
-        )
+        Problem::new(WARNING, &format!("member {name}"), what, advice)
     });
     diverged.chain(moved).collect()
 }
 
-fn load_problems(name: &str, load: &MemberLoad) -> Vec<(&'static str, String, &'static str)> {
-    let mut problems = Vec::new();
+/// Calls `report` with the severity, the description and the advice of each problem in a member's load.
+fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str, String, &'static str)) {
     if load.disk_free < load.disk_headroom {
-        problems.push((
-            CRITICAL,
-            format!("{name} refuses records because its disk is full"),
-            "Lower a topic's retention, delete records, drop a topic or enlarge the disk.",
-        ));
-    } else if load.disk_free < load.disk_headroom.saturating_mul(LOW_DISK) {
-        problems.push((
-            WARNING,
-            format!("{name} has only {} of free disk space", megabytes(load.disk_free)),
-            "Enlarge the disk, or lower the retention of large topics.",
-        ));
+        let what = format!("{name} refuses records because its disk is full");
+        let advice = "Lower a topic's retention, delete records, drop a topic or enlarge the disk.";
+        report(CRITICAL, what, advice);
+    } else if load.disk_free < load.disk_headroom.saturating_mul(LOW_DISK_FACTOR) {
+        let what = format!("{name} has only {} of free disk space", megabytes(load.disk_free));
+        let advice = "Enlarge the disk, or lower the retention of large topics.";
+        report(WARNING, what, advice);
     }
     if load.damaged_segments > 0 {
-        problems.push((
-            CRITICAL,
-            format!("{name} has damaged segments: {}", load.damaged_segments),
-            "A member repairs them from other copies. If they remain, its log names the files and the reason. Check its disk.",
-        ));
+        let what = format!("{name} has damaged segments: {}", load.damaged_segments);
+        let advice = "A member repairs them from other copies. If they remain, its log names the files and the reason. Check its disk.";
+        report(CRITICAL, what, advice);
     }
     if !load.damaged_folder.is_empty() {
-        problems.push((
-            CRITICAL,
-            format!("{name} could not start from its files: {}", load.damaged_folder),
-            "A member replaces its folder as soon as the others have all its data. Do not stop a node that has the last copy: first copy its topics with a Kafka client.",
-        ));
+        let what = format!("{name} could not start from its files: {}", load.damaged_folder);
+        let advice = "A member replaces its folder as soon as the others have all its data. Do not stop a node that has the last copy: first copy its topics with a Kafka client.";
+        report(CRITICAL, what, advice);
     }
     if load.disk_slow {
-        problems.push((
-            CRITICAL,
-            format!("the disk of {name} hangs, or is very slow"),
-            "Check the disk, and what else uses it. Members with sound disks take over its leaderships.",
-        ));
+        let what = format!("the disk of {name} hangs, or is very slow");
+        let advice = "Check the disk, and what else uses it. Members with sound disks take over its leaderships.";
+        report(CRITICAL, what, advice);
     }
     if load.catalog_lags {
-        problems.push((
-            WARNING,
-            format!("the catalog of {name} lags behind"),
-            "Check its disk, and the network between members. It is not ready until it has caught up.",
-        ));
+        let what = format!("the catalog of {name} lags behind");
+        let advice = "Check its disk, and the network between members. It is not ready until it has caught up.";
+        report(WARNING, what, advice);
     }
-    problems.extend(load.certificate_expiry.and_then(|expiry| {
-        let expiry = jiff::Timestamp::from_second(expiry).ok()?;
-        let (severity, tense) = match expiry.as_second() - jiff::Timestamp::now().as_second() {
-            ..=0 => (CRITICAL, "expired"),
-            left if left <= CERTIFICATE_WARNING.as_secs() as i64 => (WARNING, "expires"),
-            _ => return None,
-        };
+    if let Some(Ok(expiry)) = load.certificate_expiry.map(jiff::Timestamp::from_second) {
+        let what = |tense| format!("a certificate of {name} {tense} at {expiry}");
         let advice = "Replace its files. The node reads them again by itself.";
-        Some((severity, format!("a certificate of {name} {tense} at {expiry}"), advice))
-    }));
+        match expiry.as_second() - jiff::Timestamp::now().as_second() {
+            ..=0 => report(CRITICAL, what("expired"), advice),
+            left if left <= EXPIRY_WARNING_TIME.as_secs() as i64 => report(WARNING, what("expires"), advice),
+            _ => {}
+        }
+    }
     let append = Duration::from_micros(load.recent_append_micros);
-    if append > SLOW_APPEND {
-        problems.push((
-            WARNING,
-            format!("writes through {name} take {} ms on average", append.as_millis()),
-            "Check the sync times of the members' disks, then the CPU and the network between members.",
-        ));
+    if append > SLOW_APPEND_TIME {
+        let what = format!("writes through {name} take {} ms on average", append.as_millis());
+        let advice = "Check the sync times of the members' disks, then the CPU and the network between members.";
+        report(WARNING, what, advice);
     }
     if load.clock_off {
-        problems.push((
-            WARNING,
-            format!("the clock of {name} differs from those of the other members"),
-            "Set it, and check the time synchronisation. Until then, the other clocks count.",
-        ));
+        let what = format!("the clock of {name} differs from those of the other members");
+        let advice = "Set it, and check the time synchronisation. Until then, the other clocks count.";
+        report(WARNING, what, advice);
     }
-    problems
 }
 
 fn megabytes(bytes: u64) -> String {
@@ -423,8 +380,9 @@ mod tests {
             ..MemberLoad::default()
         };
         let severities = |load: &MemberLoad| {
-            let problems = load_problems("two", load);
-            problems.iter().map(|(severity, ..)| *severity).collect::<Vec<_>>()
+            let mut severities = Vec::new();
+            check_load("two", load, |severity, _, _| severities.push(severity));
+            severities
         };
         assert!(severities(&well).is_empty());
         let disk_free = |disk_free| MemberLoad {

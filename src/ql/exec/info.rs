@@ -4,14 +4,14 @@ use super::super::ast::{Info, TopicName};
 use super::super::error::ErrorKind;
 use super::super::print_statement::privilege_names;
 use super::super::value::Value;
-use super::Engine;
 use super::health::info_health;
 use super::quotas::info_quotas;
 use super::rights::Rights;
 use super::topics::{info_topic, info_topics};
+use super::{Engine, ScriptSession};
 use auth::{AccessTarget, Action};
 use cluster::catalog::identifier::Identifier;
-use cluster::catalog::{Acknowledge, CatalogState, Scope, User};
+use cluster::catalog::{Acknowledge, CatalogState, User};
 
 fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     Value::Array(names.map(|name| Value::String(name.clone())).collect())
@@ -26,11 +26,10 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         members,
         ..
     } = engine;
-    let sees = |on| rights.access.may(Action::Describe, on);
     Ok(match info {
         Info::Store => {
             let namespaces = rights.state.namespaces();
-            let seen = namespaces.filter(|one| sees(AccessTarget::Namespace(one)));
+            let seen = namespaces.filter(|one| rights.sees(AccessTarget::Namespace(one)));
             Value::object([
                 ("namespaces", names(seen.map(|namespace| &namespace.name))),
                 ("node", settings.node.to_string().into()),
@@ -44,7 +43,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
                 Acknowledge::Leader => "leader",
             };
             let databases = rights.state.databases(namespace.id);
-            let seen = databases.filter(|one| sees(AccessTarget::Database(one)));
+            let seen = databases.filter(|one| rights.sees(AccessTarget::Database(one)));
             Value::object([
                 ("acknowledge", acknowledge.into()),
                 ("databases", names(seen.map(|database| &database.name))),
@@ -55,7 +54,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         Info::Database => {
             let (namespace, database) = rights.selected_database()?;
             let topics = rights.state.topics_in(database.id);
-            let seen = topics.filter(|one| sees(AccessTarget::Topic(one)));
+            let seen = topics.filter(|one| rights.sees(AccessTarget::Topic(one)));
             Value::object([
                 ("name", database.name.as_str().into()),
                 ("namespace", namespace.name.as_str().into()),
@@ -89,18 +88,11 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
 
 /// Information about a user, without the hash. Scopes and topics are printed as the `ON` clause takes them.
 fn describe_user(user: &User, view: &CatalogState) -> Value {
-    let on = match user.scope {
-        Scope::Store => None,
-        Scope::Namespace(id) => view.namespace_by_id(id).map(|row| Identifier(&row.name).to_string()),
-        Scope::Database(id) => view.database_by_id(id).and_then(|database| {
-            let namespace = view.namespace_by_id(database.namespace)?;
-            Some(format!(
-                "{}.{}",
-                Identifier(&namespace.name),
-                Identifier(&database.name)
-            ))
-        }),
-    };
+    let ScriptSession { namespace, database } = ScriptSession::of(user, view);
+    let on = namespace.map(|namespace| match database {
+        Some(database) => format!("{}.{}", Identifier(&namespace), Identifier(&database)),
+        None => Identifier(&namespace).to_string(),
+    });
     let grants = user.grants.iter().filter_map(|(id, privileges)| {
         let topic = view.topic_by_id(*id)?;
         let name = TopicName {

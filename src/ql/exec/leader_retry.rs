@@ -44,14 +44,14 @@ where
 
 /// The retries of one statement.
 pub(super) struct LeaderRetry {
-    news: watch::Receiver<u64>,
+    routes: watch::Receiver<u64>,
     until: Instant,
 }
 
 impl LeaderRetry {
     pub(super) fn new(broker: &Broker) -> Self {
         Self {
-            news: broker.routes().changed(),
+            routes: broker.routes().changed(),
             until: Instant::now() + RETRY_TIME,
         }
     }
@@ -63,7 +63,7 @@ impl LeaderRetry {
             return false;
         }
         // The watch channel closes when the node stops.
-        !matches!(timeout_at(now + RETRY_DELAY, self.news.changed()).await, Ok(Err(_)))
+        !matches!(timeout_at(now + RETRY_DELAY, self.routes.changed()).await, Ok(Err(_)))
     }
 }
 

@@ -21,24 +21,15 @@ pub(super) struct ObservedMember {
 
 /// Knows the state and the load of the members.
 pub(super) struct MemberDirectory {
-    node: NodeId,
+    pub(super) node: NodeId,
     /// `None`: this node has no peers.
-    members: Option<Membership>,
-    load: Option<LoadSource>,
+    pub(super) membership: Option<Membership>,
+    pub(super) load: Option<LoadSource>,
 }
 
 impl MemberDirectory {
-    pub(super) fn new(node: NodeId) -> Self {
-        let (members, load) = (None, None);
-        Self { node, members, load }
-    }
-
-    pub(super) fn observe(&mut self, members: Option<Membership>, load: LoadSource) {
-        (self.members, self.load) = (members, Some(load));
-    }
-
     pub(super) fn observed_members(&self, view: &CatalogState) -> Vec<ObservedMember> {
-        let overview = self.members.as_ref().map(|members| members.overview(view));
+        let overview = self.membership.as_ref().map(|members| members.overview(view));
         let mut overview = overview.into_iter().flatten();
         let observe = |member: &Arc<Member>| {
             // Both are in the order of the catalog.
@@ -100,37 +91,24 @@ fn moves(view: &CatalogState, members: &MemberStatus) -> Value {
 
 fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Value {
     let observed = observed.as_ref();
-    let (mut bytes_left, mut why) = (None, None);
-    let state = match observed.map(|observed| &observed.state) {
-        Some(MemberState::Joining(reason)) => {
-            why = reason.as_deref();
-            "joining"
-        }
+    let observed_state = observed.map(|observed| &observed.state);
+    let (state, bytes_left, why) = match (observed_state, member.phase) {
+        (Some(MemberState::Joining(why)), _) => ("joining", None, why.as_deref()),
+        (None, MemberPhase::Declared) => ("joining", None, None),
         // Only leaders know what a member lacks, and without a majority there are none.
-        Some(MemberState::CatchingUp(_)) if no_majority => "no majority",
-        Some(MemberState::CatchingUp(bytes)) => {
-            bytes_left = Some(*bytes);
-            "catching up"
-        }
-        Some(MemberState::Voting) => "voting",
-        Some(MemberState::Following) => "following",
-        Some(MemberState::Unreachable(reason)) => {
-            why = reason.as_deref();
-            "unreachable"
-        }
-        Some(MemberState::Draining) => "draining",
-        None => match member.phase {
-            MemberPhase::Declared => "joining",
-            MemberPhase::Joined => "voting",
-            MemberPhase::Leaving => "draining",
-        },
+        (Some(MemberState::CatchingUp(_)), _) if no_majority => ("no majority", None, None),
+        (Some(MemberState::CatchingUp(bytes)), _) => ("catching up", Some(*bytes), None),
+        (Some(MemberState::Voting), _) | (None, MemberPhase::Joined) => ("voting", None, None),
+        (Some(MemberState::Following), _) => ("following", None, None),
+        (Some(MemberState::Unreachable(why)), _) => ("unreachable", None, why.as_deref()),
+        (Some(MemberState::Draining), _) | (None, MemberPhase::Leaving) => ("draining", None, None),
     };
     let is_row = member.name.is_some() && member.phase == MemberPhase::Joined;
     let kafka = match &member.kafka {
         KafkaAddress::Hidden => Value::None,
         // Not hidden, but the member has no address for Kafka clients.
         KafkaAddress::Reported if is_row && member.reported.kafka.is_none() => Value::Null,
-        KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address().map(shown).into(),
+        KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address().map(host_and_port).into(),
     };
     let clients_at = member.clients_at.as_deref().or(member.reported.serve.as_deref());
     Value::object([
@@ -184,7 +162,7 @@ fn load_of(load: &MemberLoad) -> Value {
     ])
 }
 
-fn shown((host, port): &(String, u16)) -> String {
+fn host_and_port((host, port): &(String, u16)) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

@@ -7,15 +7,15 @@ use cluster::catalog::Topic;
 use record::{BatchHeader, RecordView};
 
 /// Memory overhead of a message, and of each of its headers, in a response: maps, names, numbers.
-const FRAME: usize = 256;
+const OVERHEAD_BYTES: usize = 256;
 
 /// Size of a record in the response, known before anything is copied.
 pub(super) fn size(record: &RecordView<'_>) -> usize {
     let len = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
     let headers = record
         .headers
-        .map(|header| FRAME + header.key.len() + len(header.value));
-    FRAME + len(record.key) + len(record.value) + headers.sum::<usize>()
+        .map(|header| OVERHEAD_BYTES + header.key.len() + len(header.value));
+    OVERHEAD_BYTES + len(record.key) + len(record.value) + headers.sum::<usize>()
 }
 
 /// The TessariQL value of a record: the original value, or an object with the parts of a Kafka client's record.

@@ -30,6 +30,14 @@ pub enum Outcome {
     Value(Value),
 }
 
+impl Outcome {
+    /// The result of a statement that has appended these messages.
+    pub(super) fn appended(records: Vec<ResultRecord>) -> Self {
+        let (next, notes) = (Vec::new(), Vec::new());
+        Self::Records { records, next, notes }
+    }
+}
+
 fn as_field<S: Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map([("value", value)])
 }

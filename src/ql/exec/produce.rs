@@ -3,9 +3,8 @@
 use super::super::ast::Produce;
 use super::super::error::ErrorKind;
 use super::super::value::Value;
-use super::append::{batch, failure};
+use super::append::batch;
 use super::compaction::key_required;
-use super::leader_retry::with_commit_timeout;
 use super::message::{key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
@@ -44,15 +43,9 @@ impl MessageWriter {
             Some(_) => partitions(topic, record.partition)?.start,
             None => self.placement.partition_of_key(topic, key.as_deref()),
         };
-        let headers: Vec<(&String, Option<Vec<u8>>)> = record
-            .headers
-            .iter()
-            .map(|(name, value)| (name, bytes(value)))
-            .collect();
-        let headers: Vec<(&str, Option<&[u8]>)> = headers
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_deref()))
-            .collect();
+        let header_values: Vec<_> = record.headers.values().map(bytes).collect();
+        let header_names = record.headers.keys().map(String::as_str);
+        let headers: Vec<_> = header_names.zip(header_values.iter().map(Option::as_deref)).collect();
         let mut builder = BatchBuilder::new();
         let new = NewRecord {
             timestamp: own_ms(),
@@ -70,12 +63,8 @@ impl MessageWriter {
         }
 
         let stored = batch.bytes.clone();
-        let answers = with_commit_timeout(self.append_with_retry(vec![batch])).await?;
-        if let Some(failure) = failure(&[partition], &answers) {
-            return Err(failure);
-        }
+        let appended = self.store(&[batch]).await?.remove(0);
         let unknown = || ErrorKind::OutcomeUnknown("the response is incomplete".to_owned());
-        let appended = answers.into_iter().flatten().next().ok_or_else(unknown)?;
         let reader = RecordReader::new(&stored, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
         let mut reader = reader.map_err(|error| invalid(&error))?;
         let header = *reader.header();
@@ -83,10 +72,6 @@ impl MessageWriter {
         let value = record_value(&record, &header);
         let partition = (topic.partitions.len() > 1).then_some(partition);
         let record = ResultRecord::message(topic, partition, appended.base_offset, appended.append_ms, value);
-        Ok(Outcome::Records {
-            records: vec![record],
-            next: Vec::new(),
-            notes: Vec::new(),
-        })
+        Ok(Outcome::appended(vec![record]))
     }
 }

@@ -42,11 +42,13 @@ struct TopicRead<'r> {
     budget: ResultBudget,
     /// Who is charged for a new reader.
     account: Account,
+    /// Further namespaces that may store the reader's positions.
+    other_namespaces: BTreeSet<NamespaceId>,
 }
 
 impl Read {
     /// The maximum number of messages, if the statement has one.
-    pub(super) fn most(&self) -> Option<u64> {
+    pub(super) fn max_messages(&self) -> Option<u64> {
         self.last.into_iter().chain(self.limit).min()
     }
 }
@@ -86,21 +88,20 @@ impl MessageReader {
             }
             check_writable(&self.broker)?;
         }
-        let others = visible_namespaces(rights, topic);
         let work = TopicRead {
             account: Account::for_readers(rights.access.user().map(|user| user.id)),
+            other_namespaces: visible_namespaces(rights, topic),
             read,
             topic,
             partitions: partitions(topic, read.partition)?,
             budget: *budget,
         };
-        let (outcome, left) = retry_without_leader(&self.broker, || self.read_once(&work, &others)).await?;
+        let (outcome, left) = retry_without_leader(&self.broker, || self.read_once(&work)).await?;
         *budget = left;
         Ok(outcome)
     }
 
-    /// `others`: further namespaces that may store the reader's positions.
-    async fn read_once(&self, work: &TopicRead<'_>, others: &BTreeSet<NamespaceId>) -> Result<Answer, ErrorKind> {
+    async fn read_once(&self, work: &TopicRead<'_>) -> Result<Answer, ErrorKind> {
         let (topic, partitions) = (work.topic, work.partitions.clone());
         wait_for_leaders(&self.broker, topic, partitions.clone()).await?;
         let start = match &work.read.start {
@@ -112,7 +113,7 @@ impl MessageReader {
             let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.answer(scan, Vec::new()));
         };
-        let namespace = position_namespace(&self.broker, consumer, topic, others).await?;
+        let namespace = position_namespace(&self.broker, consumer, topic, &work.other_namespaces).await?;
         self.groups.check_movable(consumer, namespace).await?;
         for _ in 0..MAX_MOVE_RETRIES {
             if let Some(answer) = self.advance(work, start.as_deref(), namespace, consumer).await? {
@@ -195,7 +196,7 @@ impl MessageReader {
 impl TopicRead<'_> {
     /// The scan of the partitions from these offsets on.
     fn scan(&self, start: Vec<Offset>) -> Scan {
-        let limit = self.read.most().unwrap_or(DEFAULT_LIMIT);
+        let limit = self.read.max_messages().unwrap_or(DEFAULT_LIMIT);
         let filter = self.read.filter.as_ref();
         let mut scan = Scan::new(self.topic.clone(), self.partitions.clone().zip(start), self.budget);
         scan.filter = filter.map(|filter| MessageFilter::new(filter, self.topic));

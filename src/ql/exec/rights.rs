@@ -22,14 +22,30 @@ pub(super) struct Rights<'v> {
 impl<'v> Rights<'v> {
     /// Checks an action. `what` names its object in the error.
     pub(super) fn may(&self, action: Action, on: AccessTarget<'_>, what: &str) -> Result<(), ErrorKind> {
-        if !self.access.may(action, on) {
-            return Err(self.refusal(action, self.access.covers(on), what));
+        if self.access.may(action, on) {
+            Ok(())
+        } else if self.access.covers(on) {
+            Err(self.refusal_in_scope(action, what))
+        } else {
+            Err(self.refusal(action, what))
         }
-        Ok(())
     }
 
-    /// The error for a denied action. `within`: the object is in the user's scope.
-    pub(super) fn refusal(&self, action: Action, within: bool, what: &str) -> ErrorKind {
+    /// Whether the caller may describe the object.
+    pub(super) fn sees(&self, on: AccessTarget<'_>) -> bool {
+        self.access.may(Action::Describe, on)
+    }
+
+    /// The error for a denied action on an object in the user's scope.
+    fn refusal_in_scope(&self, action: Action, what: &str) -> ErrorKind {
+        match self.access.user() {
+            Some(user) if !user.granted => ErrorKind::RoleForbids { role: user.role.into() },
+            _ => self.refusal(action, what),
+        }
+    }
+
+    /// The error for a denied action on any other object.
+    pub(super) fn refusal(&self, action: Action, what: &str) -> ErrorKind {
         match self.access.user() {
             None => ErrorKind::Internal("a caller without restrictions was refused".to_owned()),
             Some(user) if user.granted => ErrorKind::NotGranted {
@@ -42,7 +58,6 @@ impl<'v> Rights<'v> {
                 },
                 table: what.to_owned(),
             },
-            Some(user) if within => ErrorKind::RoleForbids { role: user.role.into() },
             Some(user) => ErrorKind::OutsideScope(user.name.clone()),
         }
     }
@@ -57,8 +72,7 @@ impl<'v> Rights<'v> {
         if self.sees_all(on) {
             unknown(kind, name)
         } else {
-            let within = false;
-            self.refusal(action, within, name)
+            self.refusal(action, name)
         }
     }
 
@@ -149,8 +163,7 @@ impl<'v> Rights<'v> {
     /// Checks that the caller may administer any users at all.
     pub(super) fn administers_users(&self, what: &str) -> Result<(), ErrorKind> {
         if !self.access.may_within(Action::Administer, AccessTarget::Store) {
-            let within = true;
-            return Err(self.refusal(Action::Administer, within, what));
+            return Err(self.refusal_in_scope(Action::Administer, what));
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 /// Bytes to read of each partition in the first round. Each further round reads four times as much.
-const FIRST_BYTES: usize = 32 << 10;
+const FIRST_ROUND_BYTES: usize = 32 << 10;
 /// Maximum bytes of a round, unless the batches are larger.
 const ROUND_BYTES: usize = 4 << 20;
 /// Maximum number of partitions of a round.
@@ -77,10 +77,10 @@ pub(super) struct PartitionScan {
     pub(super) removed: u64,
     /// The next message to look at. For the newest messages, the one before it.
     at: Offset,
-    /// For the newest messages: no older one is wanted.
+    /// The first stored message that is wanted.
     floor: Offset,
-    /// The first message that was found, but had no room.
-    dropped: Option<Offset>,
+    /// The first message that was found, but had no room; [`Offset::MAX`] if there is none.
+    dropped: Offset,
     /// No unread message has a lower first part of its rank.
     edge: i64,
     is_done: bool,
@@ -103,6 +103,7 @@ impl Scan {
         let partition = |(partition, start)| PartitionScan {
             partition,
             start,
+            dropped: Offset::MAX,
             ..PartitionScan::default()
         };
         Self {
@@ -135,7 +136,7 @@ impl Scan {
         if self.newest {
             part.end
         } else {
-            part.dropped.map_or(part.at, |dropped| dropped.min(part.at))
+            part.at.min(part.dropped)
         }
     }
 
@@ -157,7 +158,6 @@ impl Scan {
 
     /// Begins with the partitions' offsets, and the append times of their first or last messages.
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
-        let newest = self.newest;
         for (place, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { marks, found } = edge?;
             let (first, end) = (marks.log_start, marks.high_watermark);
@@ -165,13 +165,9 @@ impl Scan {
             let part = &mut self.partitions[place];
             part.removed = (first - part.start).max(0).unsigned_abs();
             (part.end, part.edge) = (end, edge);
-            let start = part.start.max(first).min(end);
-            if newest {
-                part.floor = start;
-                (part.at, part.is_done) = (end, part.floor >= end);
-            } else {
-                (part.at, part.is_done) = (start, start >= end);
-            }
+            part.floor = part.start.max(first).min(end);
+            part.at = if self.newest { end } else { part.floor };
+            part.is_done = part.floor >= end;
         }
         Ok(())
     }
@@ -189,8 +185,8 @@ impl Scan {
         let mut wanted: Vec<usize> = (0..self.partitions.len()).filter(may_rank).collect();
         wanted.sort_by_key(|place| self.partitions[*place].edge);
         // Without conditions, each partition contributes a message, so no more are needed.
-        let most = if self.filter.is_some() { usize::MAX } else { self.limit };
-        wanted.truncate(most.min(ROUND_PARTITIONS));
+        let needed = if self.filter.is_some() { usize::MAX } else { self.limit };
+        wanted.truncate(needed.min(ROUND_PARTITIONS));
         wanted
     }
 
@@ -314,10 +310,7 @@ impl Scan {
             self.bytes -= message.size;
             self.cut = Some(rank);
             let part = &mut self.partitions[message.place];
-            part.dropped = Some(
-                part.dropped
-                    .map_or(message.offset, |dropped| dropped.min(message.offset)),
-            );
+            part.dropped = part.dropped.min(message.offset);
         }
     }
 }
@@ -345,16 +338,13 @@ impl Scanner {
     pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
         scan.until = scan.filter.as_ref().map(|_| Instant::now() + self.search_time);
         let edge = |part: &PartitionScan| {
-            PartitionQuery::new(
-                &scan.topic,
-                part.partition,
-                OffsetQuery::AppendTime(if scan.newest { Offset::MAX } else { part.start }),
-            )
+            let offset = if scan.newest { Offset::MAX } else { part.start };
+            PartitionQuery::new(&scan.topic, part.partition, OffsetQuery::AppendTime(offset))
         };
         let edges = scan.partitions.iter().map(edge).collect();
         let edges = self.queries.query_offsets(edges).await;
         scan.begin(edges)?;
-        let (mut part_bytes, mut bytes) = (FIRST_BYTES, 0);
+        let (mut part_bytes, mut bytes) = (FIRST_ROUND_BYTES, 0);
         loop {
             let wanted = scan.wanted();
             if wanted.is_empty() {

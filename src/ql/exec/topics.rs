@@ -7,7 +7,7 @@ use super::leader_retry::wait_for_leaders;
 use super::readers::{readers_of, visible_namespaces};
 use super::rights::Rights;
 use crate::MessagePosition;
-use auth::{AccessTarget, Action};
+use auth::AccessTarget;
 use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::{NodeId, RangeId};
@@ -55,7 +55,7 @@ fn retain(topic: &Topic) -> Value {
 pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
     let state = rights.state;
     let topics = state.topics().filter(|topic| rights.is_selected(topic));
-    let topics = topics.filter(|topic| rights.access.may(Action::Describe, AccessTarget::Topic(topic)));
+    let topics = topics.filter(|topic| rights.sees(AccessTarget::Topic(topic)));
     let topics: Vec<&Arc<Topic>> = topics.collect();
     let queries = topics.iter().flat_map(|topic| queries(topic)).collect();
     let mut marks = broker.queries.query_offsets(queries).await.into_iter();

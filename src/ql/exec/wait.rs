@@ -57,7 +57,7 @@ impl ScriptRun<'_> {
                 _ => return Ok(outcome),
             };
             // LIMIT 0 wants no message.
-            if left.is_zero() || read.most() == Some(0) || engine.stopping.is_cancelled() {
+            if left.is_zero() || read.max_messages() == Some(0) || engine.stopping.is_cancelled() {
                 return Ok(outcome);
             }
             let remote = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
@@ -75,7 +75,7 @@ impl ScriptRun<'_> {
             if self.caller.disconnected.is_cancelled() {
                 return Ok(outcome);
             }
-            (read.limit, read.last) = (read.most(), None);
+            (read.limit, read.last) = (read.max_messages(), None);
             // A reader continues at its own position. AFTER has set that already.
             read.start = read.consumer.is_none().then_some(ReadStart::AfterEach(next));
         }

@@ -5,7 +5,7 @@ use super::super::value::Value;
 use super::{MAX_SCRIPT, MAX_VALUES};
 
 /// An object with fields counts as this many values: its map allocates room for eleven entries, some 700 bytes.
-pub(super) const OBJECT: usize = 16;
+pub(super) const VALUES_PER_OBJECT: usize = 16;
 
 /// The size of the script so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl ScriptSize {
             Value::Array(items) => items.iter().for_each(|item| held.add(Self::of(item))),
             Value::Object(fields) => {
                 if !fields.is_empty() {
-                    held.values = OBJECT;
+                    held.values = VALUES_PER_OBJECT;
                 }
                 for (name, value) in fields {
                     held.copied += name.len();

@@ -3,8 +3,8 @@
 use super::super::ast::{Filter, PointInTime, Produce, Read, ReadStart, ResetGroup, ResetTarget, Statement};
 use super::super::error::{Error, ErrorKind};
 use super::super::value::{Object, Value};
-use super::budget::{OBJECT, ScriptSize};
-use super::literal::{ANY, whole_number, wrong};
+use super::budget::{ScriptSize, VALUES_PER_OBJECT};
+use super::literal::{MAX_INT, whole_number, wrong};
 use super::{MAX_WAIT, Parser};
 use crate::MessagePosition;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Parser<'_> {
         self.expect("VALUES")?;
         // Each row becomes a message with its own copy of the field names.
         let message = ScriptSize {
-            values: OBJECT,
+            values: VALUES_PER_OBJECT,
             copied: names.iter().map(String::len).sum(),
         };
         let messages = self.list(|parser| {
@@ -46,7 +46,7 @@ impl Parser<'_> {
             let row = parser.list(|parser| parser.value(0))?;
             if row.len() != names.len() {
                 let message = format!("the row has {} values for {} fields", row.len(), names.len());
-                return Err(ErrorKind::InvalidValue(message).at(parser.last));
+                return Err(parser.invalid(message));
             }
             parser.expect_mark(')')?;
             Ok(names.iter().cloned().zip(row).collect::<Object>())
@@ -110,15 +110,15 @@ impl Parser<'_> {
                 && self.once(&mut read.start, "AFTER or SINCE", |parser| {
                     parser.point_in_time().map(ReadStart::Since)
                 })?)
-            || self.clause(&mut read.last, "LAST", |parser| parser.count(0, ANY))?
+            || self.clause(&mut read.last, "LAST", |parser| parser.count(0, MAX_INT))?
             || self.clause(&mut read.filter, "WHERE", Self::filter)?
             || self.clause(&mut read.wait, "WAIT", Self::wait)?
-            || self.clause(&mut read.limit, "LIMIT", |parser| parser.count(0, ANY))?
+            || self.clause(&mut read.limit, "LIMIT", |parser| parser.count(0, MAX_INT))?
         {}
         if self.eat("FOLLOW")? {
             let message = "only the shell knows FOLLOW; elsewhere, repeat READ with WAIT 10s and with the field `next` of the \
                            last answer as AFTER [..]";
-            return Err(ErrorKind::InvalidValue(message.to_owned()).at(self.last));
+            return Err(self.invalid(message));
         }
         Ok(Statement::Read(read))
     }
@@ -133,10 +133,12 @@ impl Parser<'_> {
             (Value::Array(items), span) => {
                 let positions = items
                     .into_iter()
-                    .map(|item| whole_number(&(item, span), 0, ANY).map(MessagePosition));
+                    .map(|item| whole_number(&(item, span), 0, MAX_INT).map(MessagePosition));
                 positions.collect::<Result<_, _>>().map(ReadStart::AfterEach)
             }
-            found => whole_number(&found, 0, ANY).map(MessagePosition).map(ReadStart::After),
+            found => whole_number(&found, 0, MAX_INT)
+                .map(MessagePosition)
+                .map(ReadStart::After),
         }
     }
 
@@ -172,7 +174,7 @@ impl Parser<'_> {
     fn wait(&mut self) -> Result<Duration, Error> {
         match self.duration()? {
             duration if duration <= MAX_WAIT => Ok(duration),
-            _ => Err(ErrorKind::InvalidValue("WAIT is 30s at most".to_owned()).at(self.last)),
+            _ => Err(self.invalid("WAIT is 30s at most")),
         }
     }
 
@@ -188,7 +190,7 @@ impl Parser<'_> {
             "EARLIEST" => ResetTarget::Earliest,
             "LATEST" => ResetTarget::Latest,
             "TIME" => ResetTarget::Time(self.point_in_time()?),
-            _ => ResetTarget::Position(MessagePosition(self.count(0, ANY)?)),
+            _ => ResetTarget::Position(MessagePosition(self.count(0, MAX_INT)?)),
         };
         Ok(Statement::Reset(ResetGroup {
             group,
@@ -202,9 +204,7 @@ impl Parser<'_> {
     /// The name of a reader, not empty.
     fn reader(&mut self) -> Result<String, Error> {
         match self.string()? {
-            name if name.is_empty() => {
-                Err(ErrorKind::InvalidValue("a reader's name cannot be empty".to_owned()).at(self.last))
-            }
+            name if name.is_empty() => Err(self.invalid("a reader's name cannot be empty")),
             name => Ok(name),
         }
     }

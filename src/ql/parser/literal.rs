@@ -3,7 +3,7 @@
 use super::super::error::{Error, ErrorKind, Span};
 use super::super::lexer::Token;
 use super::super::value::{Object, Value, parse_rfc3339};
-use super::budget::{OBJECT, ScriptSize};
+use super::budget::{ScriptSize, VALUES_PER_OBJECT};
 use super::{MAX_DEPTH, Parser};
 use rust_decimal::Decimal;
 use std::collections::btree_map::Entry;
@@ -23,7 +23,7 @@ impl<'s> Parser<'s> {
         };
         self.held.take(held, span)?;
         match token {
-            Token::Word(word) => self.worded(word),
+            Token::Word(word) => self.keyword_value(word),
             Token::Mark('[') => self.array(depth),
             Token::Mark('{') => self.object(depth).map(Value::Object),
             Token::Mark('-') => {
@@ -51,7 +51,7 @@ impl<'s> Parser<'s> {
     }
 
     /// Values that begin with a keyword.
-    fn worded(&mut self, word: &str) -> Result<Value, Error> {
+    fn keyword_value(&mut self, word: &str) -> Result<Value, Error> {
         let simple = match word.to_ascii_uppercase().as_str() {
             "NONE" => Value::None,
             "NULL" => Value::Null,
@@ -147,7 +147,7 @@ impl<'s> Parser<'s> {
             if fields.is_empty() {
                 // One of these was counted with the value itself.
                 let map = ScriptSize {
-                    values: OBJECT - 1,
+                    values: VALUES_PER_OBJECT - 1,
                     copied: 0,
                 };
                 self.held.take(map, span)?;
@@ -196,9 +196,9 @@ impl<'s> Parser<'s> {
         }
     }
 
-    /// An integer from `least` to `most`, which must fit the type.
-    pub(super) fn count<N: TryFrom<u64>>(&mut self, least: u64, most: u64) -> Result<N, Error> {
-        whole_number(&self.spanned()?, least, most)
+    /// An integer from `min` to `max`, which must fit the type.
+    pub(super) fn count<N: TryFrom<u64>>(&mut self, min: u64, max: u64) -> Result<N, Error> {
+        whole_number(&self.spanned()?, min, max)
     }
 
     /// A literal or a parameter, and its position.
@@ -209,18 +209,18 @@ impl<'s> Parser<'s> {
     }
 }
 
-/// An integer from `least` to `most`, which must fit the type.
-pub(super) fn whole_number<N: TryFrom<u64>>(found: &(Value, Span), least: u64, most: u64) -> Result<N, Error> {
+/// An integer from `min` to `max`, which must fit the type.
+pub(super) fn whole_number<N: TryFrom<u64>>(found: &(Value, Span), min: u64, max: u64) -> Result<N, Error> {
     let (Value::Int(number), span) = found else {
         return Err(wrong("a whole number", found));
     };
     let within = u64::try_from(*number)
         .ok()
-        .filter(|number| (least..=most).contains(number));
+        .filter(|number| (min..=max).contains(number));
     within.and_then(|number| N::try_from(number).ok()).ok_or_else(|| {
-        let message = match most {
-            ANY => format!("{number} is less than {least}"),
-            _ => format!("{number} is not from {least} to {most}"),
+        let message = match max {
+            MAX_INT => format!("{number} is less than {min}"),
+            _ => format!("{number} is not from {min} to {max}"),
         };
         ErrorKind::InvalidValue(message).at(*span)
     })
@@ -236,7 +236,7 @@ pub(super) fn wrong(expected: &str, (value, span): &(Value, Span)) -> Error {
 }
 
 /// The largest integer, for no upper bound.
-pub(super) const ANY: u64 = i64::MAX as u64;
+pub(super) const MAX_INT: u64 = i64::MAX as u64;
 
 /// Depth of the nested arrays and objects in a value.
 fn nesting(value: &Value) -> usize {

@@ -1,7 +1,7 @@
 //! Parses statements about the members of the store.
 
 use super::super::ast::Administration;
-use super::super::error::{Error, ErrorKind};
+use super::super::error::Error;
 use super::Parser;
 use cluster::catalog::{MoveChange, ObjectKind, ReplicaChange, ReplicaSpec, Roles};
 use cluster::ids::NodeId;
@@ -83,8 +83,7 @@ impl Parser<'_> {
 
     fn node_id(&mut self) -> Result<NodeId, Error> {
         let id = self.string()?.parse();
-        let invalid = "invalid node id: it must be 32 hexadecimal digits";
-        id.map_err(|_| ErrorKind::InvalidValue(invalid.to_owned()).at(self.last))
+        id.map_err(|_| self.invalid("invalid node id: it must be 32 hexadecimal digits"))
     }
 
     /// The roles of a member, or `NONE`.

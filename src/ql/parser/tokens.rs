@@ -28,10 +28,7 @@ impl<'s> Parser<'s> {
 
     pub(super) fn unexpected(&mut self, expected: &str) -> Error {
         match self.peek() {
-            Ok((_, span)) => {
-                let span = *span;
-                self.unexpected_at(expected, span)
-            }
+            Ok(&(_, span)) => self.unexpected_at(expected, span),
             Err(error) => error,
         }
     }
@@ -54,6 +51,11 @@ impl<'s> Parser<'s> {
             suggestion: meant.map(str::to_owned),
             ..kind.at(span)
         }
+    }
+
+    /// The error for an invalid value, at the last token.
+    pub(super) fn invalid(&self, message: impl Into<String>) -> Error {
+        ErrorKind::InvalidValue(message.into()).at(self.last)
     }
 
     pub(super) fn eat_mark(&mut self, mark: char) -> Result<bool, Error> {

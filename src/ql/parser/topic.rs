@@ -4,11 +4,11 @@ use super::super::ast::Declaration;
 use super::super::error::{Error, ErrorKind};
 use super::super::value::Value;
 use super::Parser;
-use super::literal::{ANY, wrong};
+use super::literal::{MAX_INT, wrong};
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, TopicChange, TopicSpec};
 
 /// Kafka clients count the bytes of a batch or a segment with 31 bits.
-const MAX_MAX_BYTES: u64 = i32::MAX as u64;
+const MAX_SIZE_BYTES: u64 = i32::MAX as u64;
 
 impl Parser<'_> {
     pub(super) fn define_topic(&mut self) -> Result<Declaration, Error> {
@@ -31,7 +31,7 @@ impl Parser<'_> {
         }
         if compact.is_none() && !spec.cleanup.is_default() {
             let message = "the topic has settings of compaction, but is not compacted; add COMPACT";
-            return Err(ErrorKind::InvalidValue(message.to_owned()).at(self.last));
+            return Err(self.invalid(message));
         }
         let has_retention = spec.retain_ms.or(spec.retain_bytes).is_some();
         spec.cleanup.policy = CleanupPolicy::new(compact.is_some(), has_retention);
@@ -48,7 +48,7 @@ impl Parser<'_> {
         if self.eat("MAX")? {
             match self.one_of(&["BYTES", "LAG"])? {
                 "BYTES" => self.once(&mut spec.max_bytes, "MAX BYTES", |parser| {
-                    parser.count(1, MAX_MAX_BYTES)
+                    parser.count(1, MAX_SIZE_BYTES)
                 }),
                 _ => self.once(&mut cleanup.max_lag_ms, "MAX LAG", |parser| {
                     parser.positive_ms("MAX LAG")
@@ -56,7 +56,9 @@ impl Parser<'_> {
             }
         } else if self.eat("RETAIN")? {
             if self.eat("BYTES")? {
-                self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| parser.count(1, ANY))
+                self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| {
+                    parser.count(1, MAX_INT)
+                })
             } else {
                 self.once(&mut spec.retain_ms, "RETAIN", |parser| parser.positive_ms("RETAIN"))
             }
@@ -89,10 +91,12 @@ impl Parser<'_> {
         ];
         let change = match self.one_of(&clauses)? {
             "PARTITIONS" => TopicChange::Partitions(self.count(1, MAX_PARTITIONS.into())?),
-            "RETAIN" if self.eat("BYTES")? => TopicChange::RetainBytes(self.or_none(|parser| parser.count(1, ANY))?),
+            "RETAIN" if self.eat("BYTES")? => {
+                TopicChange::RetainBytes(self.or_none(|parser| parser.count(1, MAX_INT))?)
+            }
             "RETAIN" => TopicChange::RetainMs(self.or_none(|parser| parser.positive_ms("RETAIN"))?),
             "MAX" => match self.one_of(&["BYTES", "LAG"])? {
-                "BYTES" => TopicChange::MaxBytes(self.or_none(|parser| parser.count(1, MAX_MAX_BYTES))?),
+                "BYTES" => TopicChange::MaxBytes(self.or_none(|parser| parser.count(1, MAX_SIZE_BYTES))?),
                 _ => {
                     let lag = self.or_none(|parser| parser.positive_ms("MAX LAG"))?;
                     TopicChange::Cleanup(CleanupChange::MaxLagMs(lag))
@@ -124,18 +128,18 @@ impl Parser<'_> {
 
     /// A duration in milliseconds.
     pub(super) fn ms(&mut self) -> Result<u64, Error> {
-        Ok(u64::try_from(self.duration()?.as_millis()).unwrap_or(ANY))
+        Ok(u64::try_from(self.duration()?.as_millis()).unwrap_or(MAX_INT))
     }
 
     fn positive_ms(&mut self, clause: &str) -> Result<u64, Error> {
         match self.ms()? {
-            0 => Err(ErrorKind::InvalidValue(format!("{clause} must be at least 1ms")).at(self.last)),
+            0 => Err(self.invalid(format!("{clause} must be at least 1ms"))),
             ms => Ok(ms),
         }
     }
 
     fn segment_bytes(&mut self) -> Result<u64, Error> {
-        self.count(Cleanup::MIN_SEGMENT_BYTES.into(), MAX_MAX_BYTES)
+        self.count(Cleanup::MIN_SEGMENT_BYTES.into(), MAX_SIZE_BYTES)
     }
 
     fn ratio(&mut self) -> Result<f64, Error> {

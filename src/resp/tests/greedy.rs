@@ -1,14 +1,14 @@
 //! Clients that read much, read slowly, or disconnect.
 
-use super::super::call::{RespCall, RespPeer};
+use super::super::call::RespPeer;
 use super::super::decode::{Command, CommandDecoder, CommandLimits};
+use super::super::dispatch::Request;
 use super::super::reply::{Reply, RespVersion};
-use super::super::xread::{XreadArguments, xread};
+use super::super::xread::xread;
 use super::super::{RespConfig, RespServer};
 use super::{Client, SpreadCluster, entry, open, until};
 use bytes::BytesMut;
 use connections::{MemoryBudget, PortLimits, ResponsePermit};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::TcpSocket;
@@ -110,19 +110,17 @@ fn command(line: &str) -> Command {
 
 /// Runs XREAD for a connected or disconnected client. Returns the encoded reply.
 async fn xread_of(server: &RespServer, ended: bool, line: &str) -> String {
-    let quota = server.shared.budget.answers.quota([127, 0, 0, 1].into());
-    let peer = Arc::new(RespPeer::new(([127, 0, 0, 1], 1).into(), quota));
+    let peer = RespPeer::new(server.shared.clone(), ([127, 0, 0, 1], 1).into());
     peer.has_ended.store(ended, Relaxed);
-    let command = command(line);
-    let call = RespCall {
-        shared: &server.shared,
-        peer: &peer,
-        name: "xread",
-        number: 0,
-        exec_bytes: None,
-    };
-    let requested = XreadArguments::parse(&command).unwrap();
-    let reply = xread(&call, &requested, RespVersion::Two, &mut ResponsePermit::default()).await;
+    let request = Request::new(command(line));
+    let call = request.admit(&peer).unwrap();
+    let reply = xread(
+        &call,
+        &request.command,
+        RespVersion::Two,
+        &mut ResponsePermit::default(),
+    )
+    .await;
     let mut out = Vec::new();
     reply.unwrap_or_else(Reply::Refused).write(RespVersion::Two, &mut out);
     String::from_utf8(out).unwrap()

@@ -1,6 +1,6 @@
 //! Problems with the placement of copies: racks that the store depends on, and moves that are paused.
 
-use super::{Problem, WARNING};
+use super::{Problem, WARNING, counted};
 use cluster::catalog::CatalogState;
 use cluster::routes::MemberStatus;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,23 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let mut problems = rack_problems(state, members);
     if state.moves().is_paused {
-        problems.push(Problem {
-            severity: WARNING,
-            subject: "store".to_owned(),
-            what: "moves are paused, so lost copies are not made again".to_owned(),
-            advice: "Run ALTER STORE RESUME MOVES.",
-        });
+        let what = "moves are paused, so lost copies are not made again".to_owned();
+        problems.push(Problem::new(WARNING, "store", what, "Run ALTER STORE RESUME MOVES."));
     }
     problems
 }
 
 /// A store within one rack is not meant to survive its failure.
 fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
-    let racks: BTreeSet<Option<&str>> = state
-        .members()
-        .filter(|member| member.holds_data())
-        .map(|member| member.rack())
-        .collect();
+    let holders = || state.members().filter(|member| member.holds_data());
+    let racks: BTreeSet<Option<&str>> = holders().map(|member| member.rack()).collect();
     if racks.len() < 2 {
         return Vec::new();
     }
@@ -32,12 +25,9 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let mut crowded: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
     for row in state.ranges().filter(|row| !row.is_empty()) {
         let mut voters = members.replicas(row.id, &row.voters);
-        voters.retain(|node| {
-            members
-                .moves
-                .get(&row.id)
-                .is_none_or(|moving| !moving.adding.contains(node))
-        });
+        if let Some(moving) = members.moves.get(&row.id) {
+            voters.retain(|node| !moving.adding.contains(node));
+        }
         if let Some(rack) = state.crowded_rack(&voters) {
             let (partitions, namespaces) = crowded.entry(rack).or_default();
             *partitions += row.partitions;
@@ -45,40 +35,26 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
         }
     }
     let catalog = state.crowded_rack(&members.catalog_voters);
-    crowded.extend(
-        catalog
-            .filter(|rack| !crowded.contains_key(rack))
-            .map(|rack| (rack, (0, 0))),
-    );
+    if let Some(rack) = catalog {
+        crowded.entry(rack).or_default();
+    }
     let problem = |(rack, (partitions, namespaces)): (&str, (u32, u32))| {
-        let count = |count: u32, what: &str| {
-            (count > 0).then(|| format!("{count} {what}{}", if count == 1 { "" } else { "s" }))
-        };
         let parts = [
             (catalog == Some(rack)).then(|| "the catalog".to_owned()),
-            count(partitions, "partition"),
-            count(namespaces, "namespace").map(|namespaces| format!("the groups of {namespaces}")),
+            counted(partitions as usize, "partition"),
+            counted(namespaces as usize, "namespace").map(|namespaces| format!("the groups of {namespaces}")),
         ];
-        let parts: Vec<String> = parts.into_iter().flatten().collect();
-        Problem {
-            severity: WARNING,
-            subject: format!("rack {rack}"),
-            what: format!(
-                "a failure of rack {rack} would leave no majority for {}",
-                parts.join(", ")
-            ),
-            advice: "Run members in three racks or more. If there are three, wait for the moves, or free disk space.",
-        }
+        let parts = parts.into_iter().flatten().collect::<Vec<_>>().join(", ");
+        let what = format!("a failure of rack {rack} would leave no majority for {parts}");
+        let advice = "Run members in three racks or more. If there are three, wait for the moves, or free disk space.";
+        Problem::new(WARNING, &format!("rack {rack}"), what, advice)
     };
     let mut problems: Vec<Problem> = crowded.into_iter().map(problem).collect();
-    let without = state
-        .members()
-        .filter(|member| member.holds_data() && member.rack().is_none());
-    problems.extend(without.filter_map(|member| member.name.as_ref()).map(|name| Problem {
-        severity: WARNING,
-        subject: format!("member {name}"),
-        what: format!("{name} has no rack, but other members have one"),
-        advice: "Start it with --rack, or set one with ALTER REPLICA .. RACK.",
+    let without = holders().filter(|member| member.rack().is_none());
+    problems.extend(without.filter_map(|member| member.name.as_ref()).map(|name| {
+        let what = format!("{name} has no rack, but other members have one");
+        let advice = "Start it with --rack, or set one with ALTER REPLICA .. RACK.";
+        Problem::new(WARNING, &format!("member {name}"), what, advice)
     }));
     problems
 }
