@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Client properties by librdkafka's names. `sasl.username` may be written as a nested TOML key.
-#[derive(Debug, Clone, Default)]
+#[derive(derive_more::Debug, Clone, Default)]
 pub struct KafkaProperties {
     given: BTreeMap<String, Secret>,
-    /// What librdkafka gets.
+    /// What librdkafka gets, with passwords in clear text.
+    #[debug(skip)]
     resolved: BTreeMap<String, String>,
     tokens: Option<Arc<Tokens>>,
 }

@@ -87,3 +87,11 @@ fn an_unknown_client_property_is_refused_with_the_nearest_name() {
     let refusal = config.kafka.verify().unwrap_err().to_string();
     assert!(refusal.contains("did you mean sasl.mechanism"), "{refusal}");
 }
+
+#[test]
+fn resolved_properties_are_not_shown() {
+    let text = SMALLEST.replace("[source]", "sasl.username = \"s3cret\"\n[source]");
+    let mut config = ConnectorConfig::parse(&text, Path::new("t")).unwrap();
+    config.kafka.resolve().unwrap();
+    assert!(!format!("{config:?}").contains("s3cret"));
+}

@@ -17,8 +17,8 @@ use serde::Deserialize;
 use std::future::poll_fn;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -192,7 +192,7 @@ fn start(command: &[String], terminal: Option<&Terminal>) -> std::io::Result<Chi
         .process_group(0)
         .spawn()?;
     if let (Some(messages), Some(terminal)) = (child.stderr.take(), terminal.cloned()) {
-        tokio::spawn(forward(messages, terminal));
+        tokio::spawn(forward(messages, move |line| terminal.line(line)));
     }
     Ok(child)
 }
@@ -252,19 +252,12 @@ fn take(line: &str, waiting: &Mutex<Unanswered>) {
 }
 
 /// Prints what the command says to people. Any bytes are taken, so that no message can harm the command.
-async fn forward(messages: ChildStderr, terminal: Terminal) {
-    let mut messages = BufReader::new(messages);
-    let mut line = Vec::new();
-    while let Ok(bytes) = messages.fill_buf().await
-        && !bytes.is_empty()
-    {
-        let end = bytes.iter().position(|b| *b == b'\n').map_or(bytes.len(), |at| at + 1);
-        line.extend_from_slice(&bytes[..end]);
-        messages.consume(end);
-        if line.ends_with(b"\n") || line.len() > MAX_MESSAGE_BYTES {
-            terminal.line(String::from_utf8_lossy(&line).trim_end());
-            line.clear();
-        }
+async fn forward(messages: impl AsyncRead + Unpin, mut print: impl FnMut(&str)) {
+    let (mut messages, mut line) = (BufReader::new(messages), Vec::new());
+    let limit = MAX_MESSAGE_BYTES as u64;
+    while let Ok(1..) = (&mut messages).take(limit).read_until(b'\n', &mut line).await {
+        print(String::from_utf8_lossy(&line).trim_end());
+        line.clear();
     }
 }
 

@@ -165,3 +165,10 @@ async fn a_command_can_clean_up_after_its_last_event() {
     run.close().await;
     assert!(mark.exists());
 }
+
+#[tokio::test]
+async fn a_last_message_without_a_line_end_is_printed() {
+    let mut lines = Vec::new();
+    forward(&b"first\nlast"[..], |line| lines.push(line.to_owned())).await;
+    assert_eq!(lines, ["first", "last"]);
+}
