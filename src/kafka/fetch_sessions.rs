@@ -6,7 +6,7 @@
 
 use auth::Subject;
 use broker::FetchFrom;
-use cluster::catalog::MAX_NAME;
+use cluster::catalog::{MAX_NAME, MAX_TOPIC_NAME};
 use cluster::ids::UserId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
@@ -22,7 +22,7 @@ use uuid::Uuid;
 /// Maximum memory of all sessions: about a million partitions.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// A request that names a longer topic gets no session. No topic has such a name.
-const MAX_NAME_BYTES: usize = 3 * MAX_NAME + 2;
+const MAX_NAME_BYTES: usize = 2 * MAX_NAME + MAX_TOPIC_NAME + 2;
 /// A session unused for this long may be evicted.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 

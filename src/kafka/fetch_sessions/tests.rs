@@ -250,3 +250,12 @@ fn topic_names_count_towards_the_memory_of_sessions() {
     go_on(&sessions, number, 1, vec![long], vec![]).unwrap();
     assert_eq!(sessions.kept.lock().bytes, 0, "a session that grows too much ends");
 }
+
+#[test]
+fn the_longest_topic_name_gets_a_session() {
+    let name = [MAX_NAME, MAX_NAME, MAX_TOPIC_NAME]
+        .map(|len| "x".repeat(len))
+        .join(".");
+    let longest = topic("", &[0]).with_topic(TopicName(StrBytes::from_string(name)));
+    assert!(start(&FetchSessions::new(1), vec![longest]).is_some());
+}
