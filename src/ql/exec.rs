@@ -368,7 +368,7 @@ fn audit_outcome(result: &Result<(), ErrorKind>) -> Option<&'static str> {
 }
 
 /// Checks that this member has the role `writable`.
-fn check_writable(broker: &Broker) -> Result<(), ErrorKind> {
+pub fn check_writable(broker: &Broker) -> Result<(), ErrorKind> {
     let view = broker.catalog().view();
     if view.member(broker.node()).is_some_and(|member| !member.roles.writable) {
         return Err(ErrorKind::NotWritable);

@@ -7,6 +7,7 @@ use super::{CommandLimits, RespConfig, RespServer};
 use auth::{Auth, AuthConfig};
 use broker::testing::member::until;
 use broker::testing::spread::SpreadCluster;
+use cluster::catalog::{CatalogCommand, MemberCommand, Roles};
 use cluster::ids::NodeId;
 use connections::PortLimits;
 use consumer_groups::{Coordinator, GroupConfig};
@@ -14,7 +15,7 @@ use ql::exec::{Engine, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 use tls::Acceptor;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Timeout for expected events.
@@ -267,4 +268,27 @@ async fn an_invalid_command_closes_only_its_connection() {
         client.ask("PING", "+PONG").await;
     }
     server.port.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_not_writable_neither_appends_nor_trims() {
+    let trio = SpreadCluster::new().await;
+    let topic = trio.topic("t").await;
+    trio.append(&topic, 0, &[1]).await;
+    let roles = Roles {
+        writable: false,
+        ..Roles::ALL
+    };
+    let change = CatalogCommand::Member(MemberCommand::NodeRoles { node: NodeId(1), roles });
+    trio.get(1).broker.catalog().propose(change).await.unwrap();
+    let server = open(&trio, RespConfig::default()).await;
+    let key = format!("{}/0", topic.full_name());
+    for command in [format!("XADD {key} * a x"), format!("XTRIM {key} MAXLEN 0")] {
+        let mut client = Client::new(&server).await;
+        client.send(&command).await;
+        let mut answer = String::new();
+        BufReader::new(client.0).read_line(&mut answer).await.unwrap();
+        assert!(answer.starts_with("-READONLY"), "{command}: {answer}");
+    }
+    Client::new(&server).await.ask(&format!("XLEN {key}"), ":1").await;
 }

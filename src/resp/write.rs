@@ -12,7 +12,7 @@ use auth::Action;
 use broker::AppendBatch;
 use cluster::ids::PartitionId;
 use partition_log::Offset;
-use ql::exec::too_large;
+use ql::exec::{check_writable, too_large};
 use ql::json::byte_name;
 use ql::{ErrorKind, Object, Value};
 use std::collections::BTreeMap;
@@ -167,6 +167,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
         return Ok(Reply::Int(0));
     };
     trim.check(&topic)?;
+    check_writable(&call.shared.broker)?;
     let stream = StreamPartition::new(&key, topic)?;
     let marks = stream.marks(call).await?;
     let Some(to) = trim.start(stream.ids(), (marks.log_start, marks.high_watermark)) else {
