@@ -38,7 +38,12 @@ pub(super) fn publish(
         }
     });
     submitted
-        .map(|(number, receipt)| async move { (number, async { receipt?.await }.await) })
+        .map(|(number, receipt)| async move {
+            match receipt {
+                Ok(receipt) => (number, receipt.await),
+                Err(e) => (number, Err(e)),
+            }
+        })
         .buffered(MAX_IN_FLIGHT)
         .map(move |(number, outcome)| Answer::new(&topic, Some(number), outcome))
 }

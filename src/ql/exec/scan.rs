@@ -79,8 +79,8 @@ pub(super) struct PartitionScan {
     at: Offset,
     /// The first stored message that is wanted.
     floor: Offset,
-    /// The first message that was found, but had no room; [`Offset::MAX`] if there is none.
-    dropped: Offset,
+    /// The first message that was found, but had no room.
+    dropped: Option<Offset>,
     /// No unread message has a lower first part of its rank.
     edge: i64,
     is_done: bool,
@@ -103,7 +103,6 @@ impl Scan {
         let partition = |(partition, start)| PartitionScan {
             partition,
             start,
-            dropped: Offset::MAX,
             ..PartitionScan::default()
         };
         Self {
@@ -136,7 +135,7 @@ impl Scan {
         if self.newest {
             part.end
         } else {
-            part.at.min(part.dropped)
+            part.dropped.map_or(part.at, |dropped| dropped.min(part.at))
         }
     }
 
@@ -310,7 +309,7 @@ impl Scan {
             self.bytes -= message.size;
             self.cut = Some(rank);
             let part = &mut self.partitions[message.place];
-            part.dropped = part.dropped.min(message.offset);
+            part.dropped = Some(part.dropped.map_or(message.offset, |first| first.min(message.offset)));
         }
     }
 }
