@@ -102,6 +102,10 @@ fn the_last_sound_batches_are_read_from_a_folder_that_does_not_open() {
         });
     }
     store.nodes_mut()[2].begin();
+    // All three folders are damaged, so each member restarts in its turn and closes its connections.
+    let rejoined = || store.nodes().iter().filter(|node| node.log().contains(REJOINS)).count();
+    (1..=3).for_each(|count| until("one more member joins again", || rejoined() >= count));
+    store.until_in_sync();
     store.assert_records(0);
 }
 
