@@ -5,8 +5,8 @@ use auth::{AuthConfig, Caller, Subject};
 use bytes::Bytes;
 use connections::{MemoryBudget, PortLimits};
 use prometheus_client::metrics::gauge::ConstGauge;
-use ql::exec::{Outcome, ResultRecord};
-use ql::{Error, ErrorKind, Object, Parameters, Value, parse_bytes};
+use ql::exec::{Execution, Outcome, ResultRecord};
+use ql::{ErrorKind, Object, Parameters, Value, parse_bytes};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tls::{Acceptor, NodeCertificate, issue};
@@ -20,39 +20,40 @@ struct Fake {
     caller: parking_lot::Mutex<Option<Caller>>,
 }
 
-#[async_trait::async_trait]
 impl Scripts for Fake {
-    async fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Result<Vec<Outcome>, Error> {
-        *self.caller.lock() = Some(caller);
-        let mut outcomes = Vec::new();
-        for one in parse_bytes(&script, &parameters)? {
-            let source = one.statement.to_string();
-            outcomes.push(match source.as_str() {
-                "DROP TOPIC taken" => {
-                    return Err(ErrorKind::AlreadyExists {
-                        kind: cluster::catalog::ObjectKind::Topic,
-                        name: "taken".to_owned(),
+    fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
+        Box::pin(async move {
+            *self.caller.lock() = Some(caller);
+            let mut outcomes = Vec::new();
+            for one in parse_bytes(&script, &parameters)? {
+                let source = one.statement.to_string();
+                outcomes.push(match source.as_str() {
+                    "DROP TOPIC taken" => {
+                        return Err(ErrorKind::AlreadyExists {
+                            kind: cluster::catalog::ObjectKind::Topic,
+                            name: "taken".to_owned(),
+                        }
+                        .at(one.span));
                     }
-                    .at(one.span));
-                }
-                "DROP TOPIC panics" => panic!("as requested"),
-                "DROP TOPIC waits" => {
-                    self.gate.acquire().await.expect("open").forget();
-                    Outcome::Done
-                }
-                "READ FROM t" => Outcome::Records {
-                    records: vec![ResultRecord {
-                        table: "t".to_owned(),
-                        key: "1".to_owned(),
-                        fields: Object::from([("value".to_owned(), Value::Bytes(b"\x01\xff".to_vec().into()))]),
-                    }],
-                    next: Vec::new(),
-                    notes: Vec::new(),
-                },
-                _ => Outcome::Value(source.into()),
-            });
-        }
-        Ok(outcomes)
+                    "DROP TOPIC panics" => panic!("as requested"),
+                    "DROP TOPIC waits" => {
+                        self.gate.acquire().await.expect("open").forget();
+                        Outcome::Done
+                    }
+                    "READ FROM t" => Outcome::Records {
+                        records: vec![ResultRecord {
+                            table: "t".to_owned(),
+                            key: "1".to_owned(),
+                            fields: Object::from([("value".to_owned(), Value::Bytes(b"\x01\xff".to_vec().into()))]),
+                        }],
+                        next: Vec::new(),
+                        notes: Vec::new(),
+                    },
+                    _ => Outcome::Value(source.into()),
+                });
+            }
+            Ok(outcomes)
+        })
     }
 }
 

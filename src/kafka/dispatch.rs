@@ -85,44 +85,42 @@ pub(crate) async fn execute(
 /// A response that is encoded at once. The box hides the handler's type, so an edit there does not rebuild the callers.
 pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestError>>;
 
-fn answer<'a, Q, F>(call: &'a KafkaCall, body: Bytes, handler: fn(&'a KafkaCall, Q) -> F) -> EncodedResponse<'a>
-where
-    Q: Decodable + 'a,
-    F: Future<Output: Encodable> + Send + 'a,
-{
-    Box::pin(async move {
-        let response = handler(call, decode(call.version, body)?);
-        call.encode(&response.await)
-    })
+async fn answer<'a, Q: Decodable, F: Future<Output: Encodable>>(
+    call: &'a KafkaCall,
+    body: Bytes,
+    handler: fn(&'a KafkaCall, Q) -> F,
+) -> Result<BytesMut, RequestError> {
+    let response = handler(call, decode(call.version, body)?);
+    call.encode(&response.await)
 }
 
 /// Requests whose response is encoded at once. Those about consumer groups belong in [`run_group_request`].
 fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
-        ApiKey::ListOffsets => answer(call, body, list_offsets::list_offsets),
+        ApiKey::ListOffsets => answer(call, body, list_offsets::list_offsets).boxed(),
         // Null means all topics from version 1 on. The codec also accepts it in version 0, Kafka does not.
         ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
             err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
         }
-        ApiKey::Metadata => answer(call, body, metadata::metadata),
-        ApiKey::FindCoordinator => answer(call, body, groups::find_coordinator),
-        ApiKey::ApiVersions => answer(call, body, api_versions::api_versions),
-        ApiKey::CreateTopics => answer(call, body, admin_topics::create_topics),
-        ApiKey::DeleteTopics => answer(call, body, admin_topics::delete_topics),
-        ApiKey::DeleteRecords => answer(call, body, admin_topics::delete_records),
-        ApiKey::InitProducerId => answer(call, body, producer_ids::init_producer_id),
-        ApiKey::OffsetForLeaderEpoch => answer(call, body, list_offsets::offset_for_leader_epoch),
-        ApiKey::DescribeAcls => answer(call, body, acls::describe_acls),
-        ApiKey::DescribeConfigs => answer(call, body, configs::describe_configs),
-        ApiKey::AlterConfigs => answer(call, body, configs::alter_configs),
-        ApiKey::DescribeLogDirs => answer(call, body, cluster_info::describe_log_dirs),
-        ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions),
-        ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs),
-        ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments),
-        ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas),
-        ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas),
-        ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials),
-        ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster),
+        ApiKey::Metadata => answer(call, body, metadata::metadata).boxed(),
+        ApiKey::FindCoordinator => answer(call, body, groups::find_coordinator).boxed(),
+        ApiKey::ApiVersions => answer(call, body, api_versions::api_versions).boxed(),
+        ApiKey::CreateTopics => answer(call, body, admin_topics::create_topics).boxed(),
+        ApiKey::DeleteTopics => answer(call, body, admin_topics::delete_topics).boxed(),
+        ApiKey::DeleteRecords => answer(call, body, admin_topics::delete_records).boxed(),
+        ApiKey::InitProducerId => answer(call, body, producer_ids::init_producer_id).boxed(),
+        ApiKey::OffsetForLeaderEpoch => answer(call, body, list_offsets::offset_for_leader_epoch).boxed(),
+        ApiKey::DescribeAcls => answer(call, body, acls::describe_acls).boxed(),
+        ApiKey::DescribeConfigs => answer(call, body, configs::describe_configs).boxed(),
+        ApiKey::AlterConfigs => answer(call, body, configs::alter_configs).boxed(),
+        ApiKey::DescribeLogDirs => answer(call, body, cluster_info::describe_log_dirs).boxed(),
+        ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions).boxed(),
+        ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs).boxed(),
+        ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments).boxed(),
+        ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas).boxed(),
+        ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas).boxed(),
+        ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).boxed(),
+        ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster).boxed(),
         _ => run_group_request(call, body),
     }
 }

@@ -45,7 +45,7 @@ use cluster::ids::NodeId;
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
 use declare::DeclarationGroup;
-use futures::FutureExt;
+use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
 use leader_retry::{retry_without_leader, with_commit_timeout};
 use members::MemberDirectory;
@@ -73,54 +73,56 @@ pub struct Settings {
     pub kafka_names: TopicNames,
 }
 
+/// A script that is running. It gives one outcome per statement.
+pub type Execution<'a> = BoxFuture<'a, Result<Vec<Outcome>, Error>>;
+
 /// Runs scripts for the ports and the shell.
-#[async_trait::async_trait]
 pub trait Scripts: Send + Sync + 'static {
-    /// Parses a script and runs it. Returns one outcome per statement. The caller's rights are checked for each
-    /// statement.
+    /// Parses a script and runs it. The caller's rights are checked for each statement.
     ///
     /// # Errors
     /// The client is not signed in, the script has a syntax error (nothing was applied), or a statement failed. Earlier
     /// statements remain applied, except for declarations in an uncommitted group.
-    async fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Result<Vec<Outcome>, Error>;
+    fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_>;
 }
 
-#[async_trait::async_trait]
 impl Scripts for Engine {
-    async fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Result<Vec<Outcome>, Error> {
-        let view = self.broker.catalog().view();
-        let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
-        let statements = parse_bytes(&script, &parameters)?;
-        let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
-        let mut run = ScriptRun {
-            engine: self,
-            caller: &caller,
-            session: user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view)),
-            group: None,
-            answer: ResultBudget {
-                size: self.answer_bytes,
-                left: self.answer_bytes,
-            },
-            waits_until: Instant::now() + MAX_WAIT,
-        };
-        let mut outcomes = Vec::with_capacity(statements.len());
-        for LocatedStatement { span, statement } in statements {
-            match run.statement(statement).boxed().await {
-                Ok(outcome) => outcomes.push(outcome),
-                Err(kind) => {
-                    if kind.code() == Code::Forbidden {
-                        self.auth
-                            .audit()
-                            .refused(&caller.subject, &caller.origin, &kind.to_string());
+    fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
+        Box::pin(async move {
+            let view = self.broker.catalog().view();
+            let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
+            let statements = parse_bytes(&script, &parameters)?;
+            let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
+            let mut run = ScriptRun {
+                engine: self,
+                caller: &caller,
+                session: user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view)),
+                group: None,
+                answer: ResultBudget {
+                    size: self.answer_bytes,
+                    left: self.answer_bytes,
+                },
+                waits_until: Instant::now() + MAX_WAIT,
+            };
+            let mut outcomes = Vec::with_capacity(statements.len());
+            for LocatedStatement { span, statement } in statements {
+                match run.statement(statement).boxed().await {
+                    Ok(outcome) => outcomes.push(outcome),
+                    Err(kind) => {
+                        if kind.code() == Code::Forbidden {
+                            self.auth
+                                .audit()
+                                .refused(&caller.subject, &caller.origin, &kind.to_string());
+                        }
+                        return Err(run.explained(kind, span).boxed().await);
                     }
-                    return Err(run.explained(kind, span).boxed().await);
                 }
             }
-        }
-        // The caller's memory is freed with the script.
-        drop((script, parameters));
-        quotas::wait(self, &caller, throttle).await;
-        Ok(outcomes)
+            // The caller's memory is freed with the script.
+            drop((script, parameters));
+            quotas::wait(self, &caller, throttle).await;
+            Ok(outcomes)
+        })
     }
 }
 

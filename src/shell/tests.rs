@@ -8,8 +8,8 @@ use connections::PortLimits;
 use http_api::{NotReadyReason, Server};
 use parking_lot::Mutex;
 use ql::ast::{Declaration, Statement};
-use ql::exec::{Outcome, Scripts};
-use ql::{Error, ErrorKind, Parameters, parse_bytes};
+use ql::exec::{Execution, Outcome, Scripts};
+use ql::{ErrorKind, Parameters, parse_bytes};
 use tls::Acceptor;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -22,22 +22,23 @@ struct Fake {
     dropped: Mutex<Option<String>>,
 }
 
-#[async_trait::async_trait]
 impl Scripts for Fake {
-    async fn execute(&self, _: Caller, script: Bytes, parameters: Parameters) -> Result<Vec<Outcome>, Error> {
-        self.scripts.lock().push(String::from_utf8_lossy(&script).into_owned());
-        let answer = |located: ql::ast::LocatedStatement| match located.statement {
-            Statement::Info(_) => Ok(Outcome::Value(located.statement.to_string().into())),
-            Statement::Declare(Declaration::DropTopic(name)) => {
-                Err(ErrorKind::InvalidValue(format!("{} is not a topic", name.plain())).at(located.span))
-            }
-            Statement::Use { namespace, .. } if namespace.is_some() && namespace == *self.dropped.lock() => {
-                let (kind, name) = (ObjectKind::Namespace, namespace.unwrap_or_default());
-                Err(ErrorKind::Unknown { kind, name }.at(located.span))
-            }
-            _ => Ok(Outcome::Done),
-        };
-        parse_bytes(&script, &parameters)?.into_iter().map(answer).collect()
+    fn execute(&self, _: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
+        Box::pin(async move {
+            self.scripts.lock().push(String::from_utf8_lossy(&script).into_owned());
+            let answer = |located: ql::ast::LocatedStatement| match located.statement {
+                Statement::Info(_) => Ok(Outcome::Value(located.statement.to_string().into())),
+                Statement::Declare(Declaration::DropTopic(name)) => {
+                    Err(ErrorKind::InvalidValue(format!("{} is not a topic", name.plain())).at(located.span))
+                }
+                Statement::Use { namespace, .. } if namespace.is_some() && namespace == *self.dropped.lock() => {
+                    let (kind, name) = (ObjectKind::Namespace, namespace.unwrap_or_default());
+                    Err(ErrorKind::Unknown { kind, name }.at(located.span))
+                }
+                _ => Ok(Outcome::Done),
+            };
+            parse_bytes(&script, &parameters)?.into_iter().map(answer).collect()
+        })
     }
 }
 
