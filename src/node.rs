@@ -314,7 +314,7 @@ async fn join(
         if let (Some(_), Some(member)) = (view.store(), view.member(id)) {
             return Ok(member.broker);
         }
-        if !adopted && leadership.borrow_and_update().here {
+        if !adopted && leadership.borrow_and_update().serves_here {
             let initialize = CatalogCommand::InitializeStore {
                 store: Uuid::new_v4(),
                 producers_from: Some(first_producer_id()),

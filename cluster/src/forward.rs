@@ -245,7 +245,7 @@ impl Forward {
             return forwarded(stream);
         }
         if leader.node == parts.node {
-            return Ok(local.filter(|_| leader.here).map(CommandRoute::Local));
+            return Ok(local.filter(|_| leader.serves_here).map(CommandRoute::Local));
         }
         let Some(peers) = parts.peers.as_ref().filter(|_| is_local_idle) else {
             return Err(refused);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   leadership of this node's ranges     --+
-//!   leadership feeds of other members    --+-->  Routes::table()  -->  range -> Leader { node, epoch, here }
+//!   leadership feeds of other members    --+-->  Routes::table()  -->  range -> Leader { node, epoch, serves_here }
 //! ```
 //!
 //! A lookup takes two pointer loads and no lock; a [`Table`] is an immutable snapshot. The table is the only source of
@@ -33,7 +33,7 @@ pub struct Leader {
     /// Raft term of the range, which is the leader epoch of its partitions.
     pub epoch: u64,
     /// Whether it is this node and may answer.
-    pub here: bool,
+    pub serves_here: bool,
 }
 
 /// The latest known term of a range.
@@ -42,7 +42,7 @@ struct LatestTerm {
     term: u64,
     leader: Option<NodeId>,
     /// Whether this node leads and may answer.
-    here: bool,
+    serves_here: bool,
     /// Whether the leader's process has ended.
     ended: bool,
 }
@@ -66,7 +66,7 @@ impl LatestTerm {
     /// Merges the leadership of this node's own range.
     fn merge_local(&mut self, now: Leadership) {
         self.merge(now.term, now.leader);
-        self.here = now.here && now.term == self.term;
+        self.serves_here = now.serves_here && now.term == self.term;
     }
 }
 
@@ -138,7 +138,7 @@ impl Routes {
         let (routes, id, mut leadership) = (self.clone(), range.id(), range.leadership());
         let mut last_led = None;
         let mut update = move |now: Leadership| {
-            if now.here && last_led.replace(now.term) != Some(now.term) {
+            if now.serves_here && last_led.replace(now.term) != Some(now.term) {
                 routes.inner.elections_won.fetch_add(1, Relaxed);
             }
             routes.change(|terms| terms.entry(id).or_default().merge_local(now));
@@ -213,7 +213,7 @@ impl Table {
         Some(Leader {
             node: known.leader?,
             epoch: known.term,
-            here: known.here,
+            serves_here: known.serves_here,
         })
     }
 }
@@ -223,11 +223,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn local(term: u64, leader: Option<u128>, here: bool) -> Leadership {
+    fn local(term: u64, leader: Option<u128>, serves_here: bool) -> Leadership {
         Leadership {
             leader: leader.map(NodeId),
             term,
-            here,
+            serves_here,
         }
     }
 
@@ -249,7 +249,7 @@ mod tests {
 
     fn leader(routes: &Routes, range: u32) -> Option<(u128, u64, bool)> {
         let leader = routes.table().range(RangeId(range));
-        leader.map(|l| (l.node.0, l.epoch, l.here))
+        leader.map(|l| (l.node.0, l.epoch, l.serves_here))
     }
 
     #[test]

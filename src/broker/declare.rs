@@ -174,7 +174,7 @@ impl Declarations {
         let mut ranges = topics.flat_map(|topic| topic.partitions.iter());
         ranges.all(|range| {
             let leader = table.range(*range);
-            leader.is_some_and(|leader| leader.here || leader.node != self.node)
+            leader.is_some_and(|leader| leader.serves_here || leader.node != self.node)
         })
     }
 }

@@ -68,7 +68,7 @@ impl PositionStore {
         let range = self.coordinator_range(namespace)?;
         let held = self.ranges.get(range).filter(|held| {
             let now = held.leadership();
-            now.here && now.term == term
+            now.serves_here && now.term == term
         });
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The lead may be lost and won again before the command is in the log.
@@ -289,7 +289,7 @@ impl PositionStore {
     /// Reads from a coordinator range that this node leads. The state includes everything acknowledged before this
     /// call.
     async fn read_led<T>(&self, range: RangeId, read: impl FnOnce(&Positions) -> T) -> Result<T, PositionError> {
-        let held = self.ranges.get(range).filter(|held| held.leadership().here);
+        let held = self.ranges.get(range).filter(|held| held.leadership().serves_here);
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
         held.range.read_barrier().await?;
         let positions = held.view.positions.lock();

@@ -110,7 +110,7 @@ impl Ranges {
         let term_in = |range: RangeId| {
             let held = held.get(&range)?;
             let now = held.leadership();
-            let leads = now.here || planted::has(Bug::ReadWithoutLead);
+            let leads = now.serves_here || planted::has(Bug::ReadWithoutLead);
             (leads && !held.view.moved.load().contains(&id)).then_some(now.term)
         };
         term_in(*topic.partitions.get(index as usize)?).or_else(|| term_in(self.current(id)?))
@@ -132,7 +132,7 @@ impl Ranges {
 
     pub(super) fn led_here(&self) -> Vec<(RangeId, Arc<LocalRange>)> {
         let held = self.held.load();
-        let led = held.iter().filter(|(_, h)| h.leadership().here);
+        let led = held.iter().filter(|(_, h)| h.leadership().serves_here);
         led.map(|(id, h)| (*id, h.clone())).collect()
     }
 
@@ -173,7 +173,7 @@ impl Ranges {
     }
 
     pub(super) fn leads(&self, range: RangeId) -> bool {
-        self.get(range).is_some_and(|held| held.leadership().here)
+        self.get(range).is_some_and(|held| held.leadership().serves_here)
     }
 
     /// The other member that leads a partition, if it is known.

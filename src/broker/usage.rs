@@ -46,7 +46,7 @@ impl UsageMeter {
         let ((usage, window), logs) = (&mut *self.measured.lock(), view.logs.lock());
         let now = view.leadership.get().map(|(_, leadership)| *leadership.borrow());
         let tenure = (
-            now.filter(|now| now.here).map(|now| now.term),
+            now.filter(|now| now.serves_here).map(|now| now.term),
             view.saved_child.load(Relaxed),
         );
         let is_over = |window: &Window| window.tenure != tenure || window.begun.elapsed() >= AVERAGING_TIME;

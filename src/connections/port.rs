@@ -39,7 +39,7 @@ pub trait Protocol: Send + Sync + 'static {
     type ConnectionEnd: Display + Send;
 
     /// True if clients need not sign in.
-    fn is_open(&self) -> bool;
+    fn allows_anonymous(&self) -> bool;
 
     /// Cancelled when the port stops. Connections then finish the requests in progress.
     fn stopping(&self) -> &CancellationToken;
@@ -176,7 +176,7 @@ impl<P: Protocol> Listener<P> {
 
     fn accept(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr) {
         let close = self.closing.child_token();
-        let is_admitted = !self.acceptor.is_tls() && self.protocol.is_open();
+        let is_admitted = !self.acceptor.is_tls() && self.protocol.allows_anonymous();
         let activity = Arc::new(ConnectionActivity::new(is_admitted));
         let address = remote.ip().to_canonical();
         let slot = match self.registry.enter(address, activity.clone(), close.clone()) {
@@ -229,7 +229,7 @@ impl<P: Protocol> Listener<P> {
             }
             None => return,
         };
-        if self.protocol.is_open() {
+        if self.protocol.allows_anonymous() {
             activity.admit();
         }
         let served = self.protocol.clone().serve(&mut stream, remote, local, activity);

@@ -196,7 +196,7 @@ impl GroupPlacement {
         let leaders = view
             .namespaces()
             .filter_map(|n| Some((n.id, table.range(n.coordinator)?)));
-        let own = leaders.filter(|(_, leader)| leader.here);
+        let own = leaders.filter(|(_, leader)| leader.serves_here);
         own.map(|(namespace, leader)| (namespace, leader.epoch)).collect()
     }
 
@@ -205,7 +205,7 @@ impl GroupPlacement {
         let table = self.broker.routes().table();
         let range_id = self.coordinator_range(namespace).ok_or(GroupError::NotCoordinator)?;
         match table.range(range_id) {
-            Some(leader) if leader.here => Ok(leader.epoch),
+            Some(leader) if leader.serves_here => Ok(leader.epoch),
             Some(leader) if leader.node != table.node() => Err(GroupError::NotCoordinator),
             Some(_) | None => Err(GroupError::CoordinatorLoading),
         }

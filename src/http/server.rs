@@ -142,7 +142,7 @@ impl Protocol for HttpPort {
     type ConnectionEnd = HttpEnd;
 
     /// Each request signs in, not the connection.
-    fn is_open(&self) -> bool {
+    fn allows_anonymous(&self) -> bool {
         true
     }
 

@@ -86,8 +86,8 @@ impl Protocol for KafkaContext {
 
     type ConnectionEnd = KafkaEnd;
 
-    fn is_open(&self) -> bool {
-        Self::is_open(self)
+    fn allows_anonymous(&self) -> bool {
+        self.is_open()
     }
 
     fn stopping(&self) -> &CancellationToken {

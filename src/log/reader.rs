@@ -188,14 +188,14 @@ impl PartitionLog {
                 if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, limit) {
                     break Stop::Full;
                 }
-                if !self.add_batch(view, &file, &mut scanner, &batch, slice, DiskAccess::Avoid)? {
+                if !self.try_add_batch(view, &file, &mut scanner, &batch, slice, DiskAccess::Avoid)? {
                     if disk == DiskAccess::Avoid {
                         break Stop::Cold;
                     }
                     if batch.base >= prefetched {
                         prefetched = self.prefetch_from(view, (batch.position, batch.base), limit.max_bytes);
                     }
-                    self.add_batch(view, &file, &mut scanner, &batch, slice, disk)?;
+                    self.try_add_batch(view, &file, &mut scanner, &batch, slice, disk)?;
                 }
             }
             slice.next = batch.last + 1;
@@ -214,7 +214,7 @@ impl PartitionLog {
 
     /// Verifies a batch of the segment `file`, and adds it to `slice`. Returns `false` if its extent needs the
     /// disk, and the caller must avoid that.
-    fn add_batch(
+    fn try_add_batch(
         &self,
         view: &SegmentView,
         file: &Arc<dyn File>,

@@ -65,8 +65,8 @@ impl Protocol for RespContext {
 
     type ConnectionEnd = RespEnd;
 
-    fn is_open(&self) -> bool {
-        Self::is_open(self)
+    fn allows_anonymous(&self) -> bool {
+        self.is_open()
     }
 
     fn stopping(&self) -> &CancellationToken {

@@ -434,7 +434,7 @@ fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
     let ranges = state.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
     let progress = |range| {
         let now = *store.host.range(range)?.leadership().borrow();
-        let leads = now.here && now.leader == Some(me);
+        let leads = now.serves_here && now.leader == Some(me);
         Some((range, store.host.progress(range).filter(|_| leads)?))
     };
     ranges.filter_map(progress).collect()

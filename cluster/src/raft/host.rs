@@ -327,7 +327,7 @@ impl RangeHost {
     async fn wait_for_lead(&self, range: &Range) -> Result<(), HostError> {
         let mut leadership = range.leadership();
         tokio::select! {
-            _ = leadership.wait_for(|now| now.here) => Ok(()),
+            _ = leadership.wait_for(|now| now.serves_here) => Ok(()),
             () = self.inner.stop.cancelled() => Err(HostError::Stopping(range.id())),
             why = self.failed() => Err(HostError::Raft(range.id(), why)),
         }

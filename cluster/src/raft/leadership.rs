@@ -21,19 +21,23 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
         let (leader, term) = leader(&metrics);
         let applied = data.borrow_and_update().last_applied.map(from_raft);
         // Once an entry of its own term is applied, all entries before it are, too.
-        let here = leader == Some(me)
+        let serves_here = leader == Some(me)
             && applied.is_some_and(|last| last.term == term)
             && !(term > 3 && planted::has(Bug::NeverReady));
         // Clients are sent to this node only once it can answer.
         feed.publish(LeaderReport {
             range: range.id(),
             term,
-            leader: leader.filter(|leader| *leader != me || here),
+            leader: leader.filter(|leader| *leader != me || serves_here),
         });
-        range.publish(Leadership { leader, term, here });
+        range.publish(Leadership {
+            leader,
+            term,
+            serves_here,
+        });
         let changed = tokio::select! {
             changed = server.changed() => changed,
-            changed = data.changed(), if leader == Some(me) && !here => changed,
+            changed = data.changed(), if leader == Some(me) && !serves_here => changed,
         };
         if changed.is_err() {
             break;

@@ -60,7 +60,7 @@ pub struct Leadership {
     /// Raft term: the leader epoch of the range's partitions.
     pub term: u64,
     /// Whether this node leads and has applied all entries from before its term, so that it may answer.
-    pub here: bool,
+    pub serves_here: bool,
 }
 
 /// The result of a durable and applied command.
@@ -144,7 +144,7 @@ impl Range {
     pub(super) fn publish(&self, now: Leadership) {
         let leadership = &self.inner.leadership;
         leadership.send_if_modified(|was| {
-            let is_outdated = now.here && now.term < self.inner.replaced_in.load(Relaxed);
+            let is_outdated = now.serves_here && now.term < self.inner.replaced_in.load(Relaxed);
             !is_outdated && std::mem::replace(was, now) != now
         });
     }
@@ -153,11 +153,15 @@ impl Range {
     /// disk may hang.
     pub(crate) fn hear_of_leader(&self, term: u64, leader: NodeId) {
         self.inner.leadership.send_if_modified(|now| {
-            let is_replaced = now.here && now.term < term && leader != *self.raft().node_id();
+            let is_replaced = now.serves_here && now.term < term && leader != *self.raft().node_id();
             if is_replaced {
                 self.inner.replaced_in.store(term, Relaxed);
-                let (leader, here) = (Some(leader), false);
-                *now = Leadership { leader, term, here };
+                let (leader, serves_here) = (Some(leader), false);
+                *now = Leadership {
+                    leader,
+                    term,
+                    serves_here,
+                };
             }
             is_replaced
         });
@@ -282,7 +286,7 @@ impl Range {
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
         let inner = &self.inner;
         // A sole voter can't be replaced, and it sends no answer before the command is applied.
-        if inner.check_leads()?.here && inner.is_sole_voter() {
+        if inner.check_leads()?.serves_here && inner.is_sole_voter() {
             return Ok(());
         }
         match inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {

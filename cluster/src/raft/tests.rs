@@ -222,7 +222,7 @@ async fn what_was_proposed_is_there_after_each_restart() {
         let host = open(&files, small()).await;
         let range = host.start(RangeId(3), history.machine(), how(round)).await.unwrap();
         let leadership = *range.leadership().borrow();
-        assert!(leadership.here && leadership.leader == Some(NodeId(7)));
+        assert!(leadership.serves_here && leadership.leader == Some(NodeId(7)));
         terms.push(leadership.term);
         range.read_barrier().await.unwrap();
         history.check(round * 2500);

@@ -136,7 +136,12 @@ impl TestMember {
     }
 
     pub fn leads(&self, range: RangeId) -> bool {
-        self.serving.is_some() && self.broker.ranges.leadership(range).is_some_and(|l| l.borrow().here)
+        self.serving.is_some()
+            && self
+                .broker
+                .ranges
+                .leadership(range)
+                .is_some_and(|l| l.borrow().serves_here)
     }
 
     /// Stops the member: peers can't reach it, and its ranges stop.

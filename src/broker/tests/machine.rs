@@ -162,7 +162,7 @@ impl Node {
         self.leadership.send_replace(Leadership {
             leader: Some(ME),
             term,
-            here: true,
+            serves_here: true,
         });
         let answer = self
             .machine

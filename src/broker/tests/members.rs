@@ -127,7 +127,7 @@ async fn write(range: &Range, rounds: usize) {
 /// Transfers leadership; retries if a busy machine was too slow.
 async fn hand_over(from: &Member, (to, node): (&Member, NodeId)) {
     let handed = async {
-        while !to.range.leadership().borrow().here {
+        while !to.range.leadership().borrow().serves_here {
             match from.host.transfer_leader(RANGE, node).await {
                 Ok(()) | Err(ChangeError::Unknown(_) | ChangeError::NotLeader { .. } | ChangeError::Behind(_)) => {}
                 Err(error) => panic!("{error}"),

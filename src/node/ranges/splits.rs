@@ -31,7 +31,7 @@ pub(super) async fn run(host: &RangeHost, broker: &Broker) {
     loop {
         let (view, table) = (broker.catalog().view(), broker.routes().table());
         let work = view.ranges().filter_map(|row| {
-            let term = table.range(row.id).filter(|leader| leader.here)?.epoch;
+            let term = table.range(row.id).filter(|leader| leader.serves_here)?.epoch;
             (row.split.is_some() || term <= row.min_term).then_some(async move {
                 match &row.split {
                     Some(split) => try_split(host, broker, row, split).await,

@@ -167,7 +167,7 @@ async fn join(catalog: &Catalog, system: &Range, id: NodeId, first: bool) -> any
         if view.store().is_some() && view.member(id).is_some() {
             return Ok(());
         }
-        if first && leadership.borrow_and_update().here {
+        if first && leadership.borrow_and_update().serves_here {
             let found = CatalogCommand::InitializeStore {
                 store: STORE,
                 producers_from: None,

@@ -272,7 +272,9 @@ fn hand_over(world: &World, plan: &Plan, range: usize, to: usize) {
             let id = ranges[range % ranges.len()];
             let host = open.host.clone();
             async move {
-                let leads = host.range(id).is_some_and(|range| range.leadership().borrow().here);
+                let leads = host
+                    .range(id)
+                    .is_some_and(|range| range.leadership().borrow().serves_here);
                 if leads {
                     let _ = host.transfer_leader(id, to).await;
                 }

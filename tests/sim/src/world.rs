@@ -349,7 +349,7 @@ impl World {
             let ranges = view.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
             for range in ranges.filter_map(|id| node.host.range(id)) {
                 let now = *range.leadership().borrow();
-                if now.here
+                if now.serves_here
                     && self.now.is_multiple_of(PROMISES)
                     && let Some(progress) = node.host.progress(range.id())
                 {

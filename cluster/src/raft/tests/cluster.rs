@@ -285,7 +285,7 @@ impl RaftCluster {
     pub fn leader(&self) -> Option<(u128, u64)> {
         let leaders = self.alive().filter_map(|(id, alive)| {
             let leadership = *alive.host.range(RANGE)?.leadership().borrow();
-            leadership.here.then_some((leadership.term, id))
+            leadership.serves_here.then_some((leadership.term, id))
         });
         leaders.max().map(|(term, id)| (id, term))
     }

@@ -39,7 +39,7 @@ impl ClientRack {
         let (leaders, table) = (LeaderLookup::new(call, &state), call.broker().routes().table());
         let led = state
             .ranges()
-            .filter(|row| table.range(row.id).is_some_and(|leader| leader.here));
+            .filter(|row| table.range(row.id).is_some_and(|leader| leader.serves_here));
         Self::Far(
             led.filter_map(|row| Some((row.id, leaders.replica_in(rack, row.id)?)))
                 .collect(),

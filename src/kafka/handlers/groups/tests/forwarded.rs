@@ -62,7 +62,7 @@ impl KafkaCluster {
             (1..=3).all(|at| {
                 let table = self.many.member(at).broker.routes().table();
                 let leader = table.range(range);
-                leader.is_some_and(|leader| leader.node.0 == id && leader.here == (at == id))
+                leader.is_some_and(|leader| leader.node.0 == id && leader.serves_here == (at == id))
             })
         })
         .await;
