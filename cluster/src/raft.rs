@@ -39,6 +39,7 @@ pub use host::{HostError, RangeHost, Start};
 pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};
 pub use split::child_marker;
 pub use state_machine::StateDigest;
+pub(crate) use state_machine::marker_index;
 pub use unsafe_recovery::SurvivingReplica;
 
 use crate::ids::NodeId;

@@ -6,6 +6,7 @@ use super::state::{CatalogState, Rows};
 use super::version::check_supported;
 use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
 use crate::meta::{Change, MetaError, MetaStore};
+use crate::raft::marker_index;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde::Deserialize;
@@ -127,6 +128,7 @@ impl Machine for CatalogMachine {
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, _fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
         self.state = decode_state(&snapshot)?.map_err(io::Error::other)?;
+        self.last = marker_index(&marker)?.0;
         self.shared.view.store(Arc::new(self.state.clone()));
         // Version numbers of another member's catalog say nothing about the local checkpoint.
         self.stored = None;
@@ -190,6 +192,27 @@ mod tests {
             let advice = format!("upgrade this node (the store has version {newer},");
             assert!(refused.contains(&advice) && !refused.contains("damaged"), "{refused}");
         }
+    }
+
+    #[test]
+    fn the_entries_of_a_snapshot_count_as_applied() {
+        struct NoRecords;
+        impl BulkFetcher for NoRecords {
+            fn fetch(&mut self, _: Bytes) -> io::Result<Bytes> {
+                unreachable!()
+            }
+            fn refuse(&mut self, _: &io::Error) -> io::Result<()> {
+                unreachable!()
+            }
+        }
+        let meta = MetaStore::open(Arc::new(MemoryFs::new(4)), Path::new("/meta")).unwrap();
+        let mut machine = CatalogMachine::open(Arc::new(meta)).unwrap();
+        let marker = br#"{"version":1,"applied":{"leader_id":2,"index":9},
+            "membership":{"log_id":null,"membership":{"configs":[],"nodes":{}}}}"#;
+        let snapshot = machine.snapshot().unwrap();
+        machine.install(snapshot, marker.to_vec(), Box::new(NoRecords)).unwrap()().unwrap();
+        machine.applied();
+        assert_eq!(*machine.shared.applied.borrow(), 9);
     }
 
     /// A full disk must delay a checkpoint, not end the node.

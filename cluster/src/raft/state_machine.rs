@@ -58,6 +58,12 @@ pub(super) fn encode_marker(meta: &SnapshotMeta) -> Vec<u8> {
     serde_json::to_vec(&marker).expect("numbers and node ids have a JSON encoding")
 }
 
+/// The index of the last entry that the checkpoint or snapshot with this marker contains.
+pub(crate) fn marker_index(marker: &[u8]) -> io::Result<LogIndex> {
+    let last = decode_marker(marker)?.last_log_id;
+    Ok(LogIndex(last.map_or(0, |last| last.index)))
+}
+
 pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     let marker: Marker = serde_json::from_slice(bytes)?;
     if marker.version != MARKER_VERSION {
