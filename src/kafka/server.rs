@@ -126,3 +126,6 @@ impl Protocol for KafkaContext {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -266,7 +266,8 @@ pub(crate) async fn delete_topics(call: &KafkaCall, request: DeleteTopicsRequest
             Ok(topic) => {
                 result.name = result.name.or_else(|| access.listed_name(topic));
                 result.topic_id = topic.uuid;
-                let dropped = call.broker().deleter.drop_topic(topic.clone(), None).await;
+                let by = Some(access.requester());
+                let dropped = call.broker().deleter.drop_topic(topic.clone(), by).await;
                 dropped.map_err(AdminError::from)
             }
             Err(error) => Err(error),
@@ -336,6 +337,7 @@ async fn grow(
             topic: topic.id,
             changes: vec![TopicChange::Partitions(wanted as u32)],
         };
+        let command = command.on_behalf_of(Some(access.requester()));
         call.broker().declarations.declare(command).await?;
     }
     Ok(())

@@ -246,6 +246,7 @@ fn alter_command(
 ) -> Result<Option<CatalogCommand>, AdminError> {
     let state = call.view();
     let access = Access::new(call, &state);
+    let by = Some(access.requester());
     match resource.resource_type {
         TOPIC => {}
         BROKER => {
@@ -254,7 +255,7 @@ fn alter_command(
             let why = "a broker's configuration can't be changed at run time";
             return Err(invalid_request(why.to_owned()));
         }
-        GROUP => return groups::alter(call, &access, resource, replace).map(Some),
+        GROUP => return Ok(Some(groups::alter(call, &access, resource, replace)?.on_behalf_of(by))),
         kind => return Err(unknown_kind(kind)),
     }
     let topic = access.topic(Action::Declare, &resource.resource_name)?;
@@ -270,7 +271,7 @@ fn alter_command(
         check(&after, &state, namespace.replication)?;
     }
     let (topic, changes) = (topic.id, changes(&before, &after));
-    Ok((!changes.is_empty()).then_some(CatalogCommand::AlterTopic { topic, changes }))
+    Ok((!changes.is_empty()).then(|| CatalogCommand::AlterTopic { topic, changes }.on_behalf_of(by)))
 }
 
 fn change(call: &KafkaCall, settings: &mut TopicSpec, change: &AlterableConfig) -> Result<(), AdminError> {
