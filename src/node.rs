@@ -134,7 +134,7 @@ impl Node {
             host: host.clone(),
             leaders: routes.clone(),
             peers,
-            admit: command_check(&logs),
+            check_command: command_check(&logs),
         });
         catalog.forward_through(&forward);
         let membership = peering.as_ref().map(|peering| peering.membership.clone());

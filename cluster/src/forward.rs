@@ -56,7 +56,7 @@ const MAX_MESSAGE: usize = crate::raft::MAX_COMMAND + (2 << 20);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Refuses commands for a range that this node leads but can't write to now.
-pub type Admit = Arc<dyn Fn(RangeId, &Payload) -> Result<(), ProposeError> + Send + Sync>;
+pub type CommandCheck = Arc<dyn Fn(RangeId, &Payload) -> Result<(), ProposeError> + Send + Sync>;
 
 /// The dependencies of [`Forward`].
 pub struct ForwardParts {
@@ -69,7 +69,7 @@ pub struct ForwardParts {
     /// Connections to other members, if there are any.
     pub peers: Option<Peers>,
     /// Called before a command is accepted for a range of this node.
-    pub admit: Admit,
+    pub check_command: CommandCheck,
 }
 
 /// Forwards commands and requests. Cheap to clone; all clones share their state.
@@ -192,7 +192,7 @@ impl Forward {
     }
 
     async fn submit_local(&self, range: Range, command: Payload) -> Result<PendingOutcome, ProposeError> {
-        (self.inner.parts.admit)(range.id(), &command)?;
+        (self.inner.parts.check_command)(range.id(), &command)?;
         Ok(range.submit(command).await?.boxed())
     }
 

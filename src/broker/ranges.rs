@@ -6,7 +6,7 @@ use super::machine::RangeView;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogState, Topic};
-use cluster::forward::{Admit, Forward};
+use cluster::forward::{CommandCheck, Forward};
 use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::machine::Payload;
 use cluster::planted::{self, Bug};
@@ -281,7 +281,7 @@ pub(super) fn partitions_of(
 /// The check before this node, as a range's leader, accepts a command. It must understand the command and, for records,
 /// be able to write its logs. A newer member may forward a command that, once committed, would stop all nodes of this
 /// version.
-pub fn command_check(logs: &Logs) -> Admit {
+pub fn command_check(logs: &Logs) -> CommandCheck {
     let health = logs.health();
     Arc::new(move |range, command| {
         let newer = match range {

@@ -76,7 +76,7 @@ impl PartitionLog {
 
     /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns `false` if that needs
     /// the disk, and the caller must avoid it.
-    pub(super) fn verify_extent(
+    pub(super) fn try_verify_extent(
         &self,
         reference: &Reference,
         file: &dyn File,

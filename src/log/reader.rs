@@ -234,7 +234,7 @@ impl PartitionLog {
             let Some(file) = self.open_extent(reference.extent, disk)? else {
                 return Ok(false);
             };
-            if !self.verify_extent(reference, &*file, disk)? {
+            if !self.try_verify_extent(reference, &*file, disk)? {
                 return Ok(false);
             }
             reference.pieces(file).into_iter().for_each(|piece| slice.push(piece));

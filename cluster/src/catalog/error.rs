@@ -59,7 +59,8 @@ pub enum CatalogError {
     /// The node was dropped from the store and is banned for ever.
     #[error("node {node} was dropped and cannot come back")]
     NodeTombstoned { node: NodeId },
-    /// The requesting user was dropped or lost rights, or the store got its first user, before the command was applied.
+    /// Before the command was applied, the store got its first user, or the requesting user was dropped or got another
+    /// role, a new password or its first grant.
     #[error("your rights changed before the command was applied; sign in again and retry")]
     RequesterChanged,
     /// A value out of bounds.

@@ -98,7 +98,7 @@ impl TestMember {
             host: host.clone(),
             leaders: routes.clone(),
             peers: Some(peers),
-            admit: command_check(&logs),
+            check_command: command_check(&logs),
         });
         catalog.forward_through(&forward);
         let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));

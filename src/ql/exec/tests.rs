@@ -98,7 +98,7 @@ impl Store {
             host: host.clone(),
             leaders: routes.clone(),
             peers: None,
-            admit: command_check(&logs),
+            check_command: command_check(&logs),
         });
         let broker = Broker::start(BrokerParts {
             node: NODE,

@@ -95,7 +95,7 @@ impl Beginning {
             host: host.clone(),
             leaders: routes.clone(),
             peers: Some(peers.clone()),
-            admit: command_check(&logs),
+            check_command: command_check(&logs),
         });
         catalog.forward_through(&forward);
         let declares = membership.clone();

@@ -228,7 +228,7 @@ impl RaftCluster {
             host: host.clone(),
             leaders: routes,
             peers: Some(peers),
-            admit: Arc::new(|_, _| Ok(())),
+            check_command: Arc::new(|_, _| Ok(())),
         });
         let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));
         let server = forward.serve(server);
