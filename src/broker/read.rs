@@ -167,7 +167,7 @@ impl LocalReader {
         let log = self.led_partition(topic, index)?.log;
         Ok(log
             .and_then(|log| log.append_ms(offset))
-            .filter(|append_ms| *append_ms < i64::MAX))
+            .filter(|append_ms| *append_ms != partition_log::UNKNOWN_TIME))
     }
 
     /// KIP-320: (largest epoch not above `epoch`, its end offset); `None` for an unknown epoch.

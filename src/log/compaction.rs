@@ -258,8 +258,7 @@ impl<'a> CompactionPass<'a> {
 
     fn is_young(&self, segment: &Candidate) -> bool {
         let Compaction { now_ms, min_lag_ms, .. } = *self.rules;
-        let is_old = |newest| is_older(newest, now_ms, min_lag_ms);
-        min_lag_ms > 0 && segment.end > self.end && !self.log.last_append_ms(segment.id).is_some_and(is_old)
+        min_lag_ms > 0 && segment.end > self.end && !self.log.is_segment_older(segment.id, now_ms, min_lag_ms)
     }
 
     /// Fills the table from the compacted end to `to`, or until it is full.
@@ -317,6 +316,12 @@ impl<'a> CompactionPass<'a> {
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
+        // The new index would hide the damage of an old one. Once it is noted, `pace` can let a repair go first.
+        for id in &ids {
+            if let Err(damage) = self.log.verify_files(*id) {
+                self.log.note_damage(id.base.max(self.log.log_start()), &damage);
+            }
+        }
         let mut draft = SegmentDraft::new(self.log, &ids, end)?;
         let mut times = AppendTimes::new(self.log);
         let mut marks = CompactionMarks {

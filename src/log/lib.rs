@@ -51,6 +51,7 @@ pub use repair::{Repair, RepairStart};
 pub use rewrite::{OnRead, RewriteError, RewriteResult};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;
+pub use times::UNKNOWN_TIME;
 
 use bytes::{Buf, Bytes};
 use cluster::wal::{Extent, Extents};
@@ -167,7 +168,7 @@ pub struct LogCheckpoint {
     pub segment: Option<Offset>,
     /// Its length in bytes.
     pub segment_len: u64,
-    /// Append time of its last batch, which reveals an index that has lost entries. `i64::MAX` if unknown.
+    /// Append time of its last batch, which reveals an index that has lost entries. [`UNKNOWN_TIME`] if unknown.
     pub last_append_ms: i64,
     /// Leader epochs with their start offsets, oldest first.
     pub epochs: Vec<(i32, Offset)>,

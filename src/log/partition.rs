@@ -6,7 +6,7 @@ use super::format::{FileId, FileKind, SegmentId};
 use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
-use super::{COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch};
+use super::{COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch, UNKNOWN_TIME};
 use cluster::ids::PartitionId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -273,24 +273,13 @@ impl PartitionLog {
     }
 
     /// The log start that retention by append time and by size would set at `now_ms`. It deletes whole segments. The
-    /// active segment can expire by time, if its newest batch is old enough, but not by size. If a leader's clock was
-    /// ahead, a segment's time lies in the future; it then counts as old as the next segment with a valid time.
-    /// Otherwise it would block retention until that time.
+    /// active segment can expire by time, if its newest batch is old enough, but not by size.
     pub fn retention_point(&self, now_ms: i64, retain_ms: Option<u64>, retain_bytes: Option<u64>) -> Offset {
         let segments = self.segments();
         let (mut point, mut size) = (self.log_start(), segments.iter().map(|(.., len)| len).sum::<u64>());
         for (n, &(id, end, len)) in segments.iter().enumerate() {
             let large = n + 1 < segments.len() && retain_bytes.is_some_and(|bytes| size - len >= bytes);
-            let old = || {
-                let age = retain_ms?;
-                let mut newest = self.last_append_ms(id)?;
-                let mut behind = segments[n + 1..].iter();
-                while newest > now_ms {
-                    newest = self.last_append_ms(behind.next()?.0)?;
-                }
-                Some(is_older(newest, now_ms, age))
-            };
-            if !large && old() != Some(true) {
+            if !large && !retain_ms.is_some_and(|age| self.is_segment_older(id, now_ms, age)) {
                 break;
             }
             size -= len;
@@ -350,7 +339,7 @@ impl PartitionLog {
             segment_len: last.map_or(0, |s| s.len),
             last_append_ms: last
                 .and_then(|s| s.times)
-                .map_or(i64::MAX, |times| times.last_append_ms),
+                .map_or(UNKNOWN_TIME, |times| times.last_append_ms),
             epochs: state.epochs.list.clone(),
             extent_bytes: with_extents.map(|s| (s.base, s.extent_bytes)).collect(),
         }

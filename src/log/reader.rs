@@ -26,6 +26,8 @@ pub(super) struct SegmentView {
     pub continues_read: bool,
     /// The end of the written batches: position, and the offset after them.
     pub end: (u64, Offset),
+    /// Whether the segment takes no more batches.
+    pub is_closed: bool,
     /// Number of entries in the index file. `pending` has the rest.
     pub indexed: u64,
     pending: Vec<IndexEntry>,
@@ -58,6 +60,7 @@ impl PartitionLogState {
             start: if at == segment.base { Some(FILE_HEADER) } else { cursor },
             continues_read: cursor.is_some(),
             end: (segment.written, end),
+            is_closed: segment.closed,
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
             pending: segment.pending.clone(),
             epochs: self.epochs.clone(),

@@ -40,7 +40,7 @@ impl Logs {
     /// Rebuilds the lists of extents that are damaged, and returns their number. That reads all batch headers. Blocks.
     ///
     /// # Errors
-    /// A segment can't be read, so its references are unknown. Nothing has changed then.
+    /// A segment or one of these extents can't be read, so references are unknown. Nothing has changed then.
     pub fn rebuild_extent_lists(&self) -> RewriteResult<usize> {
         let Some(extents) = &self.shared.config.extents else {
             return Ok(0);
@@ -143,6 +143,11 @@ impl PartitionLog {
                     let Some(extent) = batch.reference.map(|reference| reference.extent) else {
                         continue;
                     };
+                    // A reference has no checksum of its own. Only the batch that it leads to proves it right.
+                    if lists.contains_key(&extent.segment) && !self.is_readable(batch.last) {
+                        let why = format!("offset {} of partition {} must be repaired first", batch.base, self.id);
+                        return Err(io::Error::other(why).into());
+                    }
                     lists.entry(extent.segment).and_modify(|claims| {
                         claims.push(Claim {
                             partition: self.id,

@@ -13,7 +13,7 @@ use super::partition::PartitionLog;
 use super::rewrite::{OnRead, RewriteError, RewriteResult, SegmentDraft};
 use super::scan::check_crc;
 use super::segment::Segment;
-use super::times::AppendTimes;
+use super::times::{AppendTimes, UNKNOWN_TIME};
 use super::transfer::{decode_chunk, malformed};
 use super::{Offset, ReadError, StampedBatch};
 use bytes::Bytes;
@@ -89,7 +89,7 @@ impl PartitionLog {
             rest,
             takes_own: old.is_some_and(|id| self.verify_files(id).is_ok()),
             replaces_earlier: false,
-            append_ms: i64::MAX,
+            append_ms: UNKNOWN_TIME,
         })))
     }
 }
@@ -172,6 +172,9 @@ impl Repair {
             // No checksum covers the epoch, and a folder that does not open has no checkpoint to compare it with.
             if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
                 batch.set_leader_epoch(epoch);
+            }
+            if batch.append_ms == UNKNOWN_TIME {
+                batch.append_ms = AppendTimes::new(&self.log).at(batch.base_offset);
             }
             self.push(&batch)?;
         }

@@ -8,6 +8,7 @@ mod model;
 mod repair;
 mod small;
 mod store;
+mod unknown;
 
 use super::*;
 use cluster::fs::FileSystem;

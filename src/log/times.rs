@@ -2,10 +2,14 @@
 
 use super::format::{FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
-use super::partition::PartitionLog;
+use super::partition::{PartitionLog, is_older};
 use super::scan::BatchScanner;
 use super::segment::SegmentTimes;
 use super::{Offset, ReadError};
+
+/// Stands for an append time that was lost, in memory, in indexes and in chunks. It is later than any real time, so it
+/// never makes a record expire.
+pub const UNKNOWN_TIME: i64 = i64::MAX;
 
 /// Finds the append times of batches in offset order, with one search for each index entry.
 pub(super) struct AppendTimes<'a> {
@@ -16,7 +20,7 @@ pub(super) struct AppendTimes<'a> {
 
 impl<'a> AppendTimes<'a> {
     pub fn new(log: &'a PartitionLog) -> Self {
-        let known = (i64::MAX, Offset::MIN);
+        let known = (UNKNOWN_TIME, Offset::MIN);
         Self { log, known }
     }
 
@@ -24,7 +28,7 @@ impl<'a> AppendTimes<'a> {
     pub fn at(&mut self, offset: Offset) -> i64 {
         if offset >= self.known.1 {
             let found = self.log.append_time(offset.max(self.log.log_start()));
-            self.known = found.unwrap_or(self.known);
+            self.known = found.unwrap_or((UNKNOWN_TIME, offset));
         }
         self.known.0
     }
@@ -106,7 +110,7 @@ impl PartitionLog {
         Ok(None)
     }
 
-    /// Append time of the batch that contains `offset`; `i64::MAX` if a damaged index lost it. `None` outside of the
+    /// Append time of the batch that contains `offset`; [`UNKNOWN_TIME`] if a damaged index lost it. `None` outside of the
     /// log.
     pub fn append_ms(&self, offset: Offset) -> Option<i64> {
         self.append_time(offset).map(|(append_ms, _)| append_ms)
@@ -117,7 +121,10 @@ impl PartitionLog {
         self.between_rewrites(|| self.indexed_time(offset))
     }
 
+    /// An entry's time holds up to the next entry. The index of a closed segment ends with a closing entry, so a search
+    /// that finds no next one has met a cut. Recovery has compared the active segment's index with the checkpoint.
     fn indexed_time(&self, offset: Offset) -> Option<(i64, Offset)> {
+        let unknown = (UNKNOWN_TIME, offset + 1);
         let view = {
             let state = self.state.lock();
             if !(state.log_start..state.log_end).contains(&offset) {
@@ -125,10 +132,30 @@ impl PartitionLog {
             }
             state.view(offset)
         };
-        let found = view.map(|view| self.search(&view, |entry| entry.offset <= offset));
-        let (entry, next) = found.unwrap_or_default();
-        let until = next.map_or(offset + 1, |next| next.offset);
-        Some((entry.map_or(i64::MAX, |entry| entry.append_ms), until))
+        let Some(view) = view else { return Some(unknown) };
+        // A closing entry describes no batch. It is found if the next segment is lost.
+        let describes_batch = |entry: IndexEntry| entry.offset == offset && entry.position < view.end.0;
+        Some(match self.search(&view, |entry| entry.offset <= offset) {
+            (Some(entry), Some(next)) => (entry.append_ms, next.offset),
+            (Some(last), None) if !view.is_closed || describes_batch(last) => (last.append_ms, offset + 1),
+            _ => unknown,
+        })
+    }
+
+    /// Whether all records of a segment are surely older than `age_ms`. Its time may be unknown, or lie in the future
+    /// because a leader's clock was ahead. It then counts as old as the next segment with a valid time.
+    pub(super) fn is_segment_older(&self, mut id: SegmentId, now_ms: i64, age_ms: u64) -> bool {
+        while let Some(newest) = self.last_append_ms(id) {
+            if newest <= now_ms {
+                return is_older(newest, now_ms, age_ms);
+            }
+            let state = self.state.lock();
+            match state.segment_of(id.base).and_then(|at| state.segments.get(at + 1)) {
+                Some(next) => id = next.id(),
+                None => break,
+            }
+        }
+        false
     }
 
     /// Ignores errors of a segment that a trim has removed.
@@ -202,7 +229,7 @@ impl PartitionLog {
         // bound. That also holds if a segment between the two is lost, whose records must not expire with this one.
         let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
         let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
-        let last_append_ms = last_append_ms.unwrap_or(i64::MAX);
+        let last_append_ms = last_append_ms.unwrap_or(UNKNOWN_TIME);
         let last = last.unwrap_or(IndexEntry {
             offset: id.base,
             position: FILE_HEADER,

@@ -1,5 +1,6 @@
 //! What a node keeps on its disk.
 
+mod append_times;
 mod compaction;
 mod damage;
 mod files;
