@@ -20,6 +20,7 @@ mod names;
 mod quotas;
 mod replica;
 mod sign_ins;
+mod space_use;
 mod state;
 mod users;
 mod version;

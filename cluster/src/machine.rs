@@ -90,6 +90,49 @@ impl Payload {
     }
 }
 
+/// What a command uses disk space for. A disk that fills up refuses the last of these first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SpaceUse {
+    /// It frees space, or a deletion waits for it.
+    Deletion,
+    /// It keeps the store running and secure, and adds little state.
+    Upkeep,
+    /// It replaces state of clients.
+    Update,
+    /// It adds state of clients.
+    Growth,
+    /// It appends records.
+    Records,
+}
+
+/// The disk space that a command needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceNeed {
+    /// What it uses the space for.
+    pub purpose: SpaceUse,
+    /// Its size, and that of the state which the next checkpoint writes again because of it.
+    pub bytes: u64,
+}
+
+impl SpaceNeed {
+    /// The need of a command that causes no writes beyond its own size.
+    pub fn of(command: &Payload, purpose: SpaceUse) -> Self {
+        let bytes = command.size() as u64;
+        Self { purpose, bytes }
+    }
+
+    /// The need of two commands together.
+    pub(crate) fn and(self, other: Self) -> Self {
+        Self {
+            purpose: self.purpose.max(other.purpose),
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+/// Estimates the need of a command without records, while the machine keeps applying entries.
+pub type SpaceEstimator = Box<dyn Fn(&Payload) -> SpaceNeed + Send + Sync>;
+
 /// The number of an entry in a range's Raft log. It has nothing to do with the offsets of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogIndex(pub u64);
@@ -127,6 +170,11 @@ pub trait Machine: Send + 'static {
     fn deletes(&self, command: &Payload) -> bool {
         let _ = command;
         false
+    }
+
+    /// The estimator for this machine's commands. It is called only while a disk is full.
+    fn space_estimator(&self) -> SpaceEstimator {
+        Box::new(|command| SpaceNeed::of(command, SpaceUse::Upkeep))
     }
 
     /// Called after a run of `apply` calls, before the task waits for more entries. Publishes watermarks and wakes

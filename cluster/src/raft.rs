@@ -18,6 +18,7 @@ mod checkpoint;
 mod config;
 mod disk;
 mod distance;
+mod headroom;
 mod heartbeats;
 mod host;
 mod leadership;

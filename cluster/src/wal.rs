@@ -21,7 +21,7 @@
 //!
 //! * A lone small append may run on the caller's thread. This saves two wake-ups. See [`GroupLog::append_inline`].
 //! * Large commands wait for their turn, so that small ones find a short queue. See [`Wal::enter_window`].
-//! * If the disk becomes full, [`Wal::admits`] refuses new work while there is still [`WalConfig::headroom`] for work
+//! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`] for work
 //!   that was admitted before. An append that meets a full disk nevertheless waits for space.
 //! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
 //!   get it.
@@ -333,10 +333,9 @@ impl Wal {
         self.shared.segments.full_space().is_none()
     }
 
-    /// Whether it has space for small commands, which can free space: they may use three quarters of the headroom.
-    pub fn admits_commands(&self) -> bool {
-        let space = self.shared.segments.full_space();
-        space.is_none_or(|space| space.free >= space.headroom / 4)
+    /// The space of a full disk; `None` if it is not full. Cheap in that case.
+    pub fn full_space(&self) -> Option<Space> {
+        self.shared.segments.full_space()
     }
 
     /// Waits until a leader may propose a command, at most half a second. Only a large command waits, and only while

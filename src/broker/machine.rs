@@ -14,6 +14,7 @@
 
 mod append;
 mod install;
+mod space_use;
 mod split;
 
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
@@ -28,7 +29,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
 use cluster::machine::{
-    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, LogIndex, Machine, NewerVersion, Payload,
+    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, LogIndex, Machine, NewerVersion, Payload, SpaceEstimator,
 };
 use cluster::meta::{MetaError, MetaStore};
 use cluster::raft::Leadership;
@@ -271,6 +272,12 @@ impl Machine for PartitionMachine {
 
     fn deletes(&self, command: &Payload) -> bool {
         RangeCommand::is_trim(&command.head)
+    }
+
+    fn space_estimator(&self) -> SpaceEstimator {
+        // A handle to the range may outlive the machine, and must not keep its logs open.
+        let view = Arc::downgrade(&self.view);
+        Box::new(move |command| space_use::estimate(&view.upgrade().unwrap_or_default(), command))
     }
 
     fn split_index(&self) -> LogIndex {

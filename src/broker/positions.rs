@@ -210,6 +210,23 @@ impl Positions {
         PositionVerdict::Changed
     }
 
+    /// Whether the changes add a reader, or memory to its positions. Members do not count, so that groups can rebalance.
+    pub(super) fn would_grow(&self, namespace: NamespaceId, name: &str, changes: &[PositionChange]) -> bool {
+        let reader = self.reader(namespace, name);
+        reader.is_none() || growth(name, reader, changes).1 > 0
+    }
+
+    /// About how many stored bytes any change of a reader adds to the next checkpoint, which writes whole readers.
+    pub(super) fn rewritten_bytes(&self, namespace: NamespaceId, name: &str) -> u64 {
+        if self.changed.contains(&(namespace, name.to_owned())) {
+            return 0;
+        }
+        self.reader(namespace, name).map_or(0, |reader| {
+            let members = reader.members.iter().map(|(id, row)| id.len() + row.len());
+            charge(name, reader).1 + members.sum::<usize>() as u64
+        })
+    }
+
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
         for (namespace, readers) in &mut self.namespaces {
             readers.retain(|name, reader| {
@@ -353,6 +370,15 @@ mod tests {
         assert_eq!(restored.charges, positions.charges);
         positions.change(NAMESPACE, "a", vec![PositionChange::DeleteAll], 0, |_| false);
         assert_eq!(positions.charges, Charges::default());
+    }
+
+    #[test]
+    fn a_small_change_costs_the_whole_reader_once_for_each_checkpoint() {
+        let mut positions = Positions::default();
+        positions.change(NAMESPACE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
+        assert_eq!(positions.rewritten_bytes(NAMESPACE, "a"), 0);
+        positions.take_changed();
+        assert!(positions.rewritten_bytes(NAMESPACE, "a") > 4000);
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod compaction;
 mod damage;
 mod files;
 mod full_disk;
+mod headroom;
 mod kill;
 #[cfg(target_os = "linux")]
 mod slow_disk;

@@ -4,7 +4,7 @@ use super::command::{CatalogCommand, CatalogResult};
 use super::lag::CatalogLag;
 use super::state::{CatalogState, Rows};
 use super::version::check_supported;
-use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
+use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, SpaceEstimator};
 use crate::meta::{Change, MetaError, MetaStore};
 use crate::raft::marker_index;
 use arc_swap::ArcSwap;
@@ -104,6 +104,10 @@ impl Machine for CatalogMachine {
         // Encoding strings and numbers does not fail. If it did, the proposer would get `Unknown` from the empty
         // answer.
         Ok(serde_json::to_vec(&outcome).unwrap_or_default().into())
+    }
+
+    fn space_estimator(&self) -> SpaceEstimator {
+        Box::new(super::space_use::estimate)
     }
 
     fn applied(&mut self) {

@@ -38,6 +38,22 @@ pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
 }
 
+/// The free bytes that a majority of a range's voters has, if the range [`lacks_space`].
+pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
+    if !lacks_space(seen, range) {
+        return None;
+    }
+    let report = seen.range(range)?;
+    let heard = report.voters().filter(|node| report.members[node].heard);
+    // Until a member has measured its load, only the leader's budget protects it.
+    let mut free: Vec<u64> = heard
+        .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
+        .collect();
+    free.sort_unstable();
+    let majority = report.voters().count() / 2 + 1;
+    Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
+}
+
 /// Whether clients should leave `me` alone: its disk is not sound, and those of most members are.
 pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
     let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();

@@ -294,7 +294,7 @@ impl Membership {
             if is_alone {
                 self.inner.clock.believe();
                 for range in store.host.running_ranges() {
-                    range.set_lacks_space(false);
+                    range.set_shortage(None);
                 }
                 let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
                 if let Some(raise) = raise.filter(|_| work.proposals.is_empty()) {
@@ -333,7 +333,7 @@ impl Membership {
             work.controller = None;
         }
         for range in store.host.running_ranges() {
-            range.set_lacks_space(disks::lacks_space(&seen, range.id()));
+            range.set_shortage(disks::shortage(&seen, range.id()));
             if seen.disk(me) == DiskState::Slow && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();
             }

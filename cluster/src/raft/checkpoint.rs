@@ -2,6 +2,7 @@
 //! behind them.
 
 use super::distance::FollowerDistance;
+use super::headroom::Headroom;
 use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
 use crate::ids::NodeId;
 use crate::wal::{GroupLog, Wal};
@@ -104,6 +105,7 @@ pub(super) fn fail(fatal: &watch::Sender<Option<Arc<str>>>, why: &str) {
 /// The write-ahead log that the ranges of a node share.
 pub(super) struct NodeLog {
     pub wal: Arc<Wal>,
+    pub headroom: Headroom,
     pub config: HostConfig,
     /// Notified when the log is too long. Every range then takes a checkpoint, if it has changes, and purges its log.
     pub too_long: Notify,

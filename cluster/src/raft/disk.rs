@@ -5,10 +5,15 @@
 //!               refuses records while its own disk is full, or those of too many voters
 //!   follower    with a full disk takes no records and no snapshots, and keeps its headroom to free space
 //! ```
+//!
+//! `headroom.rs` has the limits for other commands.
 
+use super::checkpoint::NodeLog;
 use super::host::RangeHost;
+use super::range::Range;
 use crate::fs::WriteTimer;
-use crate::ids::RangeId;
+use crate::ids::{RangeId, SYSTEM_RANGE};
+use crate::machine::{Payload, SpaceNeed, SpaceUse};
 use std::sync::Arc;
 
 pub use crate::peer::proto::DiskState;
@@ -36,15 +41,36 @@ impl RangeHost {
         self.inner.log.wal.is_slow() || timers.lock().iter().any(|timer| timer.is_slow())
     }
 
-    /// Whether this node takes records from a range's leader.
+    /// Whether this node takes these commands from a range's leader.
     ///
-    /// With a full disk it does only if the range needs it. The leader then refuses new records. Those that it has taken
-    /// before must commit, because the commands that free space come behind them.
-    pub(super) fn takes_records(&self, range: RangeId) -> bool {
-        let is_needed = || {
-            let space = self.space();
-            space.free >= space.headroom / 2 && self.range(range).is_some_and(|range| range.lacks_space())
+    /// With a full disk it takes what it would take as the leader, and more only if the range needs it. The leader then
+    /// keeps the same limits. What it has taken before must commit, because the commands that free space come behind it.
+    pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
+        let log = &self.inner.log;
+        let Some(space) = log.wal.full_space() else { return true };
+        // A member that falls behind in other ranges learns from the catalog what it may delete.
+        if id == SYSTEM_RANGE {
+            return true;
+        }
+        let Some(range) = self.range(id) else { return false };
+        let Some(need) = commands.map(|command| range.space_need(command)).reduce(SpaceNeed::and) else {
+            return true;
         };
-        self.inner.log.wal.admits_records() || is_needed()
+        if need.purpose <= SpaceUse::Upkeep {
+            return true;
+        }
+        if range.shortage().is_none() {
+            return log.headroom.admit(need, space.free);
+        }
+        log.headroom.admit_backlog(need, space.free)
+    }
+}
+
+impl NodeLog {
+    /// Whether this node and a majority of the range's voters have space for a command.
+    pub fn admit_as_leader(&self, range: &Range, command: &Payload) -> bool {
+        let own = self.wal.full_space().map(|space| space.free);
+        let least = own.into_iter().chain(range.shortage()).min();
+        least.is_none_or(|free| self.headroom.admit(range.space_need(command), free))
     }
 }

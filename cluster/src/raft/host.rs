@@ -1,6 +1,7 @@
 //! The ranges of a node: opens the log, starts ranges, stops them.
 
 use super::checkpoint::{self, NodeLog, ReplicaState};
+use super::headroom::Headroom;
 use super::net::{FetchPace, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
@@ -163,6 +164,7 @@ impl RangeHost {
                 starting: TaskTracker::new(),
                 log: Arc::new(NodeLog {
                     wal: Arc::new(wal),
+                    headroom: Headroom::new(config.wal.headroom, config.checkpoint_interval),
                     config,
                     too_long: Notify::new(),
                 }),
@@ -286,6 +288,7 @@ impl RangeHost {
             inner.fatal.clone(),
         ));
         let bulk = machine.bulk();
+        let estimator = machine.space_estimator();
         let (pace, wal) = (inner.fetch_pace.clone(), inner.log.wal.clone());
         let fetcher = Fetcher::new(id, inner.peers.clone(), pace, wal, state.stop.clone());
         let position = checkpoint.unwrap_or_default();
@@ -304,8 +307,7 @@ impl RangeHost {
         state.started.store(true, Ordering::Release);
         let alone = bootstrap(&raft, how).await.map_err(|error| failed(&error))?;
 
-        let capacity = inner.log.config.in_flight_bytes;
-        let range = Range::new(id, raft.clone(), inner.log.wal.clone(), state.clone(), capacity);
+        let range = Range::new(id, raft.clone(), inner.log.clone(), state.clone(), estimator);
         let mut tasks = JoinSet::new();
         tasks.spawn(leadership::follow(range.clone(), inner.feed.clone(), state.clone()));
         let interval = inner.log.config.heartbeat;

@@ -1,21 +1,22 @@
 //! The handle of one Raft group: submits commands in order and publishes leadership.
 
-use super::checkpoint::ReplicaState;
+use super::checkpoint::{NodeLog, ReplicaState};
 use super::state_machine::StateDigest;
 use super::{Raft, Types};
 use crate::ids::{NodeId, RangeId};
-use crate::machine::{LogIndex, Payload};
-use crate::wal::{ReplicationHold, Space, Wal, hold_for_replication};
+use crate::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
+use crate::wal::{ReplicationHold, Space, hold_for_replication};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResult;
 use openraft::raft::responder::Responder;
 use openraft::{OptionalSend, ReadPolicy};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
@@ -96,7 +97,8 @@ pub struct Range {
 struct Inner {
     id: RangeId,
     raft: Raft,
-    wal: Arc<Wal>,
+    log: Arc<NodeLog>,
+    estimator: SpaceEstimator,
     state: Arc<ReplicaState>,
     leadership: watch::Sender<Leadership>,
     /// Limits the bytes of commands in flight. Replies hold the permits.
@@ -104,8 +106,8 @@ struct Inner {
     capacity: usize,
     /// `applied()` at the moment when the range was last found stalled.
     stalled_at: AtomicU64,
-    /// Whether too few voters have space for a majority.
-    lacks_space: AtomicBool,
+    /// See [`Range::set_shortage`].
+    shortage: Mutex<Option<u64>>,
     /// The last term in which another member is known to have replaced this node as the leader.
     replaced_in: AtomicU64,
     /// Ends the waits for the answers to commands.
@@ -113,20 +115,26 @@ struct Inner {
 }
 
 impl Range {
-    /// `capacity`: most bytes of commands in flight.
-    pub(super) fn new(id: RangeId, raft: Raft, wal: Arc<Wal>, state: Arc<ReplicaState>, capacity: usize) -> Self {
-        let capacity = capacity.clamp(1, u32::MAX as usize);
+    pub(super) fn new(
+        id: RangeId,
+        raft: Raft,
+        log: Arc<NodeLog>,
+        state: Arc<ReplicaState>,
+        estimator: SpaceEstimator,
+    ) -> Self {
+        let capacity = log.config.in_flight_bytes.clamp(1, u32::MAX as usize);
         Self {
             inner: Arc::new(Inner {
                 id,
                 raft,
-                wal,
+                log,
+                estimator,
                 state,
                 leadership: watch::Sender::default(),
                 free_capacity: Arc::new(Semaphore::new(capacity)),
                 capacity,
                 stalled_at: AtomicU64::new(u64::MAX),
-                lacks_space: AtomicBool::default(),
+                shortage: Mutex::default(),
                 replaced_in: AtomicU64::default(),
                 abandoned: Notify::new(),
             }),
@@ -172,13 +180,21 @@ impl Range {
         self.inner.abandoned.notify_waiters();
     }
 
-    /// Sets whether too few voters have space for a majority. The leader then refuses records.
-    pub(crate) fn set_lacks_space(&self, lacks: bool) {
-        self.inner.lacks_space.store(lacks, Relaxed);
+    /// Sets the free bytes that a majority of the voters has, if full disks are among them. Otherwise `None`.
+    pub(crate) fn set_shortage(&self, free: Option<u64>) {
+        *self.inner.shortage.lock() = free;
     }
 
-    pub(super) fn lacks_space(&self) -> bool {
-        self.inner.lacks_space.load(Relaxed)
+    pub(super) fn shortage(&self) -> Option<u64> {
+        *self.inner.shortage.lock()
+    }
+
+    pub(super) fn space_need(&self, command: &Payload) -> SpaceNeed {
+        if command.parts.is_empty() {
+            (self.inner.estimator)(command)
+        } else {
+            SpaceNeed::of(command, SpaceUse::Records)
+        }
     }
 
     /// The digests of this copy's state at a few recent indexes.
@@ -214,12 +230,11 @@ impl Range {
             return Err(ProposeError::Unknown("the command is too long"));
         }
         inner.check_leads()?;
-        let has_records = !command.parts.is_empty();
-        if !inner.wal.admits_commands() || has_records && (!inner.wal.admits_records() || self.lacks_space()) {
+        if !inner.log.admit_as_leader(self, &command) {
             return Err(ProposeError::NoSpace);
         }
         let bytes = inner.acquire_capacity(size).await?;
-        inner.wal.enter_window(&mut command).await;
+        inner.log.wal.enter_window(&mut command).await;
         // A wait for distant followers would only leave the disks idle.
         let holds = !inner.state.sole_voter.load(Relaxed) && inner.state.distance.is_near();
         let hold = holds.then(|| hold_for_replication(&mut command)).flatten();
@@ -249,7 +264,7 @@ impl Range {
 
     /// The free space of this node's disk.
     pub fn space(&self) -> Space {
-        self.inner.wal.space()
+        self.inner.log.wal.space()
     }
 
     /// The range's voters and learners, as far as this node knows.

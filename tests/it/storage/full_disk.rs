@@ -10,17 +10,17 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 /// Mounts a small file system on the node's folder, visible only to the node, and runs the node.
-fn on_a_disk(mebibytes: u32) -> String {
+pub(super) fn on_a_disk(mebibytes: u32) -> String {
     format!(
         r#"mkdir -p "$1" && exec unshare --mount --map-root-user \
         sh -c 'mount -t tmpfs -o size={mebibytes}m tmpfs "$1" && exec "$0" "$@"' "$0" "$@""#
     )
 }
 
-/// Remaining space: too little for records, enough for declarations.
+/// Remaining space: too little for records, enough for offset commits.
 const LEFT: u64 = 150 << 20;
 
-fn until(what: &str, node: &Process, mut holds: impl FnMut() -> bool) {
+pub(super) fn until(what: &str, node: &Process, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
         assert!(start.elapsed() < TIMEOUT, "{what}: {}", node.log());

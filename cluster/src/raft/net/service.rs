@@ -6,6 +6,7 @@ use super::super::{Entry, Raft, Range, Types};
 use super::heartbeat_streams::MAX_HEARTBEATS;
 use super::{MAX_MESSAGE, convert};
 use crate::ids::RangeId;
+use crate::machine::Payload;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
 use crate::peer::{CallingNode, PeerServer, proto};
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
@@ -58,11 +59,14 @@ fn predates_split() -> Status {
     Status::failed_precondition("a new copy needs a snapshot from after the range's last split")
 }
 
-fn has_records(entry: &Entry) -> bool {
-    matches!(&entry.payload, EntryPayload::Normal(command) if !command.parts.is_empty())
+fn command(entry: &Entry) -> Option<&Payload> {
+    match &entry.payload {
+        EntryPayload::Normal(command) => Some(command),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
 }
 
-/// The requests of one session, up to the first that is invalid, or that has records for a full disk.
+/// The requests of one session, up to the first that is invalid, or that a full disk refuses.
 fn requests(
     host: RangeHost,
     first: proto::AppendRequest,
@@ -80,7 +84,7 @@ fn requests(
             if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
                 return Err(predates_split());
             }
-            if request.entries.iter().any(has_records) && !host.takes_records(RangeId(range)) {
+            if !host.admit_as_follower(RangeId(range), request.entries.iter().filter_map(command)) {
                 return Err(disk_is_full());
             }
             Ok(request)

@@ -4,7 +4,7 @@ use super::*;
 use crate::fs::{self, MemoryFs};
 
 #[test]
-fn a_full_disk_accepts_commands_that_free_space() {
+fn a_full_disk_reports_what_is_left_of_its_headroom() {
     let files = MemoryFs::new(9);
     let config = WalConfig {
         headroom: 1 << 20,
@@ -19,9 +19,10 @@ fn a_full_disk_accepts_commands_that_free_space() {
         append(&group, vec![entry(1, n, 20_000)]).unwrap();
         n += 1;
     }
-    assert!(wal.admits_commands(), "half the headroom is left");
+    let has_a_quarter = || wal.full_space().unwrap().free >= 1 << 18;
+    assert!(has_a_quarter());
     files.set_capacity(files.used());
-    while wal.admits_commands() {
+    while has_a_quarter() {
         std::thread::yield_now();
     }
     files.set_capacity(u64::MAX);

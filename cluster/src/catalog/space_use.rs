@@ -1,0 +1,64 @@
+//! What the catalog's commands use disk space for. It decides which of them a full disk takes.
+
+use super::command::{CatalogCommand, TopicChange};
+use crate::machine::{Payload, SpaceNeed, SpaceUse};
+
+/// The need of an encoded command.
+pub(super) fn estimate(command: &Payload) -> SpaceNeed {
+    let decoded = CatalogCommand::decode(&command.head);
+    SpaceNeed::of(command, decoded.map_or(SpaceUse::Growth, |decoded| decoded.space_use()))
+}
+
+impl CatalogCommand {
+    fn space_use(&self) -> SpaceUse {
+        match self {
+            // Retention and compaction wait for a read barrier.
+            Self::ReadBarrier
+            | Self::DropNamespace { .. }
+            | Self::DropDatabase { .. }
+            | Self::DropTopic { .. }
+            | Self::ForgetGroup { .. } => SpaceUse::Deletion,
+            Self::InitializeStore { .. }
+            | Self::JoinNode { .. }
+            | Self::Member(_)
+            | Self::AlterNamespace { .. }
+            | Self::DefineUser { only_first: true, .. }
+            | Self::AlterUser { .. }
+            | Self::DropUser { .. }
+            | Self::Revoke { .. }
+            | Self::CountWrongPassword { .. }
+            | Self::CountWrongPasswordFrom { .. }
+            | Self::ForgetWrongPasswords { .. }
+            | Self::RecordSignIn { .. } => SpaceUse::Upkeep,
+            Self::AllocateProducerIds { .. } => SpaceUse::Update,
+            Self::DefineNamespace { .. }
+            | Self::DefineDatabase { .. }
+            | Self::DefineTopic { .. }
+            | Self::DefineUser { .. }
+            | Self::Grant { .. }
+            | Self::AlterQuota { .. }
+            | Self::RecordGroup { .. }
+            | Self::AlterGroup { .. } => SpaceUse::Growth,
+            Self::AlterTopic { changes, .. } => topic_space_use(changes),
+            Self::OnBehalfOf { command, .. }
+            | Self::Avoiding { command, .. }
+            | Self::WithTopicLimit { command, .. } => command.space_use(),
+            Self::Batch(commands) => commands.iter().map(Self::space_use).max().unwrap_or(SpaceUse::Update),
+        }
+    }
+}
+
+/// Kafka's AlterConfigs resets the settings that it leaves out. So other changes may come with one of retention.
+fn topic_space_use(changes: &[TopicChange]) -> SpaceUse {
+    use TopicChange::{Cleanup, Partitions, RetainBytes, RetainMs};
+    if changes.iter().any(|change| matches!(change, Partitions(_))) {
+        SpaceUse::Growth
+    } else if changes
+        .iter()
+        .any(|change| matches!(change, RetainMs(_) | RetainBytes(_) | Cleanup(_)))
+    {
+        SpaceUse::Deletion
+    } else {
+        SpaceUse::Update
+    }
+}

@@ -1,0 +1,114 @@
+//! Shares the headroom of a full disk among commands, so that space can always be freed.
+//!
+//! ```text
+//!   free space    headroom      3/4        1/2        1/4        0
+//!   Records    ------|
+//!   Growth     ------ - - - - - -|                                    - - -  within a budget
+//!   Update     ------ - - - - - - - - - - - |
+//!   Upkeep     ----------------------------------------|              compaction and repair, too
+//!   Deletion   --------------------------------------------------|
+//! ```
+//!
+//! The free space alone is no safe limit. A command takes most of its space later, in a checkpoint, and the reports of
+//! other members lag. The budget bounds what is admitted meanwhile.
+//!
+//! A deletion needs no free space, because the write-ahead log allocates its segments ahead.
+
+use crate::machine::{SpaceNeed, SpaceUse};
+use parking_lot::Mutex;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The headroom is this many budgets. Up to two are spent between checkpoints, and a byte takes three on the disk: one
+/// in the log, and two in the metadata store. That is less than the quarter between two limits.
+const BUDGETS: u64 = 32;
+
+/// The shortest time in which the budget is refilled. It is far longer than the lag of a member's report.
+const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
+
+/// Admits commands while a disk is full. All ranges of a node share it.
+pub(super) struct Headroom {
+    bytes: u64,
+    refill_time: Duration,
+    /// When the budget is whole again; at most `refill_time` ahead.
+    refilled_at: Mutex<Instant>,
+}
+
+impl Headroom {
+    pub fn new(bytes: u64, checkpoint_interval: Duration) -> Self {
+        Self {
+            bytes,
+            refill_time: checkpoint_interval.max(MIN_REFILL_TIME),
+            refilled_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Whether a full disk with `free` bytes takes a command. If so, the command is charged to the budget.
+    pub fn admit(&self, need: SpaceNeed, free: u64) -> bool {
+        let quarter = self.bytes / 4;
+        match need.purpose {
+            SpaceUse::Records => false,
+            SpaceUse::Growth => free >= 3 * quarter && self.charge(need.bytes),
+            SpaceUse::Update => free >= 2 * quarter && self.charge(need.bytes),
+            SpaceUse::Upkeep => free >= quarter,
+            SpaceUse::Deletion => true,
+        }
+    }
+
+    /// The same for commands that a leader has admitted, and that can't commit without this node. Unless they have
+    /// records, the budget only delays them, whatever their size.
+    pub fn admit_backlog(&self, need: SpaceNeed, free: u64) -> bool {
+        let bytes = need.bytes.min(self.bytes / BUDGETS / 4);
+        free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)
+    }
+
+    /// Takes bytes from the budget, unless they are more than half of what is left. So large commands can't starve small
+    /// ones.
+    fn charge(&self, bytes: u64) -> bool {
+        let share = bytes as f64 / (self.bytes / BUDGETS).max(1) as f64;
+        let cost = self.refill_time.mul_f64(share.min(1.0));
+        let now = Instant::now();
+        let mut refilled_at = self.refilled_at.lock();
+        let spent = refilled_at.saturating_duration_since(now);
+        let fits = spent + 2 * cost <= self.refill_time;
+        if fits {
+            *refilled_at = now + spent + cost;
+        }
+        fits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use SpaceUse::{Deletion, Growth, Records, Update, Upkeep};
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn each_use_leaves_space_for_the_more_urgent_ones() {
+        let headroom = Headroom::new(256 * MIB, Duration::ZERO);
+        for (free, last) in [
+            (255, Growth),
+            (191, Update),
+            (127, Upkeep),
+            (63, Deletion),
+            (0, Deletion),
+        ] {
+            for purpose in [Deletion, Upkeep, Update, Growth, Records] {
+                let is_admitted = headroom.admit(SpaceNeed { purpose, bytes: 100 }, free * MIB);
+                assert_eq!(is_admitted, purpose <= last, "{purpose:?} with {free} MiB");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_commands_leave_budget_for_small_ones() {
+        let headroom = Headroom::new(256 * MIB, Duration::ZERO);
+        for _ in 0..2 {
+            assert_eq!((0..120).filter(|_| headroom.charge(MIB)).count(), 7);
+            assert!((0..1000).all(|_| headroom.charge(200)));
+            tokio::time::advance(10 * MIN_REFILL_TIME).await;
+        }
+    }
+}

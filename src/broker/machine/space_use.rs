@@ -1,0 +1,33 @@
+//! What a data range's commands use disk space for. It decides which of them a full disk takes.
+
+use super::RangeView;
+use crate::PositionChange;
+use crate::command::RangeCommand;
+use cluster::machine::{Payload, SpaceNeed, SpaceUse};
+
+/// The need of an encoded command, if it were applied now.
+pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
+    let need = |purpose| SpaceNeed::of(command, purpose);
+    match RangeCommand::decode(&command.head) {
+        Some(RangeCommand::TrimLogStart(_) | RangeCommand::DropTopic(_)) => need(SpaceUse::Deletion),
+        Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_)) => need(SpaceUse::Upkeep),
+        Some(RangeCommand::Append(_)) | None => need(SpaceUse::Records),
+        // The deletion of single positions does not count: it writes the reader's other ones again.
+        Some(RangeCommand::ChangePositions { changes, .. }) if changes == [PositionChange::DeleteAll] => {
+            need(SpaceUse::Deletion)
+        }
+        Some(RangeCommand::ChangePositions {
+            namespace,
+            reader,
+            changes,
+            ..
+        }) => {
+            let positions = view.positions.lock();
+            let grows = positions.would_grow(namespace, &reader, &changes);
+            SpaceNeed {
+                purpose: if grows { SpaceUse::Growth } else { SpaceUse::Update },
+                bytes: command.size() as u64 + positions.rewritten_bytes(namespace, &reader),
+            }
+        }
+    }
+}
