@@ -144,6 +144,8 @@ pub struct EntryPosition {
     pub index: LogIndex,
     /// Raft term of the entry: the leader epoch of what it appends.
     pub term: u64,
+    /// The least number of copies that had the entry when it was committed. The same on all replicas.
+    pub quorum: u32,
 }
 
 /// A committed command that this version can't read. No entry behind it may be applied, or the replica would diverge.

@@ -50,7 +50,7 @@ struct AnswerSlot {
 }
 
 impl RangeAppend {
-    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64) {
+    fn push(&mut self, index: u32, batch: AppendBatch, append_ms: i64, min_copies: u32) {
         self.slots.push(AnswerSlot {
             index,
             log_append_time: batch.log_append_time,
@@ -65,6 +65,7 @@ impl RangeAppend {
             index: batch.partition.index,
             has_separate_header: restamped.is_some(),
             resumes: batch.resumes,
+            min_copies,
         });
         match restamped {
             Some(Restamped { head, rest }) => self.parts.extend([Bytes::copy_from_slice(&head), rest]),
@@ -143,8 +144,13 @@ impl Appender {
         let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();
+        let catalog = self.ranges.catalog.view();
         for (index, batch) in batches.into_iter().enumerate() {
-            let range = self.ranges.current(batch.partition).unwrap_or(batch.range);
+            let topic = catalog.topic_by_id(batch.partition.topic);
+            // A split may have changed the range since the caller looked up the topic.
+            let current = topic.and_then(|topic| topic.partitions.get(batch.partition.index as usize));
+            let range = current.copied().unwrap_or(batch.range);
+            let min_copies = topic.and_then(|topic| catalog.min_copies(topic)).unwrap_or(0);
             let at = match groups.iter().position(|g| g.range == range) {
                 Some(at) => at,
                 None => {
@@ -162,7 +168,7 @@ impl Appender {
                     groups.len() - 1
                 }
             };
-            groups[at].push(index as u32, batch, append_ms);
+            groups[at].push(index as u32, batch, append_ms, min_copies);
         }
         groups
     }
@@ -194,6 +200,7 @@ fn read_answers(range: RangeId, answer: &[u8], slots: &[AnswerSlot], answers: &m
             BatchVerdict::TooOld => Err(AppendError::DuplicateSequence),
             BatchVerdict::Gone => Err(AppendError::Gone),
             BatchVerdict::Moved => Err(not_leader(range, None).into()),
+            BatchVerdict::NotEnoughReplicas => Err(AppendError::NotEnoughReplicas),
             BatchVerdict::Unreadable => continue,
         });
     }

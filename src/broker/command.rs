@@ -220,6 +220,8 @@ pub(super) enum BatchVerdict {
     Gone,
     /// The partition belongs to another range.
     Moved,
+    /// The range has too few voters for the topic's `min.insync.replicas`.
+    NotEnoughReplicas,
     /// The part is not a record batch: a bug in the proposer.
     Unreadable,
 }
@@ -242,6 +244,7 @@ impl From<BatchVerdict> for proto::BatchVerdict {
             BatchVerdict::TooOld => (Outcome::TooOld, 0, 0),
             BatchVerdict::Gone => (Outcome::Gone, 0, 0),
             BatchVerdict::Moved => (Outcome::Moved, 0, 0),
+            BatchVerdict::NotEnoughReplicas => (Outcome::NotEnoughReplicas, 0, 0),
             BatchVerdict::Unreadable => (Outcome::Unreadable, 0, 0),
         };
         (message.outcome, message.expected, message.got) = (outcome.into(), expected, got);
@@ -267,6 +270,7 @@ impl From<proto::BatchVerdict> for BatchVerdict {
             Outcome::TooOld => Self::TooOld,
             Outcome::Gone => Self::Gone,
             Outcome::Moved => Self::Moved,
+            Outcome::NotEnoughReplicas => Self::NotEnoughReplicas,
             Outcome::Unreadable => Self::Unreadable,
         }
     }

@@ -163,6 +163,9 @@ pub enum AppendError {
     /// Rejected: the partition was dropped.
     #[error("the partition was dropped")]
     Gone,
+    /// Rejected: fewer copies would have the batch than the topic's `min.insync.replicas` promises (Kafka 19).
+    #[error("the partition has too few copies for min.insync.replicas; try again when its new copies are complete")]
+    NotEnoughReplicas,
 }
 
 /// A change of what is stored about a reader, applied atomically.

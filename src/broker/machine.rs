@@ -241,7 +241,7 @@ impl Machine for PartitionMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let mut answer = RangeAnswer::default();
         match RangeCommand::decode(&command.head) {
-            Some(RangeCommand::Append(append)) => answer.verdicts = self.append(at.term, &append, &command),
+            Some(RangeCommand::Append(append)) => answer.verdicts = self.append(at, &append, &command),
             Some(RangeCommand::TrimLogStart(trims)) => answer.log_starts = self.trim(&trims),
             Some(RangeCommand::ChangePositions { term: Some(term), .. }) if term != at.term => {
                 answer.positions = Some(PositionVerdict::Moved);

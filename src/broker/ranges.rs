@@ -36,7 +36,7 @@ impl LocalRange {
 /// Knows which ranges this node holds and who leads each range, and sends commands to the leaders.
 pub struct Ranges {
     node: NodeId,
-    catalog: Catalog,
+    pub(super) catalog: Catalog,
     routes: Routes,
     forward: Forward,
     /// See [`BrokerConfig::range_wait`](super::BrokerConfig::range_wait).

@@ -79,6 +79,7 @@ pub(crate) fn append(error: &AppendError) -> ResponseError {
         AppendError::InvalidProducerEpoch { .. } => ResponseError::InvalidProducerEpoch,
         // Kafka 4.3.1 answers a duplicate older than five batches with 45.
         AppendError::DuplicateSequence => ResponseError::OutOfOrderSequenceNumber,
+        AppendError::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
         AppendError::Gone => ResponseError::UnknownTopicOrPartition,
     }
 }
@@ -165,6 +166,7 @@ mod tests {
             (AppendError::InvalidProducerEpoch { current: 2, got: 1 }, 47),
             (AppendError::DuplicateSequence, 45),
             (AppendError::Gone, 3),
+            (AppendError::NotEnoughReplicas, 19),
         ];
         for (error, code) in cases {
             assert_eq!(append(&error).code(), code, "{error}");

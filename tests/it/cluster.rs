@@ -8,6 +8,7 @@ mod formation;
 mod forwarding;
 mod growth;
 mod lost_disk;
+mod moves;
 mod opening;
 mod racks;
 mod upkeep;

@@ -175,6 +175,7 @@ mod tests {
                 EntryPosition {
                     index: LogIndex(1),
                     term: 1,
+                    quorum: 1,
                 },
                 payload,
             )
@@ -232,6 +233,7 @@ mod tests {
                 EntryPosition {
                     index: LogIndex(1),
                     term: 1,
+                    quorum: 1,
                 },
                 Payload::head(join),
             )

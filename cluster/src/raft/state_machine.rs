@@ -3,6 +3,7 @@
 use super::checkpoint::ReplicaState;
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
+use crate::ids::NodeId;
 use crate::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
 use crate::planted;
 use crate::wal::GroupLog;
@@ -13,6 +14,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -74,6 +76,13 @@ pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
         last_log_id: marker.applied,
         last_membership: marker.membership,
     })
+}
+
+/// The least number of copies that commit an entry which follows this configuration in the log. An entry of the joint
+/// phase may be committed after that phase, by either set of voters alone.
+pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
+    let voters = configuration.iter().map(BTreeSet::len).min().unwrap_or(0);
+    voters as u32 / 2 + 1
 }
 
 /// A range's machine, and the position in the log up to which it has applied entries.
@@ -151,6 +160,7 @@ impl StateMachine {
         let at = EntryPosition {
             index: LogIndex(entry.log_id.index),
             term: entry.log_id.leader_id.term,
+            quorum: quorum(self.position.last_membership.get_joint_config()),
         };
         if let Some(last) = self.position.last_log_id {
             let follows = entry.log_id.index == last.index + 1 && at.term >= last.leader_id.term;
@@ -357,6 +367,17 @@ mod tests {
     use crate::wal::{Wal, WalConfig};
     use std::path::Path;
     use std::sync::Arc;
+
+    #[test]
+    fn a_change_of_voters_counts_with_its_smaller_majority() {
+        let voters = |count: u128| (0..count).map(NodeId).collect();
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|count| super::quorum(&[voters(count)])),
+            [1, 2, 2, 3, 3]
+        );
+        assert_eq!(super::quorum(&[voters(2), voters(1)]), 1);
+        assert_eq!(super::quorum(&[voters(1), voters(2)]), 1);
+    }
 
     /// Whether the log knows after a crash that the last command is committed.
     async fn commit_survives(command: &'static str, sends_snapshot: bool) -> bool {

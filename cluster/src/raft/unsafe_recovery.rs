@@ -5,7 +5,7 @@
 //! can have led. After a restart the node elects itself and commits its whole log.
 
 use super::host::{HostError, RangeHost};
-use super::state_machine::decode_marker;
+use super::state_machine::{decode_marker, quorum};
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
 use crate::ids::{NodeId, RangeId};
@@ -85,14 +85,18 @@ impl RangeHost {
         mut visit: impl FnMut(EntryPosition, Payload) -> io::Result<()>,
     ) -> Result<(), HostError> {
         let checkpoint = marker.map(decode_marker).transpose()?;
-        let covered = checkpoint.and_then(|checkpoint| checkpoint.last_log_id);
-        each(&self.group(range), covered.map(from_raft), |entry| {
+        let checkpoint = checkpoint.unwrap_or_default();
+        let mut copies = quorum(checkpoint.last_membership.get_joint_config());
+        each(&self.group(range), checkpoint.last_log_id.map(from_raft), |entry| {
             let at = EntryPosition {
                 term: entry.id.term,
                 index: LogIndex(entry.id.index),
+                quorum: copies,
             };
-            if let wal::Body::Normal(command) = entry.body {
-                visit(at, command)?;
+            match decode(entry)?.payload {
+                EntryPayload::Normal(command) => visit(at, command)?,
+                EntryPayload::Membership(membership) => copies = quorum(membership.get_joint_config()),
+                EntryPayload::Blank => {}
             }
             Ok(())
         })?;

@@ -5,7 +5,7 @@ use crate::command::{Append, AppendItem, BatchVerdict};
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use bytes::{Bytes, BytesMut};
 use cluster::ids::PartitionId;
-use cluster::machine::{Payload, StoredParts};
+use cluster::machine::{EntryPosition, Payload, StoredParts};
 use cluster::wal::Extent;
 use metrics::BrokerMetrics;
 use partition_log::{ClientTraffic, Offset, StampedBatch};
@@ -23,12 +23,12 @@ struct AppendContext<'c> {
 }
 
 impl PartitionMachine {
-    /// Applies the command of an entry of `term`. `payload` has its batches.
-    pub(super) fn append(&mut self, term: u64, append: &Append, payload: &Payload) -> Vec<BatchVerdict> {
+    /// Applies the command of an entry. `payload` has its batches.
+    pub(super) fn append(&mut self, at: EntryPosition, append: &Append, payload: &Payload) -> Vec<BatchVerdict> {
         let mut context = AppendContext {
             append,
-            leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
-            leads: self.view.leads(term),
+            leader_epoch: i32::try_from(at.term).unwrap_or(i32::MAX),
+            leads: self.view.leads(at.term),
             heads: BytesMut::with_capacity(HEADER_LEN * append.items.len()),
         };
         let (mut parts, mut stored) = (payload.parts.iter(), payload.stored);
@@ -36,6 +36,10 @@ impl PartitionMachine {
             let Some(batch) = IncomingBatch::take(item, &mut parts, &mut stored) else {
                 return BatchVerdict::Unreadable;
             };
+            // Only the log tells which voters commit an entry: they may change while the command is on its way.
+            if at.quorum < item.min_copies {
+                return BatchVerdict::NotEnoughReplicas;
+            }
             match self.verdict_without_storing(&batch, &context) {
                 Some(verdict) => verdict,
                 None => self.store(batch, &mut context),

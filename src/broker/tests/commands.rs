@@ -62,6 +62,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             index: partition.index,
             has_separate_header,
             resumes,
+            min_copies: 0,
         });
     prop_oneof![
         (any::<(i64, i64, u32)>(), vec(item, 0..20)).prop_map(
@@ -100,6 +101,7 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
         any::<(i16, i16)>().prop_map(|(current, got)| BatchVerdict::Fenced { current, got }),
         Just(BatchVerdict::TooOld),
         Just(BatchVerdict::Gone),
+        Just(BatchVerdict::NotEnoughReplicas),
         Just(BatchVerdict::Unreadable),
     ]
 }

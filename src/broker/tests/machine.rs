@@ -67,6 +67,7 @@ pub(super) fn append_bounded(append_ms: i64, max_producers: u32, batches: Vec<(P
         index: partition.index,
         has_separate_header: false,
         resumes: false,
+        min_copies: 0,
     });
     let command = RangeCommand::Append(Append {
         append_ms,
@@ -170,6 +171,7 @@ impl Node {
                 EntryPosition {
                     index: LogIndex(index),
                     term,
+                    quorum: 1,
                 },
                 command,
             )

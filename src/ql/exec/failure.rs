@@ -59,7 +59,7 @@ impl From<AppendError> for ErrorKind {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::Propose(error) => error.into(),
-            AppendError::Gone => Self::Retry(error.to_string()),
+            AppendError::Gone | AppendError::NotEnoughReplicas => Self::Retry(error.to_string()),
             // Only idempotent producers get these errors, and a script is none.
             AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. }

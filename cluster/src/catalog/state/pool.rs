@@ -55,6 +55,14 @@ impl CatalogState {
             .max(1)
     }
 
+    /// The number of copies that must have a topic's record before it is acknowledged: its `min.insync.replicas`, up to
+    /// a majority of the replicas that it should have. `None` if the topic does not ask for several.
+    pub fn min_copies(&self, topic: &Topic) -> Option<u32> {
+        let requested = topic.min_in_sync.filter(|count| *count > 1)?;
+        let replicas = self.replicas(self.namespace(&topic.namespace_name)?.replication);
+        Some(u32::from(requested).min(replicas as u32 / 2 + 1))
+    }
+
     pub(super) fn find_range(&self, id: RangeId) -> Result<&Arc<RangeRow>, CatalogError> {
         let row = self.range(id);
         row.ok_or_else(|| CatalogError::InvalidValue(format!("there is no range {id}")))

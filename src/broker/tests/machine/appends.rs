@@ -35,6 +35,7 @@ fn only_the_leader_of_the_term_counts_an_append() {
     let of_another = EntryPosition {
         index: LogIndex(2),
         term: 3,
+        quorum: 1,
     };
     let command = append(5, vec![(id, batch(None, 1))]);
     node.machine.apply(of_another, command).unwrap();
@@ -55,6 +56,7 @@ fn a_batch_with_a_new_header_is_stored_with_it() {
             index: id.index,
             has_separate_header: true,
             resumes: false,
+            min_copies: 0,
         }],
     });
     let command = Payload::new(
@@ -139,6 +141,7 @@ fn subscribers_are_woken_once_per_applied_run() {
             EntryPosition {
                 index: LogIndex(1),
                 term: 1,
+                quorum: 1,
             },
             append(5, vec![(id, batch(None, 1))]),
         )
@@ -149,6 +152,7 @@ fn subscribers_are_woken_once_per_applied_run() {
             EntryPosition {
                 index: LogIndex(2),
                 term: 1,
+                quorum: 1,
             },
             append(5, vec![(id, batch(None, 1))]),
         )

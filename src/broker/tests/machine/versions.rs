@@ -18,6 +18,7 @@ fn a_command_of_a_newer_version_is_an_error() {
             EntryPosition {
                 index: LogIndex(1),
                 term: 1,
+                quorum: 1,
             },
             Payload::head(head),
         );

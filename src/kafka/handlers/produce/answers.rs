@@ -111,7 +111,8 @@ pub(super) fn fill(
             }
             Some(Err(error)) => {
                 let code = error_code(call, &batch, &error);
-                if let (AppendError::Propose(_), Some(sequenced)) = (&error, sequenced) {
+                if let (AppendError::Propose(_) | AppendError::NotEnoughReplicas, Some(sequenced)) = (&error, sequenced)
+                {
                     known.refused(sequenced);
                 }
                 refuse(call, response, target, BatchError::new(code, error.to_string()));

@@ -1,0 +1,69 @@
+//! Moves that do not end by themselves, because they may fetch only a byte per second.
+
+use crate::support::cluster::{Cluster, held};
+use crate::support::group_member::until;
+use crate::support::requests::{batch, create, large, list_offset, produce, produce_one};
+use crate::support::wire::Wire;
+use kafka_protocol::ResponseError;
+
+const TOPIC: &str = "shop.orders.events";
+const ALL: [usize; 3] = [0, 1, 2];
+
+/// Three members, and a connection to the first.
+fn with_slow_moves() -> (Cluster, Wire) {
+    let cluster = Cluster::form(3);
+    cluster.anywhere(&[0], "ALTER STORE MOVE RATE 1");
+    let wire = Wire::connect(cluster.nodes[0].kafka);
+    (cluster, wire)
+}
+
+/// Declares a namespace with a clause, and its database `orders`.
+fn define_database(cluster: &Cluster, namespace: &str, clause: &str) {
+    let define = format!("DEFINE NAMESPACE IF NOT EXISTS {namespace} {clause}");
+    cluster.anywhere(
+        &[0],
+        &format!("{define}; USE NAMESPACE {namespace}; DEFINE DATABASE IF NOT EXISTS orders"),
+    );
+}
+
+/// Writes more than one chunk. The first chunk of a move does not wait for the move rate.
+fn fill(wire: &mut Wire, topic: &str, partition: i32) {
+    let batches = [(partition, large(900_000))];
+    for _ in 0..4 {
+        until("a write", || produce(wire, topic, &batches)[0].error_code == 0);
+    }
+}
+
+/// A store where [`TOPIC`] has one copy, and two members have begun to fetch further ones.
+fn with_incomplete_copies() -> (Cluster, Wire) {
+    let (cluster, mut wire) = with_slow_moves();
+    define_database(&cluster, "shop", "REPLICATION NONE");
+    create(&mut wire, "events", 1, &[("min.insync.replicas", "2")]);
+    fill(&mut wire, TOPIC, 0);
+    cluster.anywhere(&[0], "ALTER NAMESPACE shop REPLICATION FACTOR 3");
+    until("all members have records", || holders(&cluster) == 3);
+    (cluster, wire)
+}
+
+/// The number of members that have segment files.
+fn holders(cluster: &Cluster) -> usize {
+    cluster.nodes.iter().filter(|node| !held(node).is_empty()).count()
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_write_is_acknowledged_with_fewer_copies_than_min_insync_replicas() {
+    let (cluster, mut wire) = with_incomplete_copies();
+    let before = list_offset(&mut wire, TOPIC, -1);
+    for member in ALL {
+        let mut wire = Wire::connect(cluster.nodes[member].kafka);
+        until("the write is refused", || {
+            let (error, _) = produce_one(&mut wire, TOPIC, batch(1));
+            assert_ne!(error, 0, "acknowledged with one copy");
+            error == ResponseError::NotEnoughReplicas.code()
+        });
+    }
+    assert_eq!(list_offset(&mut wire, TOPIC, -1), before);
+    cluster.anywhere(&[0], "ALTER STORE MOVE RATE 100000000");
+    until("a write", || produce_one(&mut wire, TOPIC, batch(1)).0 == 0);
+}
