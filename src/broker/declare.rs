@@ -98,13 +98,14 @@ impl Declarations {
         &self,
         command: CatalogCommand,
     ) -> Result<(CatalogReply, DeclarationTarget), CatalogFailure> {
-        let (index, reply) = self.catalog.propose_at(self.avoiding_down_members(command)).await?;
+        let (index, reply) = self.catalog.propose_at(self.with_avoided(command)).await?;
         let topics = topics(&reply);
         Ok((reply, DeclarationTarget { index, topics }))
     }
 
-    /// New partitions should have leaders at once, so they avoid the members that are down or full.
-    fn avoiding_down_members(&self, command: CatalogCommand) -> CatalogCommand {
+    /// New partitions should have leaders at once, so they avoid the members that are down or full. They should
+    /// have all their copies at once, so they avoid the ranges that still wait for voters.
+    fn with_avoided(&self, command: CatalogCommand) -> CatalogCommand {
         let (live, view) = ((self.live)(), self.catalog.view());
         let holders = view
             .members()
@@ -114,12 +115,20 @@ impl Declarations {
         let members: Vec<NodeId> = holders
             .filter(|node| !live.contains(node) || status.full.contains(node))
             .collect();
+        let incomplete = view
+            .ranges()
+            .filter(|row| status.actual_voters(row.id, &row.voters).len() < view.replicas(row.replication));
+        let ranges: Vec<_> = incomplete.map(|row| row.id).collect();
         // A node without peers knows of no live member.
-        if members.is_empty() || live.is_empty() {
+        if members.is_empty() && ranges.is_empty() || live.is_empty() {
             return command;
         }
         let command = Box::new(command);
-        CatalogCommand::Avoiding { members, command }
+        CatalogCommand::Avoiding {
+            members,
+            ranges,
+            command,
+        }
     }
 
     /// Waits until every live member knows the declaration, at most [`MEMBER_TIMEOUT`].

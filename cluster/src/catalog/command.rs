@@ -11,7 +11,7 @@ use super::quotas::{QuotaEntity, QuotaKind};
 use super::replica::MemberCommand;
 use super::state::GroupSetting;
 use super::version::check_supported;
-use crate::ids::{BrokerId, NamespaceId, NodeId, TopicId, UserId};
+use crate::ids::{BrokerId, NamespaceId, NodeId, RangeId, TopicId, UserId};
 use crate::machine::NewerVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -212,6 +212,8 @@ pub enum CatalogCommand {
     /// A command whose new partitions and ranges avoid these members where they can, because they are down or full.
     Avoiding {
         members: Vec<NodeId>,
+        /// Ranges to avoid, too: they lack voters, although their rows may list enough.
+        ranges: Vec<RangeId>,
         command: Box<CatalogCommand>,
     },
     /// A command that is refused if it adds topics, and the store then has more than `max`.

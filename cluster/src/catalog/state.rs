@@ -59,6 +59,8 @@ pub struct CatalogState {
     pub(super) rights_version: u64,
     /// The members that new partitions avoid. Set only while [`CatalogCommand::Avoiding`] is applied.
     avoided: Vec<NodeId>,
+    /// The same for ranges.
+    avoided_ranges: Vec<RangeId>,
 }
 
 /// The next number of each kind of identity. Numbers are never reused.
@@ -172,6 +174,7 @@ impl From<Rows> for CatalogState {
             version: r.version,
             rights_version: r.rights_version,
             avoided: Vec::new(),
+            avoided_ranges: Vec::new(),
         }
     }
 }
@@ -404,10 +407,16 @@ impl CatalogState {
                 return self.apply_command(*command);
             }
             CatalogCommand::OnBehalfOf { .. } => return Err(CatalogError::RequesterChanged),
-            CatalogCommand::Avoiding { members, command } => {
+            CatalogCommand::Avoiding {
+                members,
+                ranges,
+                command,
+            } => {
                 self.avoided = members;
+                self.avoided_ranges = ranges;
                 let reply = self.apply_command(*command);
                 self.avoided.clear();
+                self.avoided_ranges.clear();
                 return reply;
             }
             CatalogCommand::WithTopicLimit { max, command } => {

@@ -66,6 +66,15 @@ impl MemberStatus {
         voters.iter().chain(leaving).copied().collect()
     }
 
+    /// The members that vote in a range now. They differ from the declared `voters` during a move.
+    pub fn actual_voters(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
+        let mut actual = self.replicas(range, voters);
+        if let Some(moving) = self.moves.get(&range) {
+            actual.retain(|node| !moving.adding.contains(node));
+        }
+        actual
+    }
+
     /// Whether fewer copies of a range are in sync than it has declared `voters`. A move alone does not cause that.
     pub fn is_under_replicated(&self, range: RangeId, voters: &[NodeId]) -> bool {
         let replicas = self.replicas(range, voters).into_iter();

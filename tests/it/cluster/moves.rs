@@ -1,6 +1,6 @@
 //! Moves that do not end by themselves, because they may fetch only a byte per second.
 
-use crate::support::cluster::{Cluster, held};
+use crate::support::cluster::{Cluster, held, metadata};
 use crate::support::group_member::until;
 use crate::support::requests::{batch, create, large, list_offset, produce, produce_one};
 use crate::support::wire::Wire;
@@ -66,4 +66,31 @@ fn no_write_is_acknowledged_with_fewer_copies_than_min_insync_replicas() {
     assert_eq!(list_offset(&mut wire, TOPIC, -1), before);
     cluster.anywhere(&[0], "ALTER STORE MOVE RATE 100000000");
     until("a write", || produce_one(&mut wire, TOPIC, batch(1)).0 == 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_topic_avoids_ranges_that_lack_voters() {
+    const OLD: &str = "old.orders.events";
+    let (mut cluster, mut wire) = with_slow_moves();
+    define_database(&cluster, "old", "");
+    // One partition in each range of the pool.
+    cluster.anywhere(&[0], &format!("DEFINE TOPIC IF NOT EXISTS {OLD} PARTITIONS 6 BY id"));
+    cluster.anywhere(&[0], "ALTER NAMESPACE old REPLICATION NONE");
+    until("each partition has one copy", || {
+        let partitions = metadata(&mut wire, OLD).partitions;
+        partitions.iter().all(|partition| partition.replica_nodes.len() == 1)
+    });
+    // The former copies are not deleted yet, and would catch up regardless of the move rate.
+    cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
+
+    define_database(&cluster, "shop", "");
+    create(&mut wire, "events", 1, &[("min.insync.replicas", "2")]);
+    until("a write", || produce_one(&mut wire, TOPIC, batch(1)).0 == 0);
+    let leader = cluster.leading_members("events")[0];
+    cluster.nodes[leader].kill();
+    let mut wire = Wire::connect(cluster.nodes[(leader + 1) % 3].kafka);
+    until("another member has the record", || {
+        list_offset(&mut wire, TOPIC, -1).1 > 0
+    });
 }

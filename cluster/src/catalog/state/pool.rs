@@ -10,12 +10,23 @@ use std::sync::Arc;
 
 /// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
 const RANGES_PER_MEMBER: usize = 2;
+/// A pool whose ranges all lack voters gets a further one, up to this many times its usual size.
+const MAX_POOL_GROWTH: usize = 4;
 /// The size of a pool was limited before store version 3.
 const OLD_MAX_RANGES: usize = 16;
 /// The replication factor of a namespace that declares none.
 const DEFAULT_REPLICAS: u8 = 3;
 /// Most replicas of one range. More don't make writes safer in practice.
 pub const MAX_REPLICAS: u8 = 7;
+
+/// Why a range should get no new partitions. The first field weighs most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Drawbacks {
+    /// It has no majority without the avoided members.
+    is_down: bool,
+    /// It has fewer voters than its pool's replication factor gives. New ones must first copy all its records.
+    lacks_voters: bool,
+}
 
 impl CatalogState {
     /// The number of replicas that each range should have: the highest factor among the namespaces that use it, else
@@ -85,16 +96,18 @@ impl CatalogState {
         self.grow_pool(replication);
         let coordinator_range = self
             .pool(replication)
-            .min_by_key(|r| (self.is_down(r), r.coordinated_namespaces, r.partitions, r.id))
+            .min_by_key(|r| (self.drawbacks(r), r.coordinated_namespaces, r.partitions, r.id))
             .map(|r| r.id)
             .ok_or_else(|| CatalogError::InvalidValue("no member can hold a range".into()))?;
         self.change_range(coordinator_range, |r| r.coordinated_namespaces += 1);
         Ok(coordinator_range)
     }
 
-    /// Whether a range has no majority without the avoided members.
-    fn is_down(&self, row: &RangeRow) -> bool {
-        !row.has_majority(|node| !self.avoided.contains(&node))
+    fn drawbacks(&self, row: &RangeRow) -> Drawbacks {
+        Drawbacks {
+            is_down: !row.has_majority(|node| !self.avoided.contains(&node)),
+            lacks_voters: row.voters.len() < self.replicas(row.replication) || self.avoided_ranges.contains(&row.id),
+        }
     }
 
     /// Whether the range existed, and was removed. False for a range that this state has not seen yet.
@@ -154,7 +167,13 @@ impl CatalogState {
     }
 
     fn grow_pool(&mut self, replication: Option<u8>) {
-        for _ in self.pool(replication).count()..self.pool_size() {
+        let count = self.pool(replication).count();
+        let mut wanted = self.pool_size();
+        // A new range has all its voters at once.
+        if self.pool(replication).all(|row| self.drawbacks(row).lacks_voters) {
+            wanted = (count + 1).clamp(wanted, wanted * MAX_POOL_GROWTH);
+        }
+        for _ in count..wanted {
             let candidate = |node| Candidate {
                 node,
                 is_last_resort: self.avoided.contains(&node),
@@ -180,7 +199,7 @@ impl CatalogState {
     }
 
     /// Places new partitions until the topic has `wanted`. If the topic continues a dropped one, its partitions go to
-    /// the same ranges; others to the least used range of the pool that is not down.
+    /// the same ranges; others to the least used range of the pool with the least [`Drawbacks`].
     pub(super) fn place_partitions(&mut self, topic: &mut Topic, wanted: u32) {
         let replication = self.namespace_by_id(topic.namespace).and_then(|row| row.replication);
         self.grow_pool(replication);
@@ -188,7 +207,7 @@ impl CatalogState {
         let earlier = earlier.map_or(&[][..], |dropped| &dropped.ranges);
         let partitions = &mut topic.partitions;
         let pool = self.pool(replication);
-        let mut load: Vec<(bool, u32, RangeId)> = pool.map(|r| (self.is_down(r), r.partitions, r.id)).collect();
+        let mut load: Vec<(Drawbacks, u32, RangeId)> = pool.map(|r| (self.drawbacks(r), r.partitions, r.id)).collect();
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());

@@ -24,10 +24,7 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     // By rack: the number of partitions, and of namespaces whose groups depend on it.
     let mut crowded: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
     for row in state.ranges().filter(|row| !row.is_empty()) {
-        let mut voters = members.replicas(row.id, &row.voters);
-        if let Some(moving) = members.moves.get(&row.id) {
-            voters.retain(|node| !moving.adding.contains(node));
-        }
+        let voters = members.actual_voters(row.id, &row.voters);
         if let Some(rack) = state.crowded_rack(&voters) {
             let (partitions, namespaces) = crowded.entry(rack).or_default();
             *partitions += row.partitions;

@@ -380,3 +380,21 @@ fn a_range_is_removed_only_while_it_is_empty() {
     s.apply(namespace("shop", Some(1))).unwrap();
     assert_eq!(s.ranges().count(), 6);
 }
+
+#[test]
+fn a_pool_whose_ranges_all_lack_voters_grows_up_to_a_limit() {
+    let mut s = three();
+    s.apply(namespace("first", None)).unwrap();
+    for count in 6..30 {
+        let name = format!("n{count}");
+        let ranges: Vec<RangeId> = s.ranges().map(|row| row.id).collect();
+        let avoiding = CatalogCommand::Avoiding {
+            members: Vec::new(),
+            ranges: ranges.clone(),
+            command: Box::new(namespace(&name, None)),
+        };
+        s.apply(avoiding).unwrap();
+        assert_eq!(ranges.contains(&s.namespace(&name).unwrap().coordinator), count >= 24);
+    }
+    assert_eq!(s.ranges().count(), 24);
+}
