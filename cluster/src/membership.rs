@@ -24,6 +24,7 @@ mod identity;
 mod listen;
 mod overview;
 mod placement;
+mod proposals;
 mod run;
 mod service;
 mod status;

@@ -9,9 +9,10 @@ use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeRep
 use super::identity::Identity;
 use super::listen::listen;
 use super::overview::{Overview, overview};
+use super::proposals::propose;
 use super::status::status;
 use super::steps::{Replica, Step, next_step};
-use crate::catalog::{Catalog, CatalogCommand, CatalogState, MemberCommand, ReportedAddresses};
+use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
 use crate::clock::{self, Clock};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::MemberLoad;
@@ -387,20 +388,6 @@ struct LoopState {
     /// Set while this node leads the catalog.
     controller: Option<Controller>,
     proposals: JoinSet<()>,
-}
-
-/// Proposes commands. After a failure it waits, and leaves the rest to the next round.
-async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
-    for command in commands {
-        tracing::info!(?command, "changing the members");
-        let why = match timeout(CHANGE_TIMEOUT, catalog.propose(CatalogCommand::Member(command))).await {
-            Ok(Ok(_)) => continue,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer in time".to_owned(),
-        };
-        tracing::warn!(why, "a change of the members failed; it will be tried again");
-        return tokio::time::sleep(REPORT_INTERVAL).await;
-    }
 }
 
 /// The part of a status report that describes the ranges, the catalog and the disk.

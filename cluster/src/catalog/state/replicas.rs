@@ -255,10 +255,12 @@ impl CatalogState {
                 "a range needs voters, and its leader must be one of them".into(),
             ));
         }
-        if let Some(stranger) = voters.iter().find(|node| self.member(**node).is_none()) {
+        let row = self.find_range(range)?;
+        // A voter that lost its disk stays in the row while the range may not move. The leader may change meanwhile.
+        let mut added = voters.iter().filter(|node| !row.voters.contains(node));
+        if let Some(stranger) = added.find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));
         }
-        let row = self.find_range(range)?;
         if self.is_splitting(row) && row.voters != voters {
             return Err(CatalogError::InvalidValue(format!("range {range} is being split")));
         }

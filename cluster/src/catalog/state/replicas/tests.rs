@@ -398,3 +398,19 @@ fn a_pool_whose_ranges_all_lack_voters_grows_up_to_a_limit() {
     }
     assert_eq!(s.ranges().count(), 24);
 }
+
+#[test]
+fn a_range_gets_another_leader_while_its_row_lists_a_lost_voter() {
+    let mut s = three();
+    s.apply(namespace("n", None)).unwrap();
+    let node = NodeId(9);
+    let broker = s.member(node).unwrap().broker;
+    s.apply(CatalogCommand::Member(MemberCommand::Unbind { broker, node }))
+        .unwrap();
+    let place = MemberCommand::Place {
+        range: RangeId(1),
+        voters: vec![FIRST, NodeId(8), node],
+        leader: Some(FIRST),
+    };
+    s.apply(CatalogCommand::Member(place)).unwrap();
+}

@@ -1,0 +1,57 @@
+//! Proposes the controller's commands. None is retried here: each round derives them anew from the catalog.
+
+use super::changes::CHANGE_TIMEOUT;
+use super::gossip::REPORT_INTERVAL;
+use crate::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand};
+use crate::raft::ProposeError;
+use tokio::time::{sleep, timeout};
+
+/// Proposes the commands of one round, in order. Pauses at the end if one has failed.
+pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
+    let mut has_failed = false;
+    for command in commands {
+        tracing::info!(?command, "changing the members");
+        let outcome = timeout(CHANGE_TIMEOUT, catalog.propose(CatalogCommand::Member(command))).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(ProposeError::Unknown("no answer in time").into()));
+        let Err(error) = outcome else { continue };
+        tracing::warn!(%error, "a change of the members failed; it will be tried again");
+        has_failed = true;
+        // A refusal concerns one command, and may recur in each round. Other failures would hit all commands.
+        if !matches!(error, CatalogFailure::Refused(_)) {
+            break;
+        }
+    }
+    if has_failed {
+        sleep(REPORT_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::{CatalogMachine, MoveChange};
+    use crate::fs::MemoryFs;
+    use crate::ids::{NodeId, SYSTEM_RANGE};
+    use crate::meta::MetaStore;
+    use crate::raft::{HostConfig, RangeHost, Start};
+    use std::path::Path;
+    use std::sync::Arc;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_refused_command_does_not_block_those_behind_it() {
+        let files = Arc::new(MemoryFs::new(1));
+        let meta = MetaStore::open(files.clone(), Path::new("/meta")).unwrap();
+        let machine = CatalogMachine::open(Arc::new(meta)).unwrap();
+        let source = machine.source();
+        let host = RangeHost::open(files, Path::new("/wal"), NodeId(1), HostConfig::default());
+        let host = host.await.unwrap();
+        let range = host.start(SYSTEM_RANGE, Box::new(machine), Start::Bootstrap).await;
+        let catalog = Catalog::new(source, range.unwrap());
+
+        let refused = MemberCommand::Left { node: NodeId(9) };
+        let pause = MemberCommand::AlterMoves(MoveChange::IsPaused(true));
+        propose(catalog.clone(), vec![refused, pause]).await;
+        assert!(catalog.view().moves().is_paused);
+        host.shutdown().await;
+    }
+}
