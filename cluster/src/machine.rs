@@ -239,12 +239,13 @@ pub trait BulkSource: Send + Sync + 'static {
 
 /// Fetches chunks from other members. Blocks.
 pub trait BulkFetcher: Send {
-    /// Fetches the chunk that `chunk` names from any member that has it. Retries until it succeeds.
+    /// Fetches the chunk that `chunk` names from another member. `None`: it must wait, or that member does not have it.
+    /// Call again if the chunk is still needed. The fetcher pauses, and takes the members in turn.
     ///
     /// # Errors
     ///
-    /// `Interrupted` if the node is stopping, `NotFound` if there is no other member.
-    fn fetch(&mut self, chunk: Bytes) -> io::Result<Bytes>;
+    /// `Interrupted` if the range is stopping, `NotFound` if there is no other member.
+    fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>>;
 
     /// Rejects the last chunk as invalid: the next one is requested from another member. Errors as above.
     fn refuse(&mut self, why: &io::Error) -> io::Result<()>;

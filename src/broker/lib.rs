@@ -362,6 +362,10 @@ impl Broker {
             stored_ranges: Arc::default(),
             metrics: metrics.clone(),
             stop: stop.clone(),
+            was_dropped: Arc::new({
+                let catalog = catalog.clone();
+                move |topic| catalog.view().was_dropped(topic)
+            }),
             transfer_step_bytes: parts.config.transfer_step_bytes,
         };
         let ranges = Arc::new(Ranges::new(&parts));

@@ -86,6 +86,8 @@ pub(super) struct MachineParts {
     pub(super) metrics: Arc<BrokerMetrics>,
     /// Cancelled when the node stops. Ends waits for a full disk.
     pub(super) stop: CancellationToken,
+    /// Whether the catalog lists a topic as dropped. Not for `apply`: members learn it at different times.
+    pub(super) was_dropped: Arc<dyn Fn(TopicId) -> bool + Send + Sync>,
     /// See [`BrokerConfig::transfer_step_bytes`](super::BrokerConfig::transfer_step_bytes).
     pub(super) transfer_step_bytes: usize,
 }

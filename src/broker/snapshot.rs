@@ -67,16 +67,22 @@ impl Transfer {
         }
     }
 
-    /// Fetches batches until the log reaches the snapshot's end. Blocks.
+    /// Fetches batches until the log reaches the snapshot's end, or its topic is dropped. Blocks.
     ///
     /// # Errors
     ///
-    /// Only if the node is stopping or its files can't be written.
+    /// Only if the range is stopping or its files can't be written.
     pub fn fetch_missing(&mut self, log: &Arc<PartitionLog>, wanted: &LogCheckpoint) -> io::Result<()> {
         let to = wanted.log_end;
         while log.log_end() < to {
             let at = log.log_end();
-            let chunk = self.fetch.fetch(chunk_query(log.id(), at..to).encode_to_vec().into())?;
+            // The other copies may not know of the drop: the range may need this copy to commit it.
+            let chunk = if (self.parts.was_dropped)(log.id().topic) {
+                Some(PartitionLog::empty_chunk(to))
+            } else {
+                self.fetch.fetch(chunk_query(log.id(), at..to).encode_to_vec().into())?
+            };
+            let Some(chunk) = chunk else { continue };
             self.unsaved.1 += chunk.len();
             // After an error, the batches before the malformed one were appended.
             match log.append_chunk(chunk, to) {

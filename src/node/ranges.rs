@@ -165,7 +165,7 @@ impl MovedRanges {
         let stops = join_all(due.iter().map(|(id, _)| host.stop(*id))).await;
         for ((id, last), stopped) in due.into_iter().zip(stops) {
             if let Err(error) = stopped {
-                // The range is installing a snapshot or writing a checkpoint. Don't let the others wait for it.
+                // The range is writing a checkpoint. Don't let the others wait for it.
                 tracing::warn!(range = %id, %error, "can't stop a range that was moved to other members yet, will retry");
                 continue;
             }

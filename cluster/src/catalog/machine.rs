@@ -203,7 +203,7 @@ mod tests {
     fn the_entries_of_a_snapshot_count_as_applied() {
         struct NoRecords;
         impl BulkFetcher for NoRecords {
-            fn fetch(&mut self, _: Bytes) -> io::Result<Bytes> {
+            fn fetch(&mut self, _: Bytes) -> io::Result<Option<Bytes>> {
                 unreachable!()
             }
             fn refuse(&mut self, _: &io::Error) -> io::Result<()> {

@@ -7,6 +7,7 @@ use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
 use crate::ids::NodeId;
 use crate::wal::{GroupLog, Wal};
 use openraft::async_runtime::watch::WatchReceiver;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -30,6 +31,8 @@ pub(super) struct ReplicaState {
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](crate::machine::Machine::split_index).
     pub split_index: AtomicU64,
+    /// Set while the installation of a snapshot waits for records. `stop` ends that wait at once.
+    pub awaits_chunk: watch::Sender<bool>,
     /// Set by each heartbeat of a leader.
     pub has_heartbeat: AtomicBool,
     /// Set once Raft has started.
@@ -60,6 +63,7 @@ impl ReplicaState {
             limit: limit.max(1),
             floor: watch::Sender::default(),
             split_index: AtomicU64::default(),
+            awaits_chunk: watch::Sender::default(),
             has_heartbeat: AtomicBool::default(),
             started: AtomicBool::default(),
             sole_voter: Arc::default(),
@@ -83,6 +87,23 @@ impl ReplicaState {
     async fn unsaved_reaches(&self, bytes: u64) {
         // The sender lives as long as `self`.
         let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= bytes).await;
+    }
+
+    /// Cancels `stop`, and waits until the machine's data is no longer written.
+    ///
+    /// # Errors
+    /// A write to the disk takes longer than `limit`. Nothing is cancelled.
+    pub async fn end_writes(&self, limit: Duration) -> io::Result<()> {
+        let mut awaits_chunk = self.awaits_chunk.subscribe();
+        tokio::select! {
+            biased;
+            _written = self.durable.lock() => self.stop.cancel(),
+            // The chunk may never come: moves may be paused, or no member has the records any more.
+            _ = awaits_chunk.wait_for(|awaits| *awaits) => self.stop.cancel(),
+            () = sleep(limit) => return Err(io::Error::new(io::ErrorKind::TimedOut, "its checkpoint takes too long")),
+        }
+        drop(self.durable.lock().await);
+        Ok(())
     }
 
     /// Ends the writes of this node, unless the range is stopping anyway.

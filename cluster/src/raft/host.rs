@@ -290,7 +290,7 @@ impl RangeHost {
         let bulk = machine.bulk();
         let estimator = machine.space_estimator();
         let (pace, wal) = (inner.fetch_pace.clone(), inner.log.wal.clone());
-        let fetcher = Fetcher::new(id, inner.peers.clone(), pace, wal, state.stop.clone());
+        let fetcher = Fetcher::new(id, inner.peers.clone(), pace, wal, state.clone());
         let position = checkpoint.unwrap_or_default();
         let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher);
         let network = Network {
@@ -337,17 +337,14 @@ impl RangeHost {
 
     /// Stops a running range on this node only. The state machine's unsaved data is not written and may be ahead of the
     /// last checkpoint. Before the range starts again, its data must be cut back to that checkpoint, as a start of the
-    /// node does.
+    /// node does. A snapshot whose records are still being fetched is abandoned.
     ///
     /// # Errors
     /// If a checkpoint of the range takes too long; the range keeps running.
     pub async fn stop(&self, id: RangeId) -> Result<(), HostError> {
         let state = self.inner.running.lock().get(&id).map(|running| running.state.clone());
         if let Some(state) = state {
-            let late = |_| io::Error::new(io::ErrorKind::TimedOut, "its checkpoint takes too long");
-            let written = tokio::time::timeout(CHECKPOINT_TIMEOUT, state.durable.lock()).await;
-            let _written = written.map_err(late)?;
-            state.stop.cancel();
+            state.end_writes(CHECKPOINT_TIMEOUT).await?;
         }
         let running = self.inner.running.lock().remove(&id);
         if let Some(running) = running {

@@ -134,7 +134,7 @@ impl Machine for Journal {
         let checkpoint = self.checkpoint(marker);
         Ok(Box::new(move || {
             if fetches {
-                fetch.fetch(count.to_string().into())?;
+                while fetch.fetch(count.to_string().into())?.is_none() {}
             }
             checkpoint()
         }))

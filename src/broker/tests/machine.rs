@@ -127,6 +127,7 @@ impl Node {
             range,
             MachineParts {
                 stored_ranges: Arc::default(),
+                was_dropped: Arc::new(|_| false),
                 transfer_step_bytes: 1,
                 logs: logs.clone(),
                 meta: meta.clone(),
@@ -266,15 +267,15 @@ struct DamagingFetcher {
 }
 
 impl BulkFetcher for DamagingFetcher {
-    fn fetch(&mut self, ask: Bytes) -> std::io::Result<Bytes> {
+    fn fetch(&mut self, ask: Bytes) -> std::io::Result<Option<Bytes>> {
         let piece = self.from.read(&ask)?;
         self.count += 1;
         if self.count.is_multiple_of(3) {
             let mut piece = piece.to_vec();
             *piece.last_mut().unwrap() ^= 0x80;
-            return Ok(piece.into());
+            return Ok(Some(piece.into()));
         }
-        Ok(piece)
+        Ok(Some(piece))
     }
 
     fn refuse(&mut self, _why: &std::io::Error) -> std::io::Result<()> {

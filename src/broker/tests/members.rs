@@ -65,6 +65,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
         RANGE,
         MachineParts {
             stored_ranges: Arc::default(),
+            was_dropped: Arc::new(|_| false),
             transfer_step_bytes: 1 << 20,
             logs: logs.clone(),
             meta,

@@ -94,3 +94,29 @@ fn a_new_topic_avoids_ranges_that_lack_voters() {
         list_offset(&mut wire, TOPIC, -1).1 > 0
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_move_does_not_wait_for_the_records_of_a_dropped_topic() {
+    let (cluster, _) = with_incomplete_copies();
+    let is_settled = |reported: &str| reported.matches("state: 'voting'").count() == 3;
+    cluster.wait("members catch up", &[0], |reported| !is_settled(reported));
+    // The first namespace's coordinator range also has the first partition, so the range keeps its goal.
+    cluster.verdict(0, &format!("DROP TOPIC {TOPIC}"));
+    cluster.wait("the move is complete", &[0], is_settled);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cancelled_move_deletes_its_copy_and_can_begin_again() {
+    let (cluster, mut wire) = with_incomplete_copies();
+    cluster.anywhere(&[0], "ALTER NAMESPACE shop REPLICATION NONE");
+    until("the incomplete copies are deleted", || holders(&cluster) == 1);
+    cluster.anywhere(
+        &[0],
+        "ALTER STORE MOVE RATE 100000000; ALTER NAMESPACE shop REPLICATION FACTOR 3",
+    );
+    until("three copies are in sync", || {
+        metadata(&mut wire, TOPIC).partitions[0].isr_nodes.len() == 3
+    });
+}

@@ -1,5 +1,6 @@
 //! Fetches the record data that snapshots leave out from any member that has it.
 
+use super::super::checkpoint::ReplicaState;
 use super::super::{LogId, SnapshotMeta};
 use super::{FetchPace, MAX_MESSAGE, convert};
 use crate::ids::{NodeId, RangeId};
@@ -16,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 /// Time limit for one chunk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,7 +30,7 @@ pub(in crate::raft) struct Fetcher {
     peers: Option<Peers>,
     pace: Arc<FetchPace>,
     wal: Arc<Wal>,
-    stop: CancellationToken,
+    state: Arc<ReplicaState>,
     runtime: Handle,
     /// The last entry of the snapshot.
     committed: Option<LogId>,
@@ -43,20 +43,20 @@ pub(in crate::raft) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Must be called within a tokio runtime. Fetches end when `stop` is cancelled.
+    /// Must be called within a tokio runtime. Fetches end when the range stops.
     pub fn new(
         range: RangeId,
         peers: Option<Peers>,
         pace: Arc<FetchPace>,
         wal: Arc<Wal>,
-        stop: CancellationToken,
+        state: Arc<ReplicaState>,
     ) -> Self {
         Self {
             range,
             peers,
             pace,
             wal,
-            stop,
+            state,
             runtime: Handle::current(),
             committed: None,
             is_move: false,
@@ -104,8 +104,10 @@ impl Fetcher {
 
     /// Waits, unless the range stops first.
     fn wait<T>(&self, until: impl Future<Output = T>) -> io::Result<T> {
-        let done = threads::wait(&self.runtime, self.stop.run_until_cancelled(until));
-        done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the node is stopping"))
+        self.state.awaits_chunk.send_replace(true);
+        let done = threads::wait(&self.runtime, self.state.stop.run_until_cancelled(until));
+        self.state.awaits_chunk.send_replace(false);
+        done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the range is stopping"))
     }
 
     /// Moves on to the next member. Pauses after each round, each time for longer.
@@ -125,28 +127,26 @@ impl Fetcher {
 }
 
 impl BulkFetcher for Fetcher {
-    fn fetch(&mut self, chunk: Bytes) -> io::Result<Bytes> {
+    fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>> {
         // The write-ahead log does not see these bytes, so it would not notice that they fill the disk.
-        while self.wal.space().full {
-            self.wait(sleep(BACKOFF.0))?;
-        }
-        while let Some(delay) = self.pace.delay(self.is_move) {
+        let for_space = self.wal.space().full.then_some(BACKOFF.0);
+        if let Some(delay) = for_space.or_else(|| self.pace.delay(self.is_move)) {
             self.wait(sleep(delay))?;
+            return Ok(None);
         }
-        loop {
-            let Some(node) = self.members.front().copied() else {
-                return Err(io::Error::new(io::ErrorKind::NotFound, "the range has no other member"));
-            };
-            match self.wait(self.fetch_from(node, chunk.clone()))? {
-                Ok(piece) => {
-                    self.failures = 0;
-                    self.pace.count(piece.len(), self.is_move);
-                    return Ok(piece);
-                }
-                Err(error) => {
-                    tracing::warn!(range = %self.range, %node, %error, "cannot fetch snapshot data; trying another member");
-                    self.next_member()?;
-                }
+        let Some(node) = self.members.front().copied() else {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the range has no other member"));
+        };
+        match self.wait(self.fetch_from(node, chunk))? {
+            Ok(piece) => {
+                self.failures = 0;
+                self.pace.count(piece.len(), self.is_move);
+                Ok(Some(piece))
+            }
+            Err(error) => {
+                tracing::warn!(range = %self.range, %node, %error, "cannot fetch snapshot data; trying another member");
+                self.next_member()?;
+                Ok(None)
             }
         }
     }
@@ -154,6 +154,8 @@ impl BulkFetcher for Fetcher {
     fn refuse(&mut self, why: &io::Error) -> io::Result<()> {
         let node = self.members.front();
         tracing::warn!(range = %self.range, ?node, error = %why, "bad snapshot data; trying another member");
+        // The chunk's arrival has reset the failures, so bad chunks alone never complete a round.
+        self.wait(sleep(BACKOFF.0))?;
         self.next_member()
     }
 }
