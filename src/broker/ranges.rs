@@ -19,7 +19,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a deletion waits for its commit, on top of the wait for a leader.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct LocalRange {
     pub(super) range: Range,
@@ -240,6 +243,12 @@ impl Ranges {
             .await
     }
 
+    /// Proposes a deletion, which is safe to repeat. A range that can't commit must not hold up deletions in the others.
+    async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Bytes, ProposeError> {
+        let answer = timeout(self.wait + DELETE_TIMEOUT, self.propose(id, command)).await;
+        answer.unwrap_or(Err(ProposeError::Unknown("no majority of the range answered in time")))
+    }
+
     /// Raises log starts in a range. Returns each partition's log start, `None` for one that the range no longer has.
     pub(super) async fn trim(
         &self,
@@ -247,7 +256,7 @@ impl Ranges {
         trims: Vec<(PartitionId, Offset)>,
     ) -> Result<Vec<Option<Offset>>, ProposeError> {
         let count = trims.len();
-        let answer = self.propose(range, RangeCommand::TrimLogStart(trims)).await?;
+        let answer = self.delete(range, RangeCommand::TrimLogStart(trims)).await?;
         let log_starts = RangeAnswer::decode(&answer).log_starts;
         if log_starts.len() != count {
             return Err(ProposeError::Unknown("the range's answer cannot be read"));
@@ -257,7 +266,7 @@ impl Ranges {
 
     /// Removes a dropped topic's data and positions from a range.
     pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
-        if let Err(error) = self.propose(range, RangeCommand::DropTopic(topic)).await {
+        if let Err(error) = self.delete(range, RangeCommand::DropTopic(topic)).await {
             tracing::info!(%range, %topic, %error, "can't remove the dropped topic from a range yet, will retry");
         }
     }

@@ -76,3 +76,21 @@ async fn a_stalled_range_does_not_block_other_ranges() {
     let answers = write(0).await.await;
     assert!(answers[0].is_ok(), "{answers:?}");
 }
+
+/// Retention goes through the ranges one after the other.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_deletion_does_not_wait_for_ever_for_a_majority() {
+    let long = Duration::from_secs(100);
+    let mut many = ReplicatedCluster::with(HostConfig {
+        election: (long, 2 * long),
+        ..host_config()
+    })
+    .await;
+    let topic = many.topic(1, "t", partitions(1)).await;
+    many.stop(2).await;
+    many.stop(3).await;
+    let trimmed = many.member(1).broker.ranges.trim(topic.partitions[0], Vec::new());
+    let trimmed = tokio::time::timeout(long, trimmed).await;
+    assert!(matches!(trimmed, Ok(Err(ProposeError::Unknown(_)))), "{trimmed:?}");
+}
