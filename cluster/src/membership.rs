@@ -24,6 +24,7 @@ mod identity;
 mod listen;
 mod overview;
 mod placement;
+mod progress;
 mod proposals;
 mod run;
 mod service;

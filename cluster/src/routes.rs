@@ -14,7 +14,7 @@
 
 mod members;
 
-pub use members::{MemberStatus, Move, NoMajority};
+pub use members::{MemberStatus, Move, NoMajority, Operation};
 
 use crate::ids::{NodeId, RangeId};
 use crate::raft::{Leadership, Range};

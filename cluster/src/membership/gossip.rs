@@ -119,7 +119,7 @@ pub struct StatusReport {
     pub catalog: CatalogProgress,
     /// Recent digests of its copies.
     pub digests: Vec<(RangeId, StateDigest)>,
-    /// The bytes that its new copies have so far.
+    /// The bytes that its new copies have so far, and those that install a snapshot.
     pub copied: BTreeMap<RangeId, u64>,
     /// Bytes per second that it has fetched from other copies recently.
     pub fetch_rate: u64,

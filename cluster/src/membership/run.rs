@@ -9,6 +9,7 @@ use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeRep
 use super::identity::Identity;
 use super::listen::listen;
 use super::overview::{Overview, overview};
+use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::status::status;
 use super::steps::{Replica, Step, next_step};
@@ -49,6 +50,7 @@ pub(super) struct Inner {
     stopping: AtomicBool,
     clock: Arc<Clock>,
     load: OnceLock<LoadSource>,
+    progress: ProgressWatch,
 }
 
 /// Measures what a node does and uses. The status reports carry it; this crate does not look at it.
@@ -86,6 +88,7 @@ impl Membership {
                 stopping: AtomicBool::new(false),
                 clock: Arc::new(Clock::unconfirmed()),
                 load: OnceLock::new(),
+                progress: ProgressWatch::default(),
             }),
         };
         membership.publish_status(StatusReport::default());
@@ -245,6 +248,7 @@ impl Membership {
             let voters = system.map(|range| range.voters()).unwrap_or_default();
             let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
             status.moved = self.inner.identity.moved.borrow().clone();
+            status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
             // A leader would report it only after some seconds, and send consumers of its rack there meanwhile.
             for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
                 in_sync.retain(|node| !self.inner.gossip.has_ended(*node));
@@ -396,7 +400,7 @@ fn report_of(store: &StoreHandles, led: &BTreeMap<RangeId, RangeProgress>) -> St
     let usage = |range| store.host.bulk(range).map(|bulk| bulk.usage()).unwrap_or_default();
     for range in store.host.running_ranges() {
         digests.extend(range.digests().into_iter().map(|digest| (range.id(), digest)));
-        if !range.votes() {
+        if !range.votes() || range.is_installing() {
             copied.insert(range.id(), usage(range.id()).bytes);
         }
     }

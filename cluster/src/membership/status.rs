@@ -49,11 +49,12 @@ pub(super) fn status(
         steps_back: disks::steps_back(state, seen, me),
         diverged: disks::diverged(seen),
         moved: Default::default(),
+        stuck: Default::default(),
     }
 }
 
 /// The move of a range whose voters are not those of its row.
-fn move_of(seen: &ClusterView, row: &RangeRow) -> Option<Move> {
+pub(super) fn move_of(seen: &ClusterView, row: &RangeRow) -> Option<Move> {
     let report = seen
         .range(row.id)
         .filter(|report| !report.voters().eq(row.voters.iter().copied()))?;

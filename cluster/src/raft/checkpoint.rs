@@ -31,6 +31,8 @@ pub(super) struct ReplicaState {
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](crate::machine::Machine::split_index).
     pub split_index: AtomicU64,
+    /// Set while a snapshot is installed.
+    pub is_installing: AtomicBool,
     /// Set while the installation of a snapshot waits for records. `stop` ends that wait at once.
     pub awaits_chunk: watch::Sender<bool>,
     /// Set by each heartbeat of a leader.
@@ -63,6 +65,7 @@ impl ReplicaState {
             limit: limit.max(1),
             floor: watch::Sender::default(),
             split_index: AtomicU64::default(),
+            is_installing: AtomicBool::default(),
             awaits_chunk: watch::Sender::default(),
             has_heartbeat: AtomicBool::default(),
             started: AtomicBool::default(),

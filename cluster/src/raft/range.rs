@@ -286,6 +286,11 @@ impl Range {
             .any(|voter| voter == *self.inner.raft.node_id())
     }
 
+    /// Whether this copy is installing a snapshot.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.inner.state.is_installing.load(Relaxed)
+    }
+
     /// Whether all submitted commands were answered.
     pub(crate) fn is_idle(&self) -> bool {
         self.inner.free_capacity.available_permits() == self.inner.capacity

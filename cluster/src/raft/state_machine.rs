@@ -290,7 +290,9 @@ impl RaftStateMachine<Types> for StateMachine {
             return Err(io::Error::other("the range is stopping"));
         }
         let job = self.catch_panic(|machine| machine.install(snapshot, marker, fetch));
+        state.is_installing.store(true, Ordering::Relaxed);
         write(&state, "the installation of a snapshot", job.flatten()).await?;
+        state.is_installing.store(false, Ordering::Relaxed);
         *durable = Some(meta.clone());
         self.set_position(meta.clone());
         self.note_split();

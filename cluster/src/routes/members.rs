@@ -27,6 +27,25 @@ pub struct MemberStatus {
     pub moves: BTreeMap<RangeId, Move>,
     /// How long these will take at the recent rates. `None` if a member makes no progress.
     pub move_time_left: Option<Duration>,
+    /// The operations that have made no progress for five minutes or more, and for how long.
+    pub stuck: BTreeMap<Operation, Duration>,
+}
+
+/// Work of the store that should end by itself. Members are given by name, as one that joins may have no node yet.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Operation {
+    /// A member repairs damaged segments, or replaces its damaged folder.
+    Repair(String),
+    /// A declared member gets the catalog.
+    Join(String),
+    /// A member gives up its copies or its leaderships.
+    Drain(String),
+    /// A member gets what its copies lack, from logs or from snapshots.
+    CatchUp(String),
+    /// A range gives partitions to its child.
+    Split(RangeId),
+    /// A range changes its voters.
+    Move(RangeId),
 }
 
 /// A change of a range's voters that is in progress.

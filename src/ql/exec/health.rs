@@ -1,6 +1,7 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operations.md explains more.
 
 mod placement;
+mod stuck;
 
 use super::super::value::Value;
 use super::groups::{GroupDirectory, GroupRow};
@@ -38,7 +39,7 @@ const WARNING: &str = "warning";
 /// Something that needs attention.
 struct Problem {
     severity: &'static str,
-    /// `member two`, `group billing`, `partitions` or `store`.
+    /// `member two`, `group billing`, `range 7`, `partitions` or `store`.
     subject: String,
     what: String,
     advice: &'static str,
@@ -70,6 +71,7 @@ pub(super) async fn info_health(
     members.extend(flag_problems(&observed));
     members.extend(observed_problems(rights.state, &broker.routes().members()));
     members.extend(placement::placement_problems(rights.state, &broker.routes().members()));
+    members.extend(stuck::stuck_problems(&broker.routes().members()));
     let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
         (Some(_), _) => "down",
         (None, true) => "ok",

@@ -109,6 +109,19 @@ async fn health_names_partitions_without_a_leader_to_those_who_see_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn health_names_a_stuck_operation() {
+    let store = Store::with_topic().await;
+    let split = cluster::routes::Operation::Split(cluster::ids::RangeId(2));
+    store.broker.routes().set_members(cluster::routes::MemberStatus {
+        stuck: [(split, std::time::Duration::from_secs(310))].into(),
+        ..Default::default()
+    });
+    let health = store.text("INFO FOR HEALTH").await;
+    let problem = "the split of range 2 has made no progress for 5 minutes";
+    assert!(health.contains(problem) && health.contains("degraded"), "{health}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_leader_counts_as_none() {
     let store = Store::with_topic().await;
     let (routes, away) = (store.broker.routes(), cluster::ids::NodeId(99));

@@ -1,0 +1,157 @@
+//! Finds the operations that make no progress, for INFO FOR HEALTH.
+//!
+//! Each member derives the running operations from the catalog and the status reports, and compares them with its last
+//! sample. No operation has to report itself, so one that hangs or never starts is found, too.
+
+use super::gossip::ClusterView;
+use super::overview::{MemberState, overview};
+use super::status::move_of;
+use crate::catalog::{CatalogState, MemberPhase};
+use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use crate::routes::Operation;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// An operation without progress for this long is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
+/// Least time between two samples. A sample looks at all partitions.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// An operation is forgotten once no sample has shown it for this long. An election hides it only briefly.
+const FORGET_AFTER: Duration = Duration::from_secs(30);
+
+/// An operation makes progress if `done` rises or `left` falls. The units don't matter. The opposite changes mean
+/// nothing: clients add work, and a restart resets counters.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    done: u64,
+    left: u64,
+}
+
+impl Progress {
+    /// Adds the bytes that a copy has fetched, and the entries that it lacks.
+    fn add_copy(&mut self, seen: &ClusterView, range: RangeId, node: NodeId) {
+        let copied = seen.reports.get(&node).and_then(|report| report.copied.get(&range));
+        // The numbers of a complete copy change with each write.
+        if let Some(replica) = seen.replica(range, node).filter(|replica| !replica.is_caught_up()) {
+            self.done += copied.copied().unwrap_or(0);
+            self.left += replica.lag_entries;
+        }
+    }
+}
+
+/// The running operations.
+fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<Operation, Progress> {
+    let mut operations = BTreeMap::new();
+    // By member: what the successors of its copies have fetched.
+    let mut handed_over: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for row in state.ranges() {
+        if let Some(split) = &row.split {
+            // The next split of the range has a later child.
+            let done = split.child.0.into();
+            operations.insert(Operation::Split(row.id), Progress { done, left: 0 });
+        }
+        if let Some(moving) = move_of(seen, row) {
+            let left = (moving.adding.len() + moving.removing.len()) as u64;
+            let mut progress = Progress { done: 0, left };
+            for node in moving.adding {
+                progress.add_copy(seen, row.id, node);
+            }
+            for node in moving.removing {
+                *handed_over.entry(node).or_default() += progress.done;
+            }
+            operations.insert(Operation::Move(row.id), progress);
+        }
+    }
+    for observed in overview(state, me, seen) {
+        let Some(node) = observed.member.node else {
+            let name = observed.member.name.clone().unwrap_or_default();
+            operations.insert(Operation::Join(name), Progress::default());
+            continue;
+        };
+        let name = state.member_name(node);
+        if let Some(load) = &observed.load {
+            let done = load.repaired_segments;
+            let left = load.damaged_segments + u64::from(!load.damaged_folder.is_empty());
+            if left > 0 {
+                operations.insert(Operation::Repair(name.clone()), Progress { done, left });
+            }
+        }
+        let copies = observed.copies as u64;
+        let mut received = Progress { done: copies, left: 0 };
+        for range in state.ranges().map(|row| row.id).chain([SYSTEM_RANGE]) {
+            received.add_copy(seen, range, node);
+        }
+        if observed.member.phase == MemberPhase::Declared {
+            operations.insert(Operation::Join(name), received);
+        } else if let MemberState::CatchingUp(_) = observed.state {
+            operations.insert(Operation::CatchUp(name), received);
+        } else if observed.state == MemberState::Draining {
+            let done = handed_over.get(&node).copied().unwrap_or(0);
+            let left = copies + observed.leading as u64;
+            operations.insert(Operation::Drain(name), Progress { done, left });
+        }
+    }
+    operations
+}
+
+/// Remembers when each operation last made progress. It has at most two entries for each range and four for each member.
+#[derive(Default)]
+pub(super) struct ProgressWatch(Mutex<Samples>);
+
+#[derive(Default)]
+struct Samples {
+    taken: Option<Instant>,
+    last: BTreeMap<Operation, Sample>,
+}
+
+struct Sample {
+    progress: Progress,
+    taken: Instant,
+    /// When the operation was first seen, or last made progress.
+    advanced: Instant,
+}
+
+impl ProgressWatch {
+    /// The stuck operations, and their times without progress. Call it every few seconds.
+    pub fn stuck(&self, state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<Operation, Duration> {
+        let mut samples = self.0.lock();
+        if samples.taken.is_none_or(|taken| taken.elapsed() >= SAMPLE_INTERVAL) {
+            samples.add(operations(state, me, seen));
+        }
+        let running = samples
+            .last
+            .iter()
+            .filter(|(_, sample)| Some(sample.taken) == samples.taken);
+        let times = running.map(|(operation, sample)| (operation.clone(), sample.taken - sample.advanced));
+        times.filter(|(_, time)| *time >= STUCK_AFTER).collect()
+    }
+}
+
+impl Samples {
+    fn add(&mut self, operations: BTreeMap<Operation, Progress>) {
+        let taken = Instant::now();
+        self.taken = Some(taken);
+        self.last.retain(|_, sample| taken - sample.taken < FORGET_AFTER);
+        for (operation, progress) in operations {
+            let advanced = match self.last.get(&operation) {
+                Some(last) if progress.done <= last.progress.done && progress.left >= last.progress.left => {
+                    last.advanced
+                }
+                _ => taken,
+            };
+            self.last.insert(
+                operation,
+                Sample {
+                    progress,
+                    taken,
+                    advanced,
+                },
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

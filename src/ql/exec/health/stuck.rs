@@ -1,0 +1,32 @@
+//! Operations that make no progress. docs/replication.md lists what each waits for.
+
+use super::{Problem, WARNING};
+use cluster::routes::{MemberStatus, Operation};
+use std::time::Duration;
+
+/// Maximum number of operations in the answer. One cause can stop the moves of all ranges; those come last.
+const MAX_OPERATIONS: usize = 10;
+
+const COPY_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the copy. If no member can read some records, delete them or drop their topic.";
+const REPAIR_ADVICE: &str = "Start all members. The member's log says what it waits for.";
+const JOIN_ADVICE: &str = "INFO FOR NODE shows the reason. If the member is not needed, run DROP REPLICA.";
+const DRAIN_ADVICE: &str = "Check that moves run, that all partitions have leaders, and that other members have room.";
+const SPLIT_ADVICE: &str = "Some of its partitions may not be served. Start its members, and check their disks.";
+
+pub(super) fn stuck_problems(members: &MemberStatus) -> Vec<Problem> {
+    members.stuck.iter().take(MAX_OPERATIONS).map(problem).collect()
+}
+
+fn problem((operation, time): (&Operation, &Duration)) -> Problem {
+    let (noun, subject, advice) = match operation {
+        Operation::Repair(name) => ("repair", format!("member {name}"), REPAIR_ADVICE),
+        Operation::Join(name) => ("join", format!("member {name}"), JOIN_ADVICE),
+        Operation::Drain(name) => ("drain", format!("member {name}"), DRAIN_ADVICE),
+        Operation::CatchUp(name) => ("catch-up", format!("member {name}"), COPY_ADVICE),
+        Operation::Split(range) => ("split", format!("range {range}"), SPLIT_ADVICE),
+        Operation::Move(range) => ("move", format!("range {range}"), COPY_ADVICE),
+    };
+    let minutes = time.as_secs() / 60;
+    let what = format!("the {noun} of {subject} has made no progress for {minutes} minutes");
+    Problem::new(WARNING, &subject, what, advice)
+}
