@@ -31,7 +31,7 @@ const SPLITS_TRIED: usize = 2;
 /// The commands that bring the placement closer to the rules. Empty if the store is balanced.
 pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut required = Layout::new(state, seen);
-    required.fill_copies();
+    required.fill_copies(seen);
     let (mut layout, mut split) = (required.clone(), None);
     if may_balance(state, seen) && required.knows_bytes {
         layout = balanced(required.clone());

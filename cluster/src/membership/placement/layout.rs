@@ -226,7 +226,7 @@ impl<'s> Layout<'s> {
     }
 
     /// Gives each range as many voters as it should have, in different racks. Voters stay where they may.
-    pub fn fill_copies(&mut self) {
+    pub fn fill_copies(&mut self, seen: &ClusterView) {
         let (wanted, before) = (self.state.replicas_wanted(), self.copies());
         let mut now = before.clone();
         for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_move) {
@@ -238,10 +238,14 @@ impl<'s> Layout<'s> {
                 } else {
                     site.row.holds_data()
                 };
+                // If a range needs fewer voters, its incomplete copies go first. That ends their moves.
+                let votes = seen
+                    .replica(placed.row.id, site.node)
+                    .is_some_and(|replica| replica.voter);
                 is_possible.then_some(Candidate {
                     node: site.node,
                     is_last_resort: site.is_absent,
-                    rank: (is_new, !site.is_live, bytes / BYTES_SLACK, partitions, ranges),
+                    rank: (is_new, !site.is_live, !votes, bytes / BYTES_SLACK, partitions, ranges),
                 })
             };
             let candidates = self.sites.iter().enumerate().filter_map(candidate).collect();
