@@ -236,7 +236,8 @@ pub fn replace(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<(
     let draft = dir.join(name);
     remove_if_exists(fs, &draft)?;
     let file = fs.create(&draft)?;
-    file.write_all_at(content, 0)?;
+    // A full disk needs the space of an incomplete draft.
+    file.write_all_at(content, 0).inspect_err(|_| drop(fs.remove(&draft)))?;
     file.sync_data()?;
     fs.rename(&draft, path)?;
     fs.sync_dir(dir)

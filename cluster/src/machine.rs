@@ -235,6 +235,11 @@ pub trait BulkSource: Send + Sync + 'static {
     fn usage(&self) -> RangeUsage {
         RangeUsage::default()
     }
+
+    /// Whether any of this copy's data is known to be damaged. Must be quick.
+    fn is_damaged(&self) -> bool {
+        false
+    }
 }
 
 /// Fetches chunks from other members. Blocks.

@@ -12,6 +12,7 @@
 //! * [`Membership`]: the control loop, and the overview for operators.
 //! * [`Identity`]: what peers know of this node, and the addresses of the others.
 //! * [`placement`]: the desired voters and leader of each range.
+//! * `redundancy`: whether a copy may be given up.
 
 mod adoption;
 mod cadence;
@@ -26,6 +27,7 @@ mod overview;
 mod placement;
 mod progress;
 mod proposals;
+mod redundancy;
 mod run;
 mod service;
 mod status;

@@ -23,6 +23,7 @@ use parking_lot::{Mutex, MutexGuard};
 use redb::{Database, ReadableDatabase, TableError};
 use rows::definition;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -195,6 +196,27 @@ impl MetaStore {
         }
         rows::Summary::anchored(file::verify(files, path)?, anchor.point())?;
         Ok(anchor.restore(&**files, path)?)
+    }
+
+    /// Replaces a file that has failed [`Self::verify`] by one with the same rows. They come from the cache and from the
+    /// open file, which may have lost its name. Blocks, and other calls wait.
+    ///
+    /// # Errors
+    /// A row can't be read any more, or the new file can't be written. The old one then stays.
+    pub fn rewrite(&self) -> Result<(), MetaError> {
+        let files = &*self.files;
+        let mut db = self.lock()?;
+        let damaged = db.as_ref().ok_or_else(|| MetaError::corrupt("it is not open"))?;
+        let draft = self.path.with_extension("draft");
+        let copy = file::copy(files, damaged, &draft, self.anchor.lock().point());
+        let copy = copy.inspect_err(|_| drop(files.remove(&draft)))?;
+        files.rename(&draft, &self.path)?;
+        let damaged = db.replace(copy);
+        // redb reads its pages when it is closed, and asserts that they make sense.
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(damaged)));
+        // Later writes would be lost with the name.
+        let synced = files.sync_dir(self.path.parent().unwrap_or_else(|| Path::new(".")));
+        Ok(synced.inspect_err(|_| self.closed.store(true, Relaxed))?)
     }
 
     /// The value of `key`. Waits for a write in progress.

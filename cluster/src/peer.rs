@@ -21,6 +21,7 @@ mod credentials;
 mod dial;
 pub(crate) mod leadership;
 mod membership;
+mod node_status;
 pub mod proto;
 mod server;
 #[cfg(feature = "testing")]
@@ -28,11 +29,12 @@ mod simulated_network;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use caller_check::{NodeStatus, PROTOCOL_NEWEST, PROTOCOL_OLDEST};
+pub use caller_check::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
 pub use credentials::{CredentialsError, PeerCredentials};
 pub use dial::{Class, PeerError, Peers, Transport};
 pub use leadership::{LeaderReport, LeadershipFeed};
 pub use membership::Greeting;
+pub use node_status::{FolderState, FormerIds, NodeStatus, ObservedPeer};
 pub use server::{PeerServer, Serving};
 #[cfg(feature = "testing")]
 pub use simulated_network::{SimulatedNetwork, SimulatedServer};

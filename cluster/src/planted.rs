@@ -51,6 +51,14 @@ pub enum Bug {
     SplitForgetsProducers,
     /// The parent of a split still stores records in the partitions that it has given away.
     SplitKeepsAppending,
+    /// A forced recovery keeps the store's incarnation, and bans no member.
+    KeepsIncarnation,
+    /// A damaged folder replaces a member, whichever store it belongs to.
+    AdoptsAnyFolder,
+    /// A member starts from an old copy of its folder.
+    StartsOutdated,
+    /// A copy is given up although the remaining ones are damaged or can't be written.
+    IgnoresRemainingCopies,
 }
 
 /// Whether this process has the bug.

@@ -323,6 +323,16 @@ impl Wal {
         GroupLog::new(id, log, self.shared.clone())
     }
 
+    /// Writes the commit indexes that have moved, and does not wait for it. A copy that loses its vote while its node is
+    /// down hears from no leader again. It can apply its log, and serve repairs, only up to the written index.
+    pub fn write_commit_indexes(&self) {
+        // A removal locks the list while it holds the group's lock.
+        let groups = self.shared.groups.read().clone();
+        for (id, log) in groups {
+            GroupLog::new(id, log, self.shared.clone()).write_new_commit();
+        }
+    }
+
     /// Groups with data in the log.
     pub fn groups(&self) -> Vec<RangeId> {
         self.shared.groups.read().keys().copied().collect()

@@ -15,9 +15,9 @@ use super::pace::Pace;
 use super::ranges::{LocalRange, Ranges, partitions_of};
 use super::repair::Repairer;
 use super::retention::MIN_SEGMENTS;
-use cluster::catalog::{Catalog, Cleanup, MemberPhase, Topic};
+use cluster::catalog::{Catalog, Cleanup, Topic};
 use cluster::clock::Clock;
-use cluster::ids::{NodeId, PartitionId, RangeId};
+use cluster::ids::{PartitionId, RangeId};
 use cluster::planted::{self, Bug};
 use cluster::threads;
 use metrics::BrokerMetrics;
@@ -41,7 +41,6 @@ const NO_COPY: Offset = Offset(-1);
 
 /// Compacts the copies on this member.
 pub(super) struct Compactor {
-    pub node: NodeId,
     pub catalog: Catalog,
     pub ranges: Arc<Ranges>,
     pub logs: Arc<Logs>,
@@ -213,14 +212,7 @@ impl Compactor {
             return HashMap::new();
         }
         let replicas = self.ranges.other_replicas(held);
-        let mut queried = replicas.clone();
-        let catalog = self.catalog.view();
-        let members = catalog.members().filter(|member| member.phase == MemberPhase::Joined);
-        queried.extend(
-            members
-                .filter_map(|member| member.node)
-                .filter(|node| *node != self.node),
-        );
+        let queried = &replicas | &self.ranges.other_members();
         let mut least: Vec<Offset> = partitions.iter().map(|id| compacted_end(&self.logs, *id)).collect();
         for node in queried {
             let Some(ends) = self.remote.compacted_ends(node, &partitions).await else {

@@ -433,7 +433,6 @@ impl Broker {
             failed: Default::default(),
         };
         let compactor = Compactor {
-            node: self.parts.node,
             catalog: catalog.clone(),
             ranges: self.ranges.clone(),
             logs: logs.clone(),

@@ -5,7 +5,7 @@ use super::command::{RangeAnswer, RangeCommand};
 use super::machine::RangeView;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use cluster::catalog::{Catalog, CatalogCommand, CatalogState, Topic};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogState, MemberPhase, Topic};
 use cluster::forward::{CommandCheck, Forward};
 use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use cluster::machine::Payload;
@@ -212,6 +212,16 @@ impl Ranges {
         );
         replicas.remove(&self.node);
         replicas
+    }
+
+    /// The other members that have joined the store. Each may still have a copy of any range.
+    pub(super) fn other_members(&self) -> BTreeSet<NodeId> {
+        let catalog = self.catalog.view();
+        let joined = catalog.members().filter(|member| member.phase == MemberPhase::Joined);
+        joined
+            .filter_map(|member| member.node)
+            .filter(|node| *node != self.node)
+            .collect()
     }
 
     pub(super) fn is_disk_full(&self) -> bool {

@@ -12,7 +12,7 @@ use super::snapshot::CHUNK_BYTES;
 use bytes::Bytes;
 use cluster::catalog::Catalog;
 use cluster::forward::Forward;
-use cluster::ids::PartitionId;
+use cluster::ids::{NodeId, PartitionId};
 use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
 use cluster::planted::{self, Bug};
 use cluster::threads;
@@ -72,14 +72,14 @@ impl Repairer {
         }
     }
 
-    /// Repairs the segment with `offset`, or prepares that for the next run. A sole copy is never changed.
+    /// Repairs the segment with `offset`, or prepares that for the next run. A single node changes nothing.
     async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
         let (partition, examined) = (log.id(), log.clone());
         if !threads::blocking(move || examined.is_still_damaged(offset)).await? {
             return Ok(());
         }
         let holder = self.ranges.holder_of(partition);
-        let Some((_, held)) = holder.filter(|(_, held)| !self.ranges.other_replicas(held).is_empty()) else {
+        let Some((_, held)) = holder.filter(|(_, held)| !self.sources(held).is_empty()) else {
             return Ok(());
         };
         let mut attempt = match begin(&log, &held, offset).await? {
@@ -146,10 +146,18 @@ impl Repairer {
         }
     }
 
+    /// The members that may have a copy: those of the range first. Any other member may still have one from before a
+    /// move. Compaction keeps tombstones for such a copy, so its batches revive no deleted key.
+    fn sources(&self, held: &LocalRange) -> Vec<NodeId> {
+        let replicas = self.ranges.other_replicas(held);
+        let others = &self.ranges.other_members() - &replicas;
+        replicas.into_iter().chain(others).collect()
+    }
+
     /// The answer of the first member that has the batches. Members that can't open their folders are asked last.
     async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let (mut refusals, mut absent) = (Vec::new(), Vec::new());
-        for node in self.ranges.other_replicas(held) {
+        for node in self.sources(held) {
             match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {
                 Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
                     refusals.push(format!("node {node} can't read it either"))
@@ -162,7 +170,7 @@ impl Repairer {
                 }
             }
         }
-        let store = self.catalog.view().store().unwrap_or_default();
+        let store = self.catalog.view().incarnation().unwrap_or_default();
         for node in absent {
             match self.forward.salvage(store, node, query, CHUNK_TIMEOUT).await {
                 Ok(chunk) => return Ok(chunk),
@@ -205,7 +213,11 @@ async fn step<T: Send + 'static>(
 pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
     let log = logs.get(PartitionId::new(query.topic, query.index));
     let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
-    log.read_chunk(Offset(query.from), Offset(query.to), CHUNK_BYTES)
+    // A copy that is behind may still have the first batches.
+    let to = Offset(query.to)
+        .min(log.log_end())
+        .max(Offset(query.from.saturating_add(1)));
+    log.read_chunk(Offset(query.from), to, CHUNK_BYTES)
 }
 
 /// A request for these offsets of a partition.

@@ -45,6 +45,12 @@ impl BulkSource for BatchSource {
     fn usage(&self) -> RangeUsage {
         self.view.usage.measure(&self.view)
     }
+
+    fn is_damaged(&self) -> bool {
+        let damaged = self.logs.damaged();
+        let own = self.view.logs.lock();
+        damaged.iter().any(|(log, _)| own.contains_key(&log.id()))
+    }
 }
 
 /// The receiving side. It saves its progress now and then, so that a restart goes on from there.

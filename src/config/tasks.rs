@@ -80,6 +80,14 @@ pub struct UnsafeRecover {
     /// last copy: the writes at the lost end are given up.
     #[arg(long)]
     pub accept_files: bool,
+
+    /// Declare the members lost, although they have the only copies of some ranges.
+    #[arg(long)]
+    pub give_up_only_copies: bool,
+
+    /// Join the new incarnation of the store that this command has begun on another member.
+    #[arg(long, value_name = "ID")]
+    pub incarnation: Option<uuid::Uuid>,
 }
 
 /// Check whether a node is ready: status 0 if it is, 1 if it is not or can't be reached.

@@ -1,4 +1,4 @@
-//! The `cluster` file: it stores the id of the store that a node's folder belongs to. Also empties a folder for an
+//! The `cluster` file: it stores the incarnation of the store that a node's folder belongs to. Also empties a folder for an
 //! adoption.
 //!
 //! A member must know its store before it has the catalog: peers answer only members of their store, and after a crash
@@ -23,6 +23,8 @@ const MAGIC: &str = "tessaridb-cluster 1";
 pub(super) const CLUSTER: &str = "cluster";
 const JOINING: &str = "joining";
 const JOINED: &str = "joined";
+/// The folders with records.
+const DATA: [&str; 2] = ["wal", "topics"];
 
 fn line(step: &str, store: Uuid) -> String {
     with_checksum(format!("{MAGIC} {step} {}", store.simple()))
@@ -63,16 +65,21 @@ fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, 
         .ok_or_else(|| damage(format!("{} is damaged", path.display())))
 }
 
-/// Whether the folder contains a store that the node created itself.
+/// Whether the folder contains a store, or the remains of one.
 pub(super) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = files.list(dir).with_context(|| dir.display().to_string())?;
-    Ok(entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
+    let has_files = |name| {
+        files
+            .list(&dir.join(name))
+            .is_ok_and(|found| found.iter().any(|entry| !entry.is_dir))
+    };
+    Ok(DATA.into_iter().any(has_files) || entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
 }
 
 /// Empties a folder, so that its node can join `store`. No process may have the folder open.
 pub(super) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
     fs::replace(files, &dir.join(CLUSTER), line(JOINING, store).as_bytes())?;
-    for folder in ["wal", "topics"] {
+    for folder in DATA {
         empty(files, &dir.join(folder))?;
     }
     Wal::create(files, &dir.join("wal"))?;
@@ -81,6 +88,14 @@ pub(super) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::
     }
     files.sync_dir(dir)?;
     Ok(record(files, dir, store)?)
+}
+
+/// Deletes the records of a damaged folder. Needs no free space, and makes room for [`adopt`]. Until that, the folder
+/// stays damaged and keeps its ids.
+pub(super) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
+    files.sync_dir(dir)?;
+    DATA.iter().try_for_each(|folder| empty(files, &dir.join(folder)))
 }
 
 /// Writes down that the folder belongs to `store`.
@@ -111,7 +126,9 @@ fn empty(files: &dyn FileSystem, folder: &Path) -> io::Result<()> {
 /// task.
 pub(super) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catalog: Catalog, node: NodeId) {
     let has_others = |view: &CatalogState| view.members().any(|member| member.node != Some(node));
-    let store = catalog.wait_for(|view| view.store().filter(|_| has_others(view))).await;
+    let store = catalog
+        .wait_for(|view| view.incarnation().filter(|_| has_others(view)))
+        .await;
     let recorded = cluster::threads::blocking(move || record(&*files, &dir, store));
     if let Err(error) = recorded.await.map_err(io::Error::other).flatten() {
         tracing::error!(%error, "can't write the store's id to the node's folder");

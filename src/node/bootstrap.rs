@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   members of another store treat this node as their own         --> wait for that store
-//!   --cluster-members: one of them has declarations               --> wait for its store
+//!   --cluster-members: one of them has declarations, or damage    --> wait for its store
 //!                      one of them does not answer                --> ask again
 //!                      all are as empty                           --> create a store, as they do
 //!   without the flag:  no such call for a while                   --> create a store
@@ -11,44 +11,41 @@
 
 use super::adoption;
 use super::folder::{Folder, identify};
-use super::peering::{PeerPort, Peering, wait_for_store};
-use crate::config::Config;
-use cluster::peer::{Greeting, PeerError, Peers};
+use super::peering::{PeerPort, wait_for_store};
+use cluster::ids::NodeId;
+use cluster::peer::{FolderState, Greeting, PeerError, Peers};
 use futures::future::join_all;
 use http_api::NotReadyReason;
 use std::time::Duration;
 use tokio::time::sleep;
-use uuid::Uuid;
 
 /// Interval between rounds of requests to the other members.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node without `--cluster-members` waits for calls from members. They retry a broken connection within 300
 /// ms, and abandon an attempt after 2 s.
-pub(super) const CLAIM_WAIT: Duration = Duration::from_millis(2500);
+const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
 /// Returns once the node may open its folder: empty for a new store, or prepared for the store that adopts the node.
-/// `claimed`: a store whose members already called this node, while it had an empty store of its own.
 pub(super) async fn settle(
-    config: &Config,
+    folder: &Folder,
+    node_id: Option<NodeId>,
     port: &PeerPort,
-    claimed: Option<Uuid>,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
-    let folder = Folder::claim(config)?;
     let (files, dir) = (&*folder.files, &*folder.dir);
-    if adoption::adopted(files, dir)?.is_some() || (claimed.is_none() && adoption::has_begun(files, dir)?) {
+    if adoption::adopted(files, dir)?.is_some() || (port.claimed.is_none() && adoption::has_begun(files, dir)?) {
         return Ok(());
     }
-    let id = identify(files, dir, config.node_id)?;
-    let waiting = Peering::new(port.share()?, id, None).serve_unjoined(|server| server);
+    let id = identify(files, dir, node_id)?;
+    let waiting = port.serve_unjoined(id, FolderState::Empty, |server| server)?;
     let claim = async {
-        match claimed {
+        match port.claimed {
             Some(store) => store,
             None => wait_for_store(waiting.claimed.clone()).await,
         }
     };
     let empty = async {
-        match &config.cluster.cluster_members[..] {
+        match &port.seeds[..] {
             [] => sleep(CLAIM_WAIT).await,
             members => contact(&waiting.peers, members, reason).await,
         }
@@ -94,14 +91,16 @@ fn obstacle(answers: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
     let mut silent = Vec::new();
     for (at, answer) in answers {
         match answer {
-            Ok(greeting) if greeting.occupied => {
-                let store = greeting.store.unwrap_or_default();
+            Ok(greeting) if greeting.folder == FolderState::Empty => {}
+            Ok(greeting) if greeting.folder == FolderState::Unchecked => silent.push(format!("{at} (it is starting)")),
+            Ok(greeting) => {
+                let former = greeting.folder.former_ids().and_then(|ids| ids.store);
+                let store = greeting.store.or(former).unwrap_or_default();
                 return Some(format!(
                     "{at} is a member of store {store}. This node has an empty folder and waits to join the store; INFO FOR NODE on a member says \
                      what prevents it"
                 ));
             }
-            Ok(_) => {}
             Err(PeerError::Dropped(why)) => {
                 return Some(format!(
                     "{at} refuses this node ({why}): start it with an empty folder, which gives it a new id"
@@ -121,7 +120,7 @@ fn obstacle(answers: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::ids::NodeId;
+    use uuid::Uuid;
 
     fn greeting(store: Option<u128>, occupied: bool) -> Result<Greeting, PeerError> {
         Ok(Greeting {
@@ -129,7 +128,12 @@ mod tests {
             node: NodeId(1),
             store: store.map(Uuid::from_u128),
             build: "test".into(),
-            occupied,
+            folder: if occupied {
+                FolderState::Occupied
+            } else {
+                FolderState::Empty
+            },
+            caller_log_end: 0,
             supported_store_version: 1,
         })
     }

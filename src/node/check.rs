@@ -3,7 +3,7 @@
 
 use super::folder::{Folder, existing_node_id};
 use super::storage::{Damaged, Storage, is_disk_error, mark_damage};
-use super::{adoption, runtime, settings};
+use super::{StoreSettings, adoption, runtime, settings};
 use crate::config::Config;
 use broker::replay_trims;
 use cluster::catalog::{CatalogMachine, CatalogState};
@@ -22,7 +22,7 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
     runtime()?.block_on(async {
         let store_file = adoption::verify(&*folder.files, dir).map_err(|error| error.to_string());
         let mut faults = Vec::from_iter(store_file.err());
-        match open_view(config, &folder).await {
+        match open_view(&folder, &settings::store(config, dir)).await {
             Ok(storage) => {
                 let found = stored_faults(&storage);
                 storage.close().await;
@@ -36,18 +36,18 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 /// Whether a start would find the folder damaged.
-pub(super) async fn is_damaged(config: &Config) -> anyhow::Result<bool> {
-    match open_view(config, &Folder::claim(config)?).await {
+pub(super) async fn is_damaged(folder: &Folder, settings: &StoreSettings) -> bool {
+    match open_view(folder, settings).await {
         Ok(storage) => {
             storage.close().await;
-            Ok(false)
+            false
         }
-        Err(error) => Ok(error.is::<Damaged>()),
+        Err(error) => error.is::<Damaged>(),
     }
 }
 
-async fn open_view(config: &Config, folder: &Folder) -> anyhow::Result<Storage> {
-    let opened = open_files(config, Arc::new(Overlay::new(folder.files.clone())), &folder.dir).await;
+async fn open_view(folder: &Folder, settings: &StoreSettings) -> anyhow::Result<Storage> {
+    let opened = open_files(Arc::new(Overlay::new(folder.files.clone())), &folder.dir, settings).await;
     // The view writes nothing, so the disk has failed a read.
     opened.map_err(|error| {
         if is_disk_error(&error) {
@@ -59,9 +59,13 @@ async fn open_view(config: &Config, folder: &Folder) -> anyhow::Result<Storage> 
 }
 
 /// Opens the files of a node that does not run.
-pub(super) async fn open_files(config: &Config, files: Arc<dyn FileSystem>, dir: &Path) -> anyhow::Result<Storage> {
+pub(super) async fn open_files(
+    files: Arc<dyn FileSystem>,
+    dir: &Path,
+    settings: &StoreSettings,
+) -> anyhow::Result<Storage> {
     let node = existing_node_id(&*files, dir).map_err(mark_damage)?;
-    Storage::open(files, dir, node, settings::storage(config, dir), None).await
+    Storage::open(files, dir, node, settings, None).await
 }
 
 /// The catalog with all of the node's log applied. Also repeats the deletions of records since the last checkpoints.

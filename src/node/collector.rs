@@ -9,8 +9,8 @@ use tokio::time::Instant;
 impl Node {
     /// Registers all metrics except those by topic and group.
     pub(super) fn collector(&self, budget: &MemoryBudget) -> Collector {
-        let (broker, auth, host) = (self.broker.clone(), self.auth.clone(), self.host.clone());
-        let (logs, groups, budget) = (self.logs.clone(), self.groups.clone(), budget.clone());
+        let (broker, auth, host) = (self.broker.clone(), self.auth.clone(), self.store.host.clone());
+        let (logs, groups, budget) = (self.store.logs.clone(), self.groups.clone(), budget.clone());
         let (meter, times) = (self.load.clone(), host.wal().times());
         let node = NodeMetrics {
             write_ahead_log_write_seconds: Durations(times.writes),
@@ -62,7 +62,7 @@ impl Node {
     /// Registers the metrics by topic and group; with `by_partition`, each partition gets its own. Needs a tokio
     /// runtime.
     pub(super) fn named_collector(&self, by_partition: bool) -> Collector {
-        let (broker, logs, groups) = (self.broker.clone(), self.logs.clone(), self.groups.clone());
+        let (broker, logs, groups) = (self.broker.clone(), self.store.logs.clone(), self.groups.clone());
         let lag = LagMonitor::start(broker.clone(), by_partition);
         Box::new(move |to| {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);

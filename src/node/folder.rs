@@ -14,12 +14,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 
 /// The folder of a store, locked by this process.
 pub struct Folder {
+    /// Its file system.
     pub files: Arc<dyn FileSystem>,
+    /// Its path.
     pub dir: PathBuf,
+    /// Keeps other processes out.
     pub lock: fs::Lock,
 }
 
@@ -130,6 +133,19 @@ pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<No
 
 /// The node's id, and the one that `--node-id` may name in its place.
 fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
+    let ids = read_node_file(files, dir)?;
+    Wal::check_exists(files, &dir.join("wal"))?;
+    Ok(ids)
+}
+
+/// The id of a damaged folder's node, from the checkpoint or else from the `node` file.
+pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStore>) -> Option<NodeId> {
+    let stored = meta.and_then(|meta| meta.get(NODE, b"id").ok()??.try_into().ok());
+    let stored = stored.map(|bytes| NodeId(u128::from_be_bytes(bytes)));
+    stored.or_else(|| Some(read_node_file(files, dir).ok()?[0]))
+}
+
+fn read_node_file(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
     let path = dir.join(NODE);
     let content = match fs::read(files, &path, MAX_NODE_BYTES) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -137,9 +153,7 @@ fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> 
         }
         content => content.with_context(|| path.display().to_string())?,
     };
-    let ids = parse_node(dir, &content)?.ok_or_else(|| damage(format!("{} is damaged", path.display())))?;
-    Wal::check_exists(files, &dir.join("wal"))?;
-    Ok(ids)
+    parse_node(dir, &content)?.ok_or_else(|| damage(format!("{} is damaged", path.display())).into())
 }
 
 /// Gives the folder another id. `configured`: the value of `--node-id`, which stays valid for this folder.

@@ -1,7 +1,8 @@
 //! The scrubber for the files that only a start reads: the write-ahead log, the checkpoint, and the small files beside
 //! them. Without it, their damage would stay unknown until several members have some.
 //!
-//! Small files are written again from memory. For the others, a member restarts, and `rejoin` does the rest.
+//! Small files and the checkpoint are written again from memory, and the log takes a damaged segment out of use. Only if
+//! that fails, a member restarts, and `rejoin` does the rest.
 
 use super::adoption::CLUSTER;
 use super::folder::{META, NODE, has_checksum};
@@ -12,19 +13,23 @@ use cluster::fs::{self, FileSystem};
 use cluster::meta::MetaStore;
 use cluster::threads::blocking;
 use cluster::wal::Wal;
+use partition_log::Logs;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Most bytes of a small file.
 const SMALL_FILE_BYTES: u64 = 4096;
+/// How long the ranges may take to purge their entries in a damaged segment.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the node could not start from its files as they are now, if anything is known.
-pub(super) type FolderDamage = watch::Receiver<Option<String>>;
+pub type FolderDamage = watch::Receiver<Option<String>>;
 
 /// The contents of small files, by name.
 type SmallFiles = BTreeMap<&'static str, Vec<u8>>;
@@ -34,6 +39,7 @@ pub(super) struct FolderScrubber {
     pub dir: PathBuf,
     pub wal: Arc<Wal>,
     pub meta: Arc<MetaStore>,
+    pub logs: Arc<Logs>,
     pub config: ScrubConfig,
     pub rounds: Counter,
 }
@@ -63,21 +69,50 @@ impl FolderScrubber {
         }
     }
 
-    async fn verify(&self) -> anyhow::Result<()> {
-        let (wal, meta) = (self.wal.clone(), self.meta.clone());
-        blocking(move || {
-            meta.verify().context(META)?;
-            wal.restore_anchor()?;
-            anyhow::Ok(wal.extents().verify_open_lists()?)
+    /// Fails for damage that could not be repaired.
+    async fn verify(self: &Arc<Self>) -> anyhow::Result<()> {
+        let scrubber = self.clone();
+        let checkpoint = blocking(move || scrubber.verify_checkpoint()).await?;
+        let log = self.verify_log().await;
+        checkpoint.and(log)
+    }
+
+    fn verify_checkpoint(&self) -> anyhow::Result<()> {
+        let damage = match self.meta.verify().context(META).map_err(mark_damage) {
+            Err(error) if is_damage(&error) => error,
+            verified => return verified,
+        };
+        tracing::warn!(error = %damage.root_cause(), "the checkpoint is damaged: writing it again");
+        self.meta.rewrite().map_err(|error| {
+            tracing::warn!(%error, "can't write the checkpoint again");
+            damage
         })
-        .await??;
+    }
+
+    async fn verify_log(&self) -> anyhow::Result<()> {
         for seq in self.wal.segments() {
             let wal = self.wal.clone();
-            self.config
-                .pace(blocking(move || wal.verify_segment(seq)).await??)
-                .await;
+            match blocking(move || wal.verify_segment(seq)).await? {
+                Ok(bytes) => self.config.pace(bytes).await,
+                Err(damage) => {
+                    let mut damaged = self.wal.damaged_segments();
+                    let released = damaged.wait_for(|damaged| !damaged.contains(&seq));
+                    timeout(PURGE_TIMEOUT, released).await.map_err(|_| damage)??;
+                }
+            }
         }
-        Ok(())
+        let wal = self.wal.clone();
+        let sync_extents = self.logs.sync_job(Vec::new());
+        let small_files = blocking(move || {
+            wal.restore_anchor()?;
+            wal.verify_extent_lists();
+            if wal.extents().has_damaged_sums() {
+                sync_extents()
+            } else {
+                Ok(())
+            }
+        });
+        Ok(small_files.await??)
     }
 
     /// Neither file changes while the node runs, but `cluster` may appear. `known`: their contents so far.

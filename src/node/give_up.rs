@@ -3,8 +3,8 @@
 
 use super::check::{open_files, stored_catalog};
 use super::folder::Folder;
-use super::runtime;
 use super::storage::Storage;
+use super::{runtime, settings};
 use crate::config::{Config, GiveUp};
 use anyhow::{Context, bail, ensure};
 use cluster::fs::Overlay;
@@ -25,7 +25,7 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
         // The first run changes only a view, so that a refusal leaves the folder as it is.
         let view: Arc<dyn cluster::fs::FileSystem> = Arc::new(Overlay::new(folder.files.clone()));
         for files in [view, folder.files.clone()] {
-            let storage = open_files(config, files, &folder.dir).await?;
+            let storage = open_files(files, &folder.dir, &settings::store(config, &folder.dir)).await?;
             let rewritten =
                 partition(&storage, what).and_then(|log| rewrite(&log, Offset(what.from)..Offset(what.to + 1)));
             storage.close().await;

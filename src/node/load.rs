@@ -33,7 +33,7 @@ pub struct LoadMeter {
     metrics: BrokerMetrics,
     catalog: Catalog,
     scrub: Arc<ScrubProgress>,
-    pub folder_damage: FolderDamage,
+    folder_damage: FolderDamage,
     kafka_flags: Option<String>,
     /// Each certificate, with the peers that it is shown to: clients or members.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,

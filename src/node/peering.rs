@@ -2,16 +2,14 @@
 
 use super::folder_scrub::FolderDamage;
 use super::ports::bind;
-use super::serve::StopReason;
 use crate::config::Cluster;
 use broker::Broker;
 use cluster::catalog::ReportedAddresses;
 use cluster::ids::NodeId;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
-use cluster::peer::{LeadershipFeed, PeerServer, Peers, Serving};
+use cluster::peer::{FolderState, LeadershipFeed, PeerServer, Peers, Serving, Transport};
 use cluster::raft::RangeHost;
 use std::io;
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tls::MemberCertificate;
@@ -26,17 +24,43 @@ const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 /// Time in which the other members learn that this node's folder is damaged, so that no two leave together.
 const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 
-/// The port for other members, and the node's credentials.
-pub(super) struct PeerPort {
-    listener: TcpListener,
-    pub certificate: Arc<MemberCertificate>,
-    seeds: Vec<String>,
-    announcement: ReportedAddresses,
+/// Why a running node ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    /// SIGTERM or SIGINT.
+    Signal,
+    /// Another store requests the node.
+    Wanted(Uuid),
+    /// Members of another store treat the node as their own.
+    Claimed(Uuid),
+    /// Another store wanted or claimed the node, but it has declarations by now.
+    Declined,
+    /// The member's folder is damaged.
+    Damaged,
+}
+
+/// The port for other members.
+#[derive(Clone)]
+pub struct PeerPort {
+    /// Starts a server on the port. A node runs several, one after the other.
+    pub listen: Arc<dyn Fn(PeerServer) -> io::Result<Serving> + Send + Sync>,
+    /// How this node calls others.
+    pub transport: Transport,
+    /// The value of `--cluster-members`.
+    pub seeds: Vec<String>,
+    /// The node's addresses for clients.
+    pub announcement: ReportedAddresses,
+    /// A store whose members have called this port, while the node had an empty store of its own.
+    pub claimed: Option<Uuid>,
 }
 
 impl PeerPort {
-    /// Listens as configured; `None` if no cluster address is given. `announcement`: the addresses for clients.
-    pub async fn bind(config: &Cluster, announcement: ReportedAddresses) -> anyhow::Result<Option<Self>> {
+    /// Listens as configured; `None` if no cluster address is given.
+    pub(super) async fn bind(
+        config: &Cluster,
+        announcement: ReportedAddresses,
+        claimed: Option<Uuid>,
+    ) -> anyhow::Result<Option<(Self, MemberCertificate)>> {
         let (Some(address), Some(credential), Some(key), Some(authority)) = (
             &config.cluster_address,
             &config.cluster_credential,
@@ -45,32 +69,46 @@ impl PeerPort {
         ) else {
             return Ok(None);
         };
-        Ok(Some(Self {
-            certificate: Arc::new(MemberCertificate::open(credential, key, authority)?),
-            listener: bind(address).await?,
+        let certificate = MemberCertificate::open(credential, key, authority)?;
+        let listener = bind(address).await?.into_std()?;
+        let transport = certificate.transport();
+        let port = Self {
+            listen: Arc::new(move |server| Ok(server.serve(TcpListener::from_std(listener.try_clone()?)?, &transport))),
+            transport: certificate.transport(),
             seeds: config.cluster_members.clone(),
             announcement,
-        }))
+            claimed,
+        };
+        Ok(Some((port, certificate)))
     }
 
-    /// Duplicates the port, for the node that will open next.
-    ///
-    /// # Errors
-    /// No file descriptors are left.
-    pub fn share(&self) -> io::Result<Self> {
-        let listener = std::net::TcpListener::from(self.listener.as_fd().try_clone_to_owned()?);
-        Ok(Self {
-            listener: TcpListener::from_std(listener)?,
-            certificate: self.certificate.clone(),
-            seeds: self.seeds.clone(),
-            announcement: self.announcement.clone(),
+    /// Answers peers for a node that takes part in no store. `more` adds further services.
+    pub(super) fn serve_unjoined(
+        &self,
+        node: NodeId,
+        folder: FolderState,
+        more: impl FnOnce(PeerServer) -> PeerServer,
+    ) -> io::Result<UnjoinedNode> {
+        let Peering {
+            peers,
+            identity,
+            membership,
+            ..
+        } = Peering::of(self, node, Identity::unjoined(node, folder));
+        let server = PeerServer::new(node, identity.node_status(), LeadershipFeed::default());
+        let server = more(membership.serve(server));
+        Ok(UnjoinedNode {
+            claimed: server.claimed(),
+            serving: (self.listen)(server)?,
+            peers,
+            membership,
         })
     }
 }
 
 /// The connections of a node whose ranges are not started.
 pub(super) struct Peering {
-    port: PeerPort,
+    pub port: PeerPort,
     pub peers: Peers,
     pub identity: Identity,
     pub membership: Membership,
@@ -97,49 +135,37 @@ pub(super) struct ClusterLinks {
 
 impl Peering {
     /// `adopted`: the store that adopted the node's folder.
-    pub fn new(port: PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
-        let identity = Identity::new(node, adopted).with_seeds(&port.seeds);
+    pub fn new(port: &PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
+        Self::of(port, node, Identity::new(node, adopted).with_seeds(&port.seeds))
+    }
+
+    fn of(port: &PeerPort, node: NodeId, identity: Identity) -> Self {
         let peers = Peers::new(
             node,
-            port.certificate.transport(),
+            port.transport.clone(),
             identity.node_status(),
             identity.addresses(),
         );
         let membership = Membership::new(identity.clone(), port.announcement.clone());
         Self {
-            port,
+            port: port.clone(),
             peers,
             identity,
             membership,
         }
     }
 
-    /// Answers peers before the node has a store. `more` adds further services.
-    pub fn serve_unjoined(self, more: impl FnOnce(PeerServer) -> PeerServer) -> UnjoinedNode {
-        let server = PeerServer::new(
-            self.peers.node(),
-            self.identity.node_status(),
-            LeadershipFeed::default(),
-        );
-        let server = more(self.membership.serve(server));
-        UnjoinedNode {
-            claimed: server.claimed(),
-            serving: server.serve(self.port.listener, &self.port.certificate.transport()),
-            peers: self.peers,
-            membership: self.membership,
-        }
-    }
-
     /// Answers peers. The node may get its catalog only this way.
-    pub fn serve(self, host: &RangeHost, broker: &Broker) -> ClusterLinks {
+    pub fn serve(self, host: &RangeHost, broker: &Broker) -> io::Result<ClusterLinks> {
         let catalog = broker.catalog();
         let server = PeerServer::new(self.peers.node(), self.identity.node_status(), host.feed());
         let server = broker.forward().serve(self.membership.serve(host.serve(server)));
         let claimed = server.claimed();
-        let serving = server.serve(self.port.listener, &self.port.certificate.transport());
-        ClusterLinks {
+        let reached = server.reached();
+        let serving = (self.port.listen)(server)?;
+        Ok(ClusterLinks {
             membership: self.membership,
-            identity: tokio::spawn(self.identity.follow(catalog.clone(), self.peers.clone())),
+            identity: tokio::spawn(self.identity.follow(catalog.clone(), self.peers.clone(), reached)),
             store: StoreHandles {
                 catalog: catalog.clone(),
                 host: host.clone(),
@@ -149,7 +175,7 @@ impl Peering {
             claimed,
             serving,
             running: None,
-        }
+        })
     }
 }
 
@@ -166,16 +192,26 @@ impl ClusterLinks {
             () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
             store = wait_for_store(self.membership.wanted()) => Ok(StopReason::Wanted(store)),
             store = self.claimed() => Ok(StopReason::Claimed(store)),
-            () = self.dropped() => Err(super::dropped(self.store.peers.node())),
+            () = self.dropped() => Err(super::join::dropped(self.store.peers.node())),
         }
     }
 
     /// Resolves when the folder is damaged, and the other members can replace it.
     async fn must_rejoin(&self, mut damage: FolderDamage) {
+        let mut logged = String::new();
         while damage.wait_for(Option::is_some).await.is_ok() {
+            self.membership.set_damaged_folder(true);
             tokio::time::sleep(ANNOUNCE_DELAY).await;
-            if self.membership.may_rejoin(&self.store.catalog.view()) {
+            if damage.borrow().is_none() {
+                self.membership.set_damaged_folder(false);
+                continue;
+            }
+            let Err(why) = self.membership.may_rejoin(&self.store.catalog.view()) else {
                 return;
+            };
+            if why != logged {
+                tracing::warn!("this node keeps serving from its damaged folder: {why}");
+                logged = why;
             }
         }
         std::future::pending().await

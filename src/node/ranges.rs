@@ -118,6 +118,8 @@ type LastEntry = Option<(u64, u64)>;
 struct MovedRanges {
     /// Ranges that are stable without this node: since when, and their last local entry.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
+    /// Those of them that were logged as still needed by the other copies.
+    needed: BTreeSet<RangeId>,
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.
     removing: BTreeSet<RangeId>,
@@ -146,14 +148,22 @@ impl MovedRanges {
         // If the node becomes a replica again, it first receives an entry.
         self.settled
             .retain(|id, (_, last)| given_up.contains(id) && host.last(*id) == *last);
+        self.needed.retain(|id| given_up.contains(id));
         let mut due = Vec::new();
         for id in given_up {
             let (since, last) = *self
                 .settled
                 .entry(id)
                 .or_insert_with(|| (Instant::now(), host.last(id)));
-            if since.elapsed() >= REMOVAL_DELAY {
-                due.push((id, last));
+            if since.elapsed() < REMOVAL_DELAY {
+                continue;
+            }
+            match membership.may_delete(&state, host, id) {
+                Ok(()) => due.push((id, last)),
+                Err(why) if self.needed.insert(id) => {
+                    tracing::warn!(range = %id, "keeping the local data of a range that was moved: {why}");
+                }
+                Err(_) => {}
             }
         }
         self.stop(host, due).await;

@@ -7,22 +7,35 @@
 //!
 //! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
 //! continued alone, there would be two stores.
+//!
+//! The operator may be wrong, and the folder may be a copy beside a running store. So forced ranges never meet the lost
+//! members:
+//!
+//! * If the catalog continues alone, the store begins a new incarnation, which members of the old one refuse.
+//! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
+
+mod pending;
+
+pub(super) use pending::finish_pending;
 
 use super::folder::{Folder, META, existing_node_id, metadata_store};
-use super::runtime;
+use super::{adoption, runtime};
 use crate::config::UnsafeRecover;
 use anyhow::{Context, anyhow, bail, ensure};
 use broker::{range_marker, recover_child};
-use cluster::catalog::CatalogMachine;
+use cluster::catalog::{CatalogCommand, CatalogMachine, CatalogState, KafkaAddress, MemberCommand, RangeRow};
 use cluster::fs::{FileSystem, Overlay};
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::machine::Machine;
 use cluster::meta::{self, MetaStore};
+use cluster::planted::{self, Bug};
 use cluster::raft::{HostConfig, RangeHost, SurvivingReplica};
 use cluster::wal;
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::path::Path;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// Carries out the request and returns a report with one line per range.
 ///
@@ -31,34 +44,61 @@ use std::sync::Arc;
 /// a range without a majority has another surviving voter.
 pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     let folder = Folder::claim_existing(&what.path)?;
-    if what.accept_files {
-        // The anchors are reset before anything can be checked, so try it on a view first.
-        recover_in(Arc::new(Overlay::new(folder.files.clone())), what)?;
-    }
-    recover_in(folder.files.clone(), what)
+    runtime()?.block_on(async {
+        if what.accept_files {
+            // The anchors are reset before anything can be checked, so try it on a view first.
+            recover_in(
+                Arc::new(Overlay::new(folder.files.clone())),
+                what,
+                HostConfig::default(),
+            )
+            .await?;
+        }
+        recover_in(folder.files.clone(), what, HostConfig::default()).await
+    })
 }
 
-fn recover_in(files: Arc<dyn FileSystem>, what: &UnsafeRecover) -> anyhow::Result<String> {
+/// Like [`recover`], for a folder on any file system. The caller holds its lock.
+pub async fn recover_in(
+    files: Arc<dyn FileSystem>,
+    what: &UnsafeRecover,
+    config: HostConfig,
+) -> anyhow::Result<String> {
     let dir = &what.path;
     if what.accept_files {
         wal::reset_anchor(&*files, &dir.join("wal"))?;
         meta::reset_anchor(&files, &dir.join(META)).context(META)?;
     }
     let node = existing_node_id(&*files, dir)?;
-    runtime()?.block_on(async {
-        let host = RangeHost::open(files.clone(), &dir.join("wal"), node, HostConfig::default()).await?;
-        let meta = metadata_store(files, dir, &host, node)?;
-        let recovery = Recovery::new(&host, node, &meta)?;
-        let mut report = recovery.continue_alone(&what.lost).await;
-        if what.accept_files && report.is_ok() {
-            report = recovery.raise_terms().await.and(report);
+    let host = RangeHost::open(files.clone(), &dir.join("wal"), node, config).await?;
+    let report = async {
+        let meta = metadata_store(files.clone(), dir, &host, node)?;
+        let mut catalog = CatalogMachine::open(meta.clone())?;
+        let marker = catalog.recovered();
+        host.apply_all(SYSTEM_RANGE, &mut catalog)?;
+        let recovery = Recovery {
+            files: &*files,
+            dir,
+            host: &host,
+            node,
+            meta: &meta,
+            catalog,
+            marker,
+        };
+        let report = recovery.continue_alone(what).await?;
+        if what.accept_files {
+            recovery.raise_terms().await?;
         }
-        host.shutdown().await;
-        report
-    })
+        Ok(report)
+    };
+    let report = report.await;
+    host.shutdown().await;
+    report
 }
 
 struct Recovery<'a> {
+    files: &'a dyn FileSystem,
+    dir: &'a Path,
     host: &'a RangeHost,
     node: NodeId,
     meta: &'a MetaStore,
@@ -68,20 +108,7 @@ struct Recovery<'a> {
     marker: Option<Vec<u8>>,
 }
 
-impl<'a> Recovery<'a> {
-    fn new(host: &'a RangeHost, node: NodeId, meta: &'a Arc<MetaStore>) -> anyhow::Result<Self> {
-        let mut catalog = CatalogMachine::open(meta.clone())?;
-        let marker = catalog.recovered();
-        host.apply_all(SYSTEM_RANGE, &mut catalog)?;
-        Ok(Self {
-            host,
-            node,
-            meta,
-            catalog,
-            marker,
-        })
-    }
-
+impl Recovery<'_> {
     fn lost(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
         let mut lost = BTreeSet::new();
         for member in members {
@@ -122,8 +149,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    async fn continue_alone(&self, members: &[String]) -> anyhow::Result<String> {
-        let lost = &self.lost(members)?;
+    async fn continue_alone(&self, request: &UnsafeRecover) -> anyhow::Result<String> {
+        let lost = &self.lost(&request.lost)?;
         let mut report = format!("node {}\n", self.node);
         let mut ranges = Vec::new();
         for range in self.host.ranges_in_log() {
@@ -139,6 +166,8 @@ impl<'a> Recovery<'a> {
         if let Some(stranger) = lost.iter().find(|id| !votes(*id) && state.member(**id).is_none()) {
             bail!("this node knows no member with node id {stranger}");
         }
+        // The catalog of the incarnation to join has been recovered already.
+        ranges.retain(|range| range.range != SYSTEM_RANGE || request.incarnation.is_none());
         let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {
             let others: Vec<String> = others.into_iter().map(|other| self.name(other)).collect();
             anyhow!(
@@ -150,11 +179,7 @@ impl<'a> Recovery<'a> {
         })?;
         for range in &ranges {
             let what = match (lost.is_empty(), alone.contains(&range.range)) {
-                (false, true) => {
-                    let marker = self.marker(range.range)?;
-                    self.host.force_sole_voter(range.range, marker.as_deref()).await?;
-                    "goes on with this node alone"
-                }
+                (false, true) => "goes on with this node alone",
                 (false, false) if range.has_quorum_without(lost) => "is left as it is: a majority lives",
                 (false, false) => "is left as it is: this node has no vote",
                 (true, _) => "is held",
@@ -173,16 +198,97 @@ impl<'a> Recovery<'a> {
         }
         let here: BTreeSet<RangeId> = ranges.iter().map(|range| range.range).collect();
         for row in self.catalog.state().ranges().filter(|row| !here.contains(&row.id)) {
-            let follows_parent = row.ancestors.last().is_some_and(|parent| alone.contains(parent));
-            let what = if !lost.is_empty() && follows_parent && state.awaits_split(row) {
-                recover_child(self.meta, row.id)?;
+            let what = if follows_parent(state, row, &alone) {
                 "is being split off, and goes on with this node alone"
             } else {
                 "is not held by this node"
             };
             writeln!(report, "{} {what}", title(row.id))?;
         }
+        let is_lost = |node| node == self.node || lost.contains(&node);
+        let is_last = state.members().filter_map(|member| member.node).all(is_lost);
+        let is_new = !alone.is_empty() || lost.iter().any(|node| !state.is_excluded(*node));
+        if let Some(incarnation) = request.incarnation {
+            adoption::record(self.files, self.dir, incarnation)?;
+            writeln!(report, "this node joins incarnation {incarnation} of the store")?;
+        } else if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
+            return Ok(report + &self.begin_incarnation(lost, &alone).await?);
+        }
+        if !lost.is_empty() && !alone.is_empty() {
+            if request.incarnation.is_none() && !request.give_up_only_copies {
+                self.check_other_copies(lost, &alone)?;
+            }
+            pending::set(self.meta, lost)?;
+            writeln!(
+                report,
+                "this takes effect at the next start, unless a lost member still answers"
+            )?;
+        }
         Ok(report)
+    }
+
+    /// Refuses to ban the members that have the only copies of a range: their folders could never return.
+    fn check_other_copies(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
+        let state = self.catalog.state();
+        let at_risk: Vec<String> = state
+            .ranges()
+            .filter(|row| !row.lost && !row.is_empty() && !recovered.contains(&row.id))
+            .filter(|row| row.voters.iter().all(|voter| lost.contains(voter)))
+            .map(|row| title(row.id))
+            .collect();
+        ensure!(
+            at_risk.is_empty(),
+            "only the lost members have a copy of {}, and the store would refuse their folders for good. If these \
+             folders can't return, add --give-up-only-copies. Nothing was changed",
+            at_risk.join(", ")
+        );
+        Ok(())
+    }
+
+    /// Continues `ranges` and the catalog with this node alone, in a new incarnation. Returns the operator's next steps.
+    async fn begin_incarnation(&self, lost: &BTreeSet<NodeId>, ranges: &BTreeSet<RangeId>) -> anyhow::Result<String> {
+        let state = self.catalog.state();
+        if planted::has(Bug::KeepsIncarnation) {
+            self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
+            force_data_ranges(self.host, self.meta, state, ranges).await?;
+            return Ok(String::new());
+        }
+        let id = Uuid::new_v4();
+        // First, so that an interrupted recovery can't reach the old incarnation either.
+        adoption::record(self.files, self.dir, id)?;
+        pending::set(self.meta, &BTreeSet::new())?;
+        force_data_ranges(self.host, self.meta, state, ranges).await?;
+        self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
+        let nodes = lost.iter().copied().collect();
+        for command in [
+            MemberCommand::BeginIncarnation { id },
+            MemberCommand::DeclareLost { nodes },
+        ] {
+            self.host
+                .force_command(SYSTEM_RANGE, CatalogCommand::Member(command).encode()?)
+                .await?;
+        }
+
+        let mut steps = format!("the store begins incarnation {id}, which members of the old one refuse\n");
+        for member in state.members() {
+            let Some(name) = &member.name else { continue };
+            if member
+                .node
+                .is_some_and(|node| node != self.node && !lost.contains(&node))
+            {
+                writeln!(
+                    steps,
+                    "to keep {name}, stop it and run this command there with --incarnation {id}"
+                )?;
+            }
+            if let KafkaAddress::At((host, port)) = &member.kafka {
+                writeln!(
+                    steps,
+                    "KAFKA AT of {name} is removed; it had host {host} and port {port}"
+                )?;
+            }
+        }
+        Ok(steps)
     }
 
     fn marker(&self, range: RangeId) -> anyhow::Result<Option<Vec<u8>>> {
@@ -200,6 +306,32 @@ impl<'a> Recovery<'a> {
             name
         }
     }
+}
+
+/// Makes this node the only voter of the data ranges among `ranges`, and of the children that they are splitting off.
+async fn force_data_ranges(
+    host: &RangeHost,
+    meta: &MetaStore,
+    state: &CatalogState,
+    ranges: &BTreeSet<RangeId>,
+) -> anyhow::Result<()> {
+    let here = host.ranges_in_log();
+    for row in state
+        .ranges()
+        .filter(|row| !here.contains(&row.id) && follows_parent(state, row, ranges))
+    {
+        recover_child(meta, row.id)?;
+    }
+    for range in ranges.iter().copied().filter(|range| *range != SYSTEM_RANGE) {
+        host.force_sole_voter(range, range_marker(meta, range)?.as_deref())
+            .await?;
+    }
+    Ok(())
+}
+
+/// Whether a range is being split off from one of `parents`.
+fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<RangeId>) -> bool {
+    row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
 }
 
 /// The ranges that must continue with this node alone. An error if one of them has other surviving voters, with these.

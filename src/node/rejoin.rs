@@ -2,53 +2,45 @@
 //!
 //! ```text
 //!   damage --> answer peers under a new id --> the others ban the old id --> they adopt the new one --> empty the folder
-//!              the folder stays as it is        only if they have a majority of each of its ranges
+//!              the folder stays as it is        only if the folder is theirs, and may be given up
 //! ```
 //!
 //! It may have forgotten records and votes, so it never again acts under its old id. If the folder may have the last
 //! copy of anything, the others do not adopt the node, and the folder stays as it is. Meanwhile they may read its
 //! sound batches to repair their own.
 
-use super::bootstrap::CLAIM_WAIT;
-use super::folder::{Folder, replace_node_id};
-use super::peering::{PeerPort, Peering, wait_for_store};
-use super::{adoption, settings};
-use crate::config::Config;
+use super::StoreSettings;
+use super::adoption::{self, CLUSTER};
+use super::folder::{Folder, META, former_node_id, replace_node_id};
+use super::peering::{PeerPort, wait_for_store};
 use broker::read_chunk;
-use cluster::forward::{SalvageSource, serve_salvage};
-use cluster::fs::Overlay;
+use cluster::catalog::CatalogMachine;
+use cluster::forward::serve_salvage;
+use cluster::fs::{self, Overlay};
 use cluster::ids::NodeId;
+use cluster::meta::MetaStore;
+use cluster::peer::{FolderState, FormerIds};
+use cluster::threads::blocking;
 use cluster::wal::salvage_extents;
 use http_api::NotReadyReason;
-use parking_lot::Mutex;
 use partition_log::Logs;
 use std::io;
 use std::sync::Arc;
-use tokio::time::timeout;
 use uuid::Uuid;
 
-/// Returns once the store has adopted the node, and its folder is empty.
+/// Returns once the store has adopted the node, and its folder is empty. Writes nothing before that.
 ///
 /// # Errors
-/// `damage`, if the folder belongs to no store with other members.
+/// `damage`, unless the folder shows that it belongs to a store with other members.
 pub(super) async fn rejoin(
-    config: &Config,
+    folder: &Folder,
+    settings: &StoreSettings,
     port: &PeerPort,
     damage: anyhow::Error,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
-    let folder = Folder::claim(config)?;
-    let (files, dir) = (&*folder.files, &*folder.dir);
-    let id = NodeId::random();
-    let (salvaged, source) = salvage_source();
-    let waiting = Peering::new(port.share()?, id, None).serve_unjoined(|server| serve_salvage(server, source));
-    let store = match adoption::adopted(files, dir)? {
-        Some(store) => store,
-        // The file with the store's id may be damaged, too. Then the members that call this node know it.
-        None => match timeout(CLAIM_WAIT, wait_for_store(waiting.claimed.clone())).await {
-            Ok(store) => adoption::record(files, dir, store).map(|()| store)?,
-            Err(_) => return Err(damage),
-        },
+    let Some(former) = former_ids(folder)? else {
+        return Err(damage);
     };
     let waits = format!(
         "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it from \
@@ -56,40 +48,48 @@ pub(super) async fn rejoin(
     );
     tracing::error!("{waits}");
     reason.set(waits);
-    match open_damaged(config, &folder) {
-        Ok(logs) => *salvaged.lock() = Some((store, logs)),
-        Err(error) => tracing::warn!(%error, "the other members can't read records from the damaged folder"),
-    }
-    let mut wanted = waiting.membership.wanted();
-    // Another store knows nothing of this folder's data.
-    wanted.wait_for(|wanted| *wanted == Some(store)).await?;
+    let logs = open_damaged(folder, settings)
+        .inspect_err(|error| tracing::warn!(%error, "the other members can't read records from the damaged folder"));
+    let readable = logs.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let source = move |caller: Uuid, query| match readable.upgrade() {
+        Some(logs) if former.store == Some(caller) => read_chunk(&logs, query),
+        _ => Err(io::Error::other("the folder has no records of this store")),
+    };
+    let id = NodeId::random();
+    let waiting = port.serve_unjoined(id, FolderState::Damaged(former), |server| {
+        serve_salvage(server, Arc::new(source))
+    })?;
+    let store = wait_for_store(waiting.membership.wanted()).await;
     tracing::warn!(%store, node = %id, "emptying the damaged folder to join the store again");
-    salvaged.lock().take();
-    // After a crash between these two, the id does not match the checkpoint, which is damage again.
-    replace_node_id(files, dir, id, config.node_id)?;
-    adoption::adopt(files, dir, store)?;
+    // Open files would keep their space.
+    blocking(move || drop(logs)).await?;
+    let Folder { files, dir, .. } = folder;
+    adoption::delete_records(&**files, dir)?;
+    replace_node_id(&**files, dir, id, settings.node_id)?;
+    adoption::adopt(&**files, dir, store)?;
     waiting.serving.stop().await;
     Ok(())
 }
 
-/// The store of the damaged folder, and its records. `None` before and after they can be read.
-type Salvaged = Arc<Mutex<Option<(Uuid, Arc<Logs>)>>>;
-
-fn salvage_source() -> (Salvaged, SalvageSource) {
-    let salvaged = Salvaged::default();
-    let read = salvaged.clone();
-    let source = move |caller: Uuid, query| {
-        let opened = read.lock().clone().filter(|(store, _)| *store == caller);
-        let (_, logs) = opened.ok_or_else(|| io::Error::other("the folder has no records of this store"))?;
-        read_chunk(&logs, query)
+/// The ids in a damaged folder. Each is in a file of its own and in the checkpoint. `None` if nothing shows that the
+/// store has other members.
+fn former_ids(Folder { files, dir, .. }: &Folder) -> anyhow::Result<Option<FormerIds>> {
+    let view = Arc::new(Overlay::new(files.clone()));
+    let meta = MetaStore::open(view, &dir.join(META)).ok().map(Arc::new);
+    let catalog = meta.clone().and_then(|meta| CatalogMachine::open(meta).ok());
+    let state = catalog.map(|catalog| catalog.state().clone()).unwrap_or_default();
+    let ids = FormerIds {
+        store: adoption::adopted(&**files, dir)?.or_else(|| state.incarnation()),
+        node: former_node_id(&**files, dir, meta.as_deref()),
     };
-    (salvaged, Arc::new(source))
+    let is_member = fs::exists(&**files, &dir.join(CLUSTER))? || state.members().count() > 1;
+    Ok(is_member.then_some(ids))
 }
 
 /// Opens the partition logs on a view that changes no file.
-fn open_damaged(config: &Config, folder: &Folder) -> io::Result<Arc<Logs>> {
+fn open_damaged(folder: &Folder, settings: &StoreSettings) -> io::Result<Arc<Logs>> {
     let files = Arc::new(Overlay::new(folder.files.clone()));
-    let (_, mut log_config) = settings::storage(config, &folder.dir);
+    let mut log_config = settings.log.clone();
     // Without the write-ahead log, only the large batches are missing.
     log_config.extents = salvage_extents(files.clone(), &folder.dir.join("wal"))
         .ok()

@@ -1,6 +1,6 @@
 //! TessariQL from the command line, on a running node or on the folder of a stopped one.
 
-use super::{Node, runtime};
+use super::{Folder, Node, runtime};
 use crate::config::{self, Config};
 use anyhow::Context;
 use auth::{Caller, Origin, Subject, Surface};
@@ -29,8 +29,9 @@ pub fn shell(config: &Config) -> anyhow::Result<ShellOutcome> {
             Some((name, password.context("--user needs a password")?))
         }
     };
+    let folder = Folder::claim(config)?;
     let runtime = runtime()?;
-    let node = runtime.block_on(Node::open(config, None, &http_api::NotReadyReason::default()))?;
+    let node = runtime.block_on(Node::open(config, &folder, None, &http_api::NotReadyReason::default()))?;
     let origin = Origin {
         surface: Surface::Shell,
         remote: None,

@@ -2,11 +2,9 @@
 
 use super::adoption;
 use super::folder::Folder;
-use super::peering::PeerPort;
+use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
-use super::rejoin::rejoin;
-use super::storage::{Damaged, is_disk_error};
-use super::{Node, advertise, bootstrap, check, descriptors, name_check, settings};
+use super::{Node, advertise, check, descriptors, name_check, settings};
 use crate::config::{Config, Listen};
 use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
@@ -28,19 +26,6 @@ use uuid::Uuid;
 
 /// File descriptors that a node needs besides its connections.
 const OTHER_DESCRIPTORS: usize = 512;
-
-/// Why a running node ends.
-pub(super) enum StopReason {
-    Signal,
-    /// Another store requests the node.
-    Wanted(Uuid),
-    /// Members of another store treat the node as their own.
-    Claimed(Uuid),
-    /// Another store wanted or claimed the node, but it has declarations by now.
-    Declined,
-    /// The member's folder is damaged.
-    Damaged,
-}
 
 /// Serves until the node is stopped. Restarts the node when it joins another store.
 pub async fn serve(config: &Config) -> anyhow::Result<()> {
@@ -77,16 +62,18 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let [http, kafka, _] = ports.addresses;
     let announced = announced_addresses(config, http, kafka);
     let lacks_address = kafka.is_some() && announced.kafka.is_none();
-    let port = PeerPort::bind(&config.cluster, announced).await?;
-    // Kept here, because it is reloaded only as long as it exists.
-    let member_certificate = port.as_ref().map(|port| port.certificate.clone());
+    // The certificate is reloaded only as long as it exists.
+    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced, claimed).await?.unzip();
+    let folder = Folder::claim(config)?;
     let node = tokio::select! {
-        node = Box::pin(open(config, port, claimed, &reason)) => node?,
+        node = Box::pin(Node::open(config, &folder, port.as_ref(), &reason)) => node?,
         signal = next_signal(signals) => {
             tracing::info!(signal, "stopped before the node was ready");
             return Ok(StopReason::Signal);
         }
     };
+    // Peers see that this node has ended once its server closes the last listener.
+    drop(port);
     // Only a new store gets the first owner from the environment, not one that the node joins.
     if let Some(first) = first
         && node.broker.catalog().view().members().nth(1).is_none()
@@ -107,14 +94,14 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let mut tasks = JoinSet::new();
     tasks.spawn(name_check::warn(config.kafka.clone(), node.broker.catalog().view()));
     if lacks_address {
-        tasks.spawn(advertise::warn(node.broker.catalog().clone(), node.id));
+        tasks.spawn(advertise::warn(node.broker.catalog().clone(), node.store.id));
     }
 
-    let links = node.cluster_links.as_ref();
+    let links = node.store.links.as_ref();
     let end = tokio::select! {
         signal = next_signal(signals) => { tracing::info!(signal, "stopping"); Ok(StopReason::Signal) }
-        why = node.host.failed() => Err(anyhow::anyhow!("this node no longer writes: {why}")),
-        Some(end) = OptionFuture::from(links.map(|links| links.stop_reason(node.load.folder_damage.clone()))) => end,
+        why = node.store.host.failed() => Err(anyhow::anyhow!("this node no longer writes: {why}")),
+        end = node.store.stop_reason() => end,
     };
     ready.send_replace(false);
     if let (Ok(StopReason::Signal | StopReason::Damaged), Some(links)) = (&end, links) {
@@ -126,11 +113,11 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
         node.groups.close();
     }
     join_all(servers.into_iter().map(Port::stop)).await;
-    let has_declarations = has_declarations(&node.broker.catalog().view(), node.id);
+    let has_declarations = has_declarations(&node.broker.catalog().view(), node.store.id);
     let is_member = links.is_some() && node.broker.catalog().view().members().nth(1).is_some();
     node.close().await;
     match &end {
-        Err(error) if is_member && check::is_damaged(config).await? => {
+        Err(error) if is_member && check::is_damaged(&folder, &settings::store(config, &folder.dir)).await => {
             tracing::error!("{error:#}");
             return Ok(StopReason::Damaged);
         }
@@ -139,27 +126,6 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
         _ => {}
     }
     end
-}
-
-/// Opens the node. A member with a damaged folder first returns as a new node.
-async fn open(
-    config: &Config,
-    port: Option<PeerPort>,
-    claimed: Option<Uuid>,
-    reason: &NotReadyReason,
-) -> anyhow::Result<Node> {
-    let Some(port) = port else {
-        return Node::open(config, None, reason).await;
-    };
-    bootstrap::settle(config, &port, claimed, reason).await?;
-    loop {
-        match Box::pin(Node::open(config, Some(port.share()?), reason)).await {
-            Err(error) if error.is::<Damaged>() || is_disk_error(&error) && check::is_damaged(config).await? => {
-                rejoin(config, &port, error, reason).await?
-            }
-            opened => return opened,
-        }
-    }
 }
 
 async fn next_signal([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {
@@ -220,7 +186,7 @@ impl ClientPorts {
                 listen(port)?,
                 acceptor(tls, None)?,
                 settings::kafka(config, node, &self.budget),
-                node.id,
+                node.store.id,
                 broker.clone(),
                 node.groups.clone(),
                 auth.clone(),
@@ -253,8 +219,8 @@ impl ClientPorts {
             .addresses
             .map(|address| address.map_or_else(|| "none".to_owned(), |address| address.to_string()));
         tracing::info!(
-            node = %node.id,
-            broker = %node.broker_id,
+            node = %node.store.id,
+            broker = %node.store.broker_id,
             serve = http,
             kafka,
             resp,
@@ -271,7 +237,7 @@ impl Node {
     /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
     /// the other members can do without it: consumers can continue, and so can requests that free space.
     fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
-        let (broker, host) = (self.broker.clone(), self.host.clone());
+        let (broker, host) = (self.broker.clone(), self.store.host.clone());
         Arc::new(move || {
             let members = broker.routes().members();
             let disk = match host.disk_state() {

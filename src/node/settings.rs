@@ -1,6 +1,6 @@
 //! Converts flags to the configurations of the modules.
 
-use super::Node;
+use super::{Node, StoreSettings};
 use crate::config::{Config, Validate};
 use auth::topic_names::TopicNames;
 use broker::{BrokerConfig, ScrubConfig};
@@ -16,8 +16,13 @@ use std::path::Path;
 use std::time::Duration;
 use tessaridb_registry::{RegistryConfig, Secret};
 
-pub fn storage(config: &Config, dir: &Path) -> (HostConfig, LogConfig) {
-    (host(config, dir), log(config, dir))
+pub fn store(config: &Config, dir: &Path) -> StoreSettings {
+    StoreSettings {
+        node_id: config.node_id,
+        host: host(config, dir),
+        log: log(config, dir),
+        broker: broker(config),
+    }
 }
 
 fn host(config: &Config, dir: &Path) -> HostConfig {
@@ -54,7 +59,7 @@ fn log(config: &Config, dir: &Path) -> LogConfig {
     }
 }
 
-pub fn broker(config: &Config) -> BrokerConfig {
+fn broker(config: &Config) -> BrokerConfig {
     BrokerConfig {
         retention_interval: Duration::from_secs(config.storage.retention_check_seconds),
         scrub: scrub(config),
@@ -62,7 +67,7 @@ pub fn broker(config: &Config) -> BrokerConfig {
     }
 }
 
-pub fn scrub(config: &Config) -> ScrubConfig {
+fn scrub(config: &Config) -> ScrubConfig {
     ScrubConfig {
         bytes_per_second: config.storage.scrub_bytes_per_second,
         pause: Duration::from_secs(config.storage.scrub_pause_seconds),

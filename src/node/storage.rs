@@ -1,7 +1,7 @@
 //! Opens the files of a node, and tells damage from other errors.
 
 use super::folder::{META, metadata_store};
-use super::ranges;
+use super::{StoreSettings, ranges};
 use broker::{log_checkpoints, range_marker};
 use cluster::catalog::CatalogMachine;
 use cluster::fs::FileSystem;
@@ -9,7 +9,7 @@ use cluster::ids::{NodeId, SYSTEM_RANGE};
 use cluster::machine::Machine;
 use cluster::meta::{MetaError, MetaStore};
 use cluster::peer::Peers;
-use cluster::raft::{HostConfig, HostError, RangeHost};
+use cluster::raft::{HostError, RangeHost};
 use cluster::wal::OpenError;
 use partition_log::{LogConfig, Logs};
 use std::io;
@@ -35,12 +35,12 @@ impl Storage {
         files: Arc<dyn FileSystem>,
         dir: &Path,
         node: NodeId,
-        (host_config, log_config): (HostConfig, LogConfig),
+        settings: &StoreSettings,
         peers: Option<Peers>,
     ) -> anyhow::Result<Self> {
         check_folders(&*files, dir).map_err(|error| mark_damage(error.into()))?;
         let wal = dir.join("wal");
-        let host = RangeHost::open_with_peers(files.clone(), &wal, node, host_config, peers).await;
+        let host = RangeHost::open_with_peers(files.clone(), &wal, node, settings.host.clone(), peers).await;
         let host = host.map_err(|error| mark_damage(error.into()))?;
         let rest = async {
             let meta = metadata_store(files.clone(), dir, &host, node)?;
@@ -48,7 +48,7 @@ impl Storage {
             check_is_current(&host, &meta, dir)?;
             let log_config = LogConfig {
                 extents: Some(host.wal().extents()),
-                ..log_config
+                ..settings.log.clone()
             };
             let logs = Logs::open(files, log_config, log_checkpoints(&meta)?)?;
             host.watch_writes(logs.write_timer());
@@ -63,10 +63,16 @@ impl Storage {
         }
     }
 
-    /// Closes the files of a node whose ranges never ran.
+    /// Stops all ranges, and closes the files.
     pub async fn close(self) {
         self.host.shutdown().await;
-        self.logs.close();
+        let closed = cluster::threads::blocking(move || {
+            self.logs.close();
+            self.meta.close();
+        });
+        if closed.await.is_err() {
+            tracing::error!("closing the partition logs or the checkpoint failed");
+        }
     }
 }
 
@@ -121,13 +127,19 @@ pub(super) fn damage(what: String) -> io::Error {
 
 /// Whether the disk or its file system has reported that it can't read or write something.
 pub(super) fn is_disk_error(error: &anyhow::Error) -> bool {
-    let code = |cause: &(dyn std::error::Error + 'static)| match cause.downcast_ref() {
-        Some(HostError::Log(OpenError::Io(error)) | HostError::Io(error)) => error.raw_os_error(),
-        _ => cause.downcast_ref::<io::Error>()?.raw_os_error(),
-    };
-    error
-        .chain()
-        .any(|cause| matches!(code(cause), Some(libc::EIO | libc::EBADMSG)))
+    io_causes(error).any(|cause| matches!(cause.raw_os_error(), Some(libc::EIO | libc::EBADMSG)))
+}
+
+/// Whether a start has failed at the disk, so that it is unknown whether the files are sound.
+pub(super) fn may_hide_damage(error: &anyhow::Error) -> bool {
+    is_disk_error(error) || io_causes(error).any(cluster::fs::is_full)
+}
+
+fn io_causes(error: &anyhow::Error) -> impl Iterator<Item = &io::Error> {
+    error.chain().filter_map(|cause| match cause.downcast_ref() {
+        Some(HostError::Log(OpenError::Io(error)) | HostError::Io(error)) => Some(error),
+        _ => cause.downcast_ref(),
+    })
 }
 
 /// Marks an error of opening a folder as [`Damaged`], unless its cause lies outside of the files.
@@ -139,7 +151,7 @@ pub(super) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
             || matches!(cause.downcast_ref(), Some(HostError::Log(OpenError::Corrupt(_))))
             || matches!(cause.downcast_ref(), Some(MetaError::Corrupt(_)))
     };
-    if error.chain().any(is_damage) {
+    if !error.is::<Damaged>() && error.chain().any(is_damage) {
         error.context(Damaged)
     } else {
         error
@@ -152,7 +164,7 @@ mod tests {
     use cluster::catalog::CatalogCommand;
     use cluster::fs::MemoryFs;
     use cluster::machine::Payload;
-    use cluster::raft::Start;
+    use cluster::raft::{HostConfig, Start};
 
     /// Regression: a member whose sync failed while it joined waited for the catalog for ever, and was never restarted.
     #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use super::replica::MemberCommand;
 use super::state::GroupSetting;
 use super::version::check_supported;
 use crate::ids::{BrokerId, NamespaceId, NodeId, RangeId, TopicId, UserId};
-use crate::machine::NewerVersion;
+use crate::machine::{NewerVersion, Payload};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -297,6 +297,16 @@ impl CatalogCommand {
             check_supported(*to)?;
         }
         Ok(command)
+    }
+
+    /// The command as an entry of the catalog's log.
+    ///
+    /// # Errors
+    /// A value has no JSON encoding.
+    pub fn encode(&self) -> Result<Payload, CatalogError> {
+        let json =
+            serde_json::to_vec(self).map_err(|e| CatalogError::InvalidValue(format!("cannot be encoded: {e}")))?;
+        Ok(Payload::head(json))
     }
 }
 

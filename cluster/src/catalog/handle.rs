@@ -6,7 +6,7 @@ use super::machine::{CatalogMachine, PublishedCatalog};
 use super::state::CatalogState;
 use crate::forward::{Forward, WeakForward};
 use crate::ids::SYSTEM_RANGE;
-use crate::machine::{LogIndex, Payload};
+use crate::machine::LogIndex;
 use crate::raft::{Applied, ProposeError, Range};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
@@ -76,14 +76,13 @@ impl Catalog {
 
     /// The same, and returns the command's index in the catalog's log.
     pub async fn propose_at(&self, command: CatalogCommand) -> Result<(LogIndex, CatalogReply), CatalogFailure> {
-        let head = serde_json::to_vec(&command)
-            .map_err(|e| super::error::CatalogError::InvalidValue(format!("cannot be encoded: {e}")))?;
+        let command = command.encode()?;
         let Applied { index, answer } = match self.forward.load().upgrade() {
             Some(forward) => {
                 let deadline = Instant::now() + LEADER_TIMEOUT;
-                forward.propose(SYSTEM_RANGE, Payload::head(head), deadline).await?
+                forward.propose(SYSTEM_RANGE, command, deadline).await?
             }
-            None => self.range.submit(Payload::head(head)).await?.await?,
+            None => self.range.submit(command).await?.await?,
         };
         if timeout(LOCAL_APPLY_TIMEOUT, self.wait_applied(index)).await.is_err() {
             tracing::warn!(?index, "this node's catalog lags behind the leader's");

@@ -5,6 +5,7 @@ use super::moves::MoveChange;
 use crate::ids::{BrokerId, NodeId, RangeId};
 use crate::machine::LogIndex;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 /// The duties of a member. Every member holds the catalog and forwards any request to the member that must answer it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +99,13 @@ pub struct Member {
     pub node: Option<NodeId>,
     /// Whether that node was found at the row's address, rather than named by a statement.
     pub was_found: bool,
+    /// Whether a forced recovery has declared its node lost. The row waits for a new node, or to be dropped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
+    /// The peer address that it had in the store's previous incarnation, which may still run there. Removed when the
+    /// operator declares that address again, or when the row gets another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_at: Option<String>,
     /// The row's name; `None` for the first node of a store before a row names it.
     pub name: Option<String>,
     /// Its peer address, `HOST:PORT`.
@@ -227,6 +235,11 @@ pub enum MemberCommand {
         /// The node that the row names.
         node: NodeId,
     },
+    /// Bans nodes that a forced recovery continues without. Their rows stay.
+    DeclareLost { nodes: Vec<NodeId> },
+    /// Begins a new [incarnation](super::CatalogState::incarnation). Forgets all Kafka addresses, because the old
+    /// incarnation may still serve there.
+    BeginIncarnation { id: Uuid },
     /// Marks a node that now holds the catalog as joined.
     Joined { node: NodeId },
     /// Removes the row of a dropped node that holds no data any more.

@@ -34,6 +34,8 @@ pub const MAX_PARTITIONS: u32 = 100_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CatalogState {
     store: Option<Uuid>,
+    /// Set by a forced recovery.
+    incarnation: Option<Uuid>,
     pub(super) store_version: u32,
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
@@ -92,6 +94,8 @@ impl Default for NextIds {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rows {
     store: Option<Uuid>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    incarnation: Option<Uuid>,
     store_version: u32,
     members: Vec<Arc<Member>>,
     banned: Vec<NodeId>,
@@ -121,6 +125,7 @@ impl From<&CatalogState> for Rows {
     fn from(s: &CatalogState) -> Self {
         Self {
             store: s.store,
+            incarnation: s.incarnation,
             store_version: s.store_version,
             members: s.members.values().cloned().collect(),
             banned: s.banned.iter().copied().collect(),
@@ -152,6 +157,7 @@ impl From<Rows> for CatalogState {
     fn from(r: Rows) -> Self {
         Self {
             store: r.store,
+            incarnation: r.incarnation,
             store_version: r.store_version,
             members: index(&r.members, |m| m.broker),
             banned: r.banned.into_iter().collect(),
@@ -199,6 +205,12 @@ impl CatalogState {
     /// The store's identity, once it has one.
     pub fn store(&self) -> Option<Uuid> {
         self.store
+    }
+
+    /// The id by which members know their store: that of [`Self::store`], until a forced recovery begins a new
+    /// incarnation. Members of different incarnations treat each other as members of different stores.
+    pub fn incarnation(&self) -> Option<Uuid> {
+        self.incarnation.or(self.store)
     }
 
     /// The namespaces, by name.

@@ -108,7 +108,7 @@ impl MemoryFs {
         Ok(state)
     }
 
-    /// Syncs of files opened in `dir` from now on take up to `most` each, on threads of [`threads`](crate::threads).
+    /// From now on, syncs of files that were opened in `dir` take up to `most` each, on threads of [`threads`](crate::threads).
     pub fn slow_syncs(&self, dir: &Path, most: Duration) {
         self.state.lock().slow = Some((dir.to_path_buf(), most));
     }
@@ -197,12 +197,11 @@ impl MemoryFs {
     }
 
     fn handle(&self, state: &State, path: &Path, content: Arc<Mutex<Content>>) -> Arc<dyn File> {
-        let slow = state.slow.as_ref().filter(|(dir, _)| path.parent() == Some(dir));
         Arc::new(MemoryFile {
             fs: self.clone(),
             content,
             life: state.life,
-            slow: slow.map(|(_, most)| *most),
+            path: path.to_path_buf(),
         })
     }
 

@@ -6,15 +6,17 @@
 //!     belongs to another with declarations:  a join error
 //!     has no store, or an empty one:         Adopt; it restarts as a member of this store
 //!       and the row's node was a member:     that node lost its disk: Unbind first
+//!     has a damaged folder:                  the same, if the folder is the row's, and may be given up
 //! ```
 //!
 //! A node that lost its disk has forgotten its votes, so it must never return under its old id.
 
-use super::gossip::ClusterView;
+use super::gossip::{ClusterView, Gossip};
+use super::redundancy::{self, Loss};
 use super::run::StoreHandles;
 use crate::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberPhase};
 use crate::ids::{BrokerId, NodeId, SYSTEM_RANGE};
-use crate::peer::Greeting;
+use crate::peer::{FolderState, FormerIds, Greeting};
 use crate::planted::{self, Bug};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +28,9 @@ use uuid::Uuid;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Nodes that were contacted, and the problems with others. Cheap to clone; all clones share their state.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Adoptions {
+    gossip: Gossip,
     known: Arc<Mutex<AdoptionState>>,
 }
 
@@ -52,17 +55,19 @@ enum Finding {
     Unbind(NodeId),
 }
 
-/// What to do with the node that sent `greeting`, or why it can't be adopted. `former`: set if the row's node was a
-/// member and is silent. An error says why it can't be replaced now.
+/// What to do with the node that sent `greeting`, or why it can't be adopted. `was_member`: the row's node has taken
+/// part in the store. `may_replace` says whether the store can do without a node.
 fn judge(
     member: &Member,
-    former: Option<&Result<(), String>>,
+    was_member: bool,
     greeting: &Greeting,
-    store: Uuid,
     state: &CatalogState,
+    may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    if state.is_banned(node) {
+    // A restore drill has banned the members of the original. It must not advise emptying them.
+    let is_in_other_store = greeting.folder == FolderState::Occupied && greeting.store != state.incarnation();
+    if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
             "node {node} at this address was dropped from the store or lost its disk; start it with an empty folder and a new id"
         ));
@@ -75,54 +80,97 @@ fn judge(
             greeting.supported_store_version
         ));
     }
-    let another = state.member(node).is_some_and(|known| known.broker != member.broker);
-    let forgot = (another || (former.is_some() && member.node == Some(node))) && !planted::has(Bug::OldIdReturns);
-    match (greeting.store == Some(store), member.node) {
-        (true, None) => Ok(Finding::Bind(node)),
-        (true, Some(wanted)) if wanted == node => Ok(Finding::Met(node)),
-        (false, _) if greeting.occupied => Err(format!("node {node} has declarations of its own")),
-        (false, _) if forgot => Err(format!(
+    let stranger = || format!("another node, {node}, is at its address");
+    if greeting.store == state.incarnation() {
+        return match member.node {
+            None => Ok(Finding::Bind(node)),
+            Some(wanted) if wanted == node => Ok(Finding::Met(node)),
+            Some(_) => Err(stranger()),
+        };
+    }
+    let loss = match greeting.folder {
+        FolderState::Empty => Loss::Id,
+        FolderState::Unchecked => return Err(format!("node {node} is starting")),
+        FolderState::Occupied => {
+            return Err(format!(
+                "node {node} has declarations of its own: it belongs to another store or incarnation"
+            ));
+        }
+        FolderState::Damaged(ids) => {
+            check_owner(member, ids, state)?;
+            Loss::Folder {
+                is_serving: false,
+                can_copy: !state.moves().is_paused,
+            }
+        }
+    };
+    let is_other_member = state.member(node).is_some_and(|known| known.broker != member.broker);
+    let forgot = is_other_member || was_member && member.node == Some(node);
+    if forgot && !planted::has(Bug::OldIdReturns) {
+        return Err(format!(
             "node {node} lost its disk and its votes; start it without --node-id, or with a new id"
-        )),
-        (false, None) => Ok(Finding::Adopt(node)),
-        (false, Some(wanted)) if wanted == node => Ok(Finding::Adopt(node)),
-        (false, Some(lost)) if former.is_some_and(Result::is_ok) => Ok(Finding::Unbind(lost)),
-        (_, Some(_)) => Err(match former {
-            Some(Err(why)) => format!("another node, {node}, is at its address and can't replace it: {why}"),
-            _ => format!("another node, {node}, is at its address"),
-        }),
+        ));
+    }
+    let may_replace = |old| may_replace(old, loss).map_err(|why| format!("{} and can't replace it: {why}", stranger()));
+    match (member.node, greeting.folder.former_ids()) {
+        // The row may have been unbound long ago.
+        (None, Some(ids)) => may_replace(ids.node.unwrap_or(node)).map(|()| Finding::Adopt(node)),
+        (None, None) => Ok(Finding::Adopt(node)),
+        (Some(wanted), _) if wanted == node => Ok(Finding::Adopt(node)),
+        (Some(old), ids) if was_member || ids.is_some() => may_replace(old).map(|()| Finding::Unbind(old)),
+        (Some(_), _) => Err(stranger()),
     }
 }
 
-/// Whether the other members have all data of a node: a majority of every range that it should hold. A range that
-/// was moved may still have its only copy there.
-pub(super) fn is_replaceable(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Result<(), String> {
-    let others = seen.live.iter().filter(|other| **other != node);
-    let damaged = others.filter(|other| seen.load(**other).is_some_and(|load| load.damaged_segments > 0));
-    if damaged.count() > 1 {
-        return Err(format!(
-            "other members have damaged records, and node {node} may have the last sound copy. It waits for their repair"
-        ));
+/// Refuses a damaged folder with an id of another store, or of another member.
+fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<(), String> {
+    if planted::has(Bug::AdoptsAnyFolder) {
+        return Ok(());
     }
-    let mut given = state
-        .ranges()
-        .filter(|row| !row.lost && !row.is_empty() && (row.moved || row.voters.contains(&node)));
-    match given.find(|row| !seen.has_majority_without(row.id, node)) {
-        None => Ok(()),
-        Some(row) => {
-            let otherwise = match row.voters.len() {
-                1 => "drop the member and give up what only it had",
-                _ => "run `tessaridb unsafe-recover` on the members that have a copy",
-            };
-            Err(format!(
-                "range {} has no majority without node {node}. If that lasts, start that node on its old folder, or {otherwise}",
-                row.id
-            ))
-        }
+    let is_own = |node: NodeId| match state.member(node) {
+        Some(owner) => owner.broker == member.broker,
+        // An earlier node of this store, or one that has not been bound yet.
+        None => member.node.is_none() && (ids.store.is_some() || state.is_banned(node)),
+    };
+    let owner = match (ids.store, ids.node) {
+        (Some(store), _) if ids.store != state.incarnation() => format!("another store or incarnation, {store}"),
+        (_, Some(node)) if !is_own(node) => format!("another node, {}", state.member_name(node)),
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "the damaged folder at its address belongs to {owner}; start the member on its own folder, or on an empty one"
+    ))
+}
+
+/// Checks that a recovered store may adopt the node at an address that it has inherited. A restore drill has the
+/// addresses of the original, and differs from a real recovery only in that its survivor runs elsewhere.
+async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
+    if member.inherited_at != member.at {
+        return Ok(());
     }
+    let has_moved = state
+        .members()
+        .any(|other| !other.is_lost && other.inherited_at.is_some() && other.inherited_at != other.at);
+    if !has_moved
+        && let Some(at) = state.member(store.peers.node()).and_then(|own| own.at.as_ref())
+        && let Ok(greeting) = store.peers.hello(at, None).await
+        && greeting.store == state.incarnation()
+    {
+        return Ok(());
+    }
+    Err(
+        "this recovered store runs elsewhere than the original, which may still use this address. Declare the \
+         address of each member with ALTER REPLICA .. AT, even if it stays the same"
+            .to_owned(),
+    )
 }
 
 impl Adoptions {
+    pub fn new(gossip: Gossip) -> Self {
+        let known = Arc::default();
+        Self { gossip, known }
+    }
+
     /// Contacted nodes that belong to this store.
     pub fn met(&self) -> BTreeSet<NodeId> {
         self.known.lock().met.clone()
@@ -135,7 +183,7 @@ impl Adoptions {
 
     /// Checks rows that have not joined and members that are silent. Returns at once; the checks run in the background.
     pub fn check_members(&self, store: &StoreHandles, me: NodeId, state: &CatalogState, seen: &ClusterView) {
-        let Some(id) = state.store() else { return };
+        let Some(id) = state.incarnation() else { return };
         for member in state.members().filter(|member| member.phase != MemberPhase::Leaving) {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
@@ -147,10 +195,9 @@ impl Adoptions {
             if member.node.is_some_and(|node| node == me || is_there(node)) || !known.busy.insert(member.broker) {
                 continue;
             }
-            let former = former.map(|node| is_replaceable(state, seen, node));
             let (this, member, store) = (self.clone(), member.clone(), store.clone());
             tokio::spawn(async move {
-                let join_error = this.meet(&member, former, &at, id, &store).await.err();
+                let join_error = this.meet(&member, former.is_some(), &at, id, &store).await.err();
                 this.note(member.broker, &at, join_error);
                 tokio::time::sleep(RETRY_DELAY).await;
                 this.known.lock().busy.remove(&member.broker);
@@ -172,18 +219,24 @@ impl Adoptions {
     async fn meet(
         &self,
         member: &Member,
-        former: Option<Result<(), String>>,
+        was_member: bool,
         at: &str,
         id: Uuid,
         store: &StoreHandles,
     ) -> Result<(), String> {
         let greeting = match store.peers.hello(at, None).await {
             Ok(greeting) => greeting,
-            Err(_) if former.is_some() => return Ok(()),
+            Err(_) if was_member => return Ok(()),
             Err(error) => return Err(error.to_string()),
         };
         let broker = member.broker;
-        let change = match judge(member, former.as_ref(), &greeting, id, &store.catalog.view())? {
+        let state = store.catalog.view();
+        let may_replace = |node, loss| redundancy::check_node(&state, &self.gossip.seen_running(), node, loss);
+        let finding = judge(member, was_member, &greeting, &state, may_replace)?;
+        if let Finding::Adopt(_) | Finding::Unbind(_) = finding {
+            check_inherited_address(store, &state, member).await?;
+        }
+        let change = match finding {
             Finding::Met(node) => {
                 if self.known.lock().met.insert(node) {
                     tracing::info!(%node, at, "contacted a member");
@@ -192,7 +245,7 @@ impl Adoptions {
             }
             Finding::Adopt(node) => {
                 tracing::info!(%node, at, "adopting a node into the store");
-                let adopted = store.peers.adopt(at, node, id).await;
+                let adopted = store.peers.adopt(at, &greeting, id).await;
                 return adopted.map_err(|error| error.to_string());
             }
             Finding::Bind(node) => MemberCommand::Bind { broker, node },
@@ -207,164 +260,4 @@ impl Adoptions {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
-    use super::*;
-    use crate::catalog::{Acknowledge, ReplicaSpec};
-
-    const STORE: Uuid = Uuid::from_u128(1);
-
-    fn state(node: Option<u128>) -> CatalogState {
-        let mut state = CatalogState::default();
-        let spec = ReplicaSpec {
-            name: "two".into(),
-            at: "two:1".into(),
-            node: node.map(NodeId),
-            ..ReplicaSpec::default()
-        };
-        let define = MemberCommand::Define {
-            spec,
-            if_not_exists: false,
-        };
-        state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
-        state.apply(CatalogCommand::Member(define)).unwrap();
-        state
-    }
-
-    fn greeting(node: u128, store: Option<u128>, occupied: bool) -> Greeting {
-        Greeting {
-            version: 1,
-            node: NodeId(node),
-            store: store.map(Uuid::from_u128),
-            build: "test".into(),
-            occupied,
-            supported_store_version: 1,
-        }
-    }
-
-    /// The finding for node 2 at the address of a row that names `row`.
-    fn finding(row: Option<u128>, store: Option<u128>, occupied: bool) -> Result<Finding, String> {
-        let state = state(row);
-        let greeting = greeting(2, store, occupied);
-        judge(state.replica("two").unwrap(), None, &greeting, STORE, &state)
-    }
-
-    #[test]
-    fn a_node_is_met_bound_adopted_or_left_alone() {
-        assert_eq!(finding(Some(2), Some(1), true), Ok(Finding::Met(NodeId(2))));
-        assert_eq!(finding(None, Some(1), true), Ok(Finding::Bind(NodeId(2))));
-        for store in [None, Some(5)] {
-            assert_eq!(finding(Some(2), store, false), Ok(Finding::Adopt(NodeId(2))));
-            assert_eq!(finding(None, store, false), Ok(Finding::Adopt(NodeId(2))));
-        }
-        assert!(finding(Some(2), Some(5), true).is_err());
-        assert!(finding(Some(3), None, false).is_err());
-    }
-
-    #[test]
-    fn a_node_that_is_too_old_for_the_store_is_not_adopted() {
-        let mut state = state(Some(2));
-        let mut judge_at = |to| {
-            let members = vec![NodeId(1), NodeId(2)];
-            let raise = MemberCommand::RaiseVersion { to, members };
-            state.apply(CatalogCommand::Member(raise)).unwrap();
-            judge(
-                state.replica("two").unwrap(),
-                None,
-                &greeting(2, None, false),
-                STORE,
-                &state,
-            )
-        };
-        assert_eq!(judge_at(1), Ok(Finding::Adopt(NodeId(2))));
-        let why = judge_at(2).unwrap_err();
-        assert!(why.contains("version 2") && why.contains("upgrade that node"), "{why}");
-    }
-
-    /// The finding for another node at the address of member `two`, which is node 2 and silent.
-    fn in_its_place(may: Result<(), String>, greeting: &Greeting) -> Result<Finding, String> {
-        let mut state = state(Some(2));
-        let joined = MemberCommand::Joined { node: NodeId(2) };
-        state.apply(CatalogCommand::Member(joined)).unwrap();
-        judge(state.replica("two").unwrap(), Some(&may), greeting, STORE, &state)
-    }
-
-    #[test]
-    fn a_silent_member_is_replaced_by_an_empty_node_with_another_id_only() {
-        for store in [None, Some(5)] {
-            let blank = greeting(3, store, false);
-            assert_eq!(in_its_place(Ok(()), &blank), Ok(Finding::Unbind(NodeId(2))));
-            let refused = in_its_place(Err("range 1 has no leader".into()), &blank);
-            assert!(matches!(refused, Err(why) if why.contains("range 1")));
-        }
-        // Silent for this member, but alive.
-        assert_eq!(
-            in_its_place(Ok(()), &greeting(2, Some(1), true)),
-            Ok(Finding::Met(NodeId(2)))
-        );
-        for other in [
-            // With its old id, or that of another member.
-            greeting(2, None, false),
-            greeting(1, None, false),
-            greeting(3, Some(5), true),
-            greeting(3, Some(1), true),
-        ] {
-            assert!(in_its_place(Ok(()), &other).is_err(), "{other:?}");
-        }
-    }
-
-    #[test]
-    fn a_member_with_the_only_copy_of_data_is_not_replaced() {
-        let mut state = state(Some(2));
-        let joined = MemberCommand::Joined { node: NodeId(2) };
-        state.apply(CatalogCommand::Member(joined)).unwrap();
-        let define = CatalogCommand::DefineNamespace {
-            name: "n".into(),
-            if_not_exists: false,
-            replication: None,
-            acknowledge: Acknowledge::Majority,
-        };
-        state.apply(define).unwrap();
-        let mut status_report = StatusReport::default();
-        let mut seen = ClusterView::default();
-        let votes = ReplicaReport {
-            voter: true,
-            heard: true,
-            ..ReplicaReport::default()
-        };
-        let report = RangeReport {
-            usage: Default::default(),
-            term: 1,
-            members: [(NodeId(1), votes)].into(),
-        };
-        for range in state.ranges().filter(|row| !row.is_empty()).map(|row| row.id) {
-            assert!(
-                is_replaceable(&state, &seen, NodeId(2)).is_err(),
-                "range {range} has no leader"
-            );
-            status_report.led.insert(range, report.clone());
-            seen = ClusterView::new(
-                [(NodeId(1), Arc::new(status_report.clone()))].into(),
-                [NodeId(1)].into(),
-            );
-        }
-        assert_eq!(is_replaceable(&state, &seen, NodeId(2)), Ok(()));
-    }
-
-    #[test]
-    fn a_dropped_node_is_not_taken_back() {
-        let mut state = state(Some(2));
-        state
-            .apply(CatalogCommand::Member(MemberCommand::Drop { name: "two".into() }))
-            .unwrap();
-        let other = self::state(None);
-        let found = judge(
-            other.replica("two").unwrap(),
-            None,
-            &greeting(2, None, false),
-            STORE,
-            &state,
-        );
-        assert!(found.is_err());
-    }
-}
+mod tests;

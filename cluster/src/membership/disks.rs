@@ -1,7 +1,7 @@
 //! What members derive from each other's reports about their disks and the state of their copies.
 
 use super::gossip::ClusterView;
-use super::steps::Replica;
+use super::redundancy::Replica;
 use crate::catalog::CatalogState;
 use crate::ids::{NodeId, RangeId};
 use crate::raft::DiskState;

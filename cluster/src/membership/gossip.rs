@@ -32,6 +32,8 @@ pub struct ReplicaReport {
     /// Whether it lacks entries that the leader has purged. It then starts from a snapshot and copies record data from
     /// other members. `lag_bytes` does not include that data.
     pub is_copying: bool,
+    /// Whether it lacks entries that were committed at the leader's previous report.
+    pub lacks_committed: bool,
 }
 
 impl ReplicaReport {
@@ -53,8 +55,8 @@ pub struct RangeReport {
 }
 
 impl RangeReport {
-    /// The report of the range's leader, without the usage.
-    pub fn of(progress: &RangeProgress) -> Self {
+    /// The report of the range's leader, without the usage. `committed`: its commit index at the previous report.
+    pub fn of(progress: &RangeProgress, committed: Option<u64>) -> Self {
         let last = progress.last.map_or(0, |last| last + 1);
         let member = |member: &MemberProgress| ReplicaReport {
             voter: member.voter,
@@ -62,6 +64,7 @@ impl RangeReport {
             lag_bytes: member.lag_bytes,
             heard: member.silent_for.is_some_and(|silent| silent < SILENT_AFTER),
             is_copying: member.matched < progress.purged,
+            lacks_committed: member.matched < committed,
         };
         Self {
             term: progress.term,
@@ -123,6 +126,14 @@ pub struct StatusReport {
     pub copied: BTreeMap<RangeId, u64>,
     /// Bytes per second that it has fetched from other copies recently.
     pub fetch_rate: u64,
+    /// See [`NodeStatus::process`](crate::peer::NodeStatus::process).
+    pub process: u64,
+    /// The durable end of its write-ahead log; 0 while it starts.
+    pub log_end: u64,
+    /// The ranges in which it knows of damaged records.
+    pub damaged_ranges: BTreeSet<RangeId>,
+    /// Whether it could not start from its files as they are now.
+    pub has_damaged_folder: bool,
 }
 
 /// The last report of each member, and when it arrived.
@@ -207,7 +218,15 @@ impl Gossip {
 
     /// The same; members with a report within `silence` count as live.
     pub fn seen_within(&self, silence: Duration) -> ClusterView {
-        let live = self.reporting_within(silence);
+        self.view(self.reporting_within(silence))
+    }
+
+    /// The same; only [running](Self::running) members count as live.
+    pub fn seen_running(&self) -> ClusterView {
+        self.view(self.running())
+    }
+
+    fn view(&self, live: BTreeSet<NodeId>) -> ClusterView {
         let reported = self.reported.lock();
         let reports = reported.iter().map(|(node, (report, _))| (*node, report.clone()));
         ClusterView::new(reports.collect(), live)
@@ -277,14 +296,6 @@ impl ClusterView {
         self.recent(node).map(|report| report.disk).unwrap_or_default()
     }
 
-    /// Whether a majority of a range's voters is in sync, not counting `node`.
-    pub fn has_majority_without(&self, range: RangeId, node: NodeId) -> bool {
-        self.range(range).is_some_and(|report| {
-            let others = report.in_sync().into_iter().filter(|other| *other != node);
-            others.count() * 2 > report.voters().count()
-        })
-    }
-
     /// The replication status of a range's copy on a node.
     pub fn replica(&self, range: RangeId, node: NodeId) -> Option<&ReplicaReport> {
         self.range(range)?.members.get(&node)
@@ -329,14 +340,15 @@ mod tests {
         };
         let voters = [NodeId(1), NodeId(2)];
         let report = |matched| {
-            RangeReport::of(&RangeProgress {
+            let progress = RangeProgress {
                 term: 3,
                 last: Some(120),
                 purged: Some(100),
                 committed: Some(120),
                 members: voters.into_iter().zip([member(Some(120)), member(matched)]).collect(),
                 joint: None,
-            })
+            };
+            RangeReport::of(&progress, None)
         };
         for matched in [None, Some(99)] {
             let report = report(matched);

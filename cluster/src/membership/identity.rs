@@ -4,8 +4,8 @@ use super::discovery;
 use super::gossip::Gossip;
 use crate::catalog::{Catalog, CatalogState};
 use crate::ids::NodeId;
-use crate::peer::{NodeStatus, Peers};
-use futures::future::join_all;
+use crate::peer::{FolderState, NodeStatus, ObservedPeer, Peers};
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,10 @@ impl Identity {
         let identity = Self {
             node,
             adopted,
-            node_status: watch::Sender::default(),
+            node_status: watch::Sender::new(NodeStatus {
+                process: rand::random(),
+                ..NodeStatus::default()
+            }),
             addresses: watch::Sender::default(),
             expected: Arc::default(),
             gossip: Gossip::default(),
@@ -55,6 +58,19 @@ impl Identity {
         };
         identity.publish(&CatalogState::default(), &BTreeMap::new());
         identity
+    }
+
+    /// The identity of a node that takes part in no store, and does not [follow](Self::follow) a catalog.
+    pub fn unjoined(node: NodeId, folder: FolderState) -> Self {
+        let identity = Self::new(node, None);
+        identity.node_status.send_modify(|status| status.folder = folder);
+        identity
+    }
+
+    /// Updates what the status reports of a member have shown.
+    pub(super) fn observe(&self, node: NodeId, update: impl FnOnce(&mut ObservedPeer)) {
+        self.node_status
+            .send_modify(|status| update(status.observed.entry(node).or_default()));
     }
 
     /// Looks for members that don't answer at these addresses, `host:port`, too.
@@ -78,16 +94,36 @@ impl Identity {
     /// never reconnect: they need each other to learn what is committed. Call once, before [`Self::follow`].
     pub fn expect(&self, state: &CatalogState) {
         *self.expected.lock() = Some(state.clone());
+        let address = state.member(self.node).and_then(|member| member.at.clone());
+        self.node_status
+            .send_modify(|status| status.unconfirmed_address = address);
         // Published before any peer asks. Otherwise this node would look like one that lost its disk.
         self.publish(&CatalogState::default(), &BTreeMap::new());
     }
 
-    /// Keeps status and addresses up to date, in its own task. Ends when the catalog does.
-    pub async fn follow(self, catalog: Catalog, peers: Peers) {
+    /// Keeps status and addresses up to date, in its own task. Ends when the catalog does. `reached`: see
+    /// [`PeerServer::reached`](crate::peer::PeerServer::reached).
+    pub async fn follow(self, catalog: Catalog, peers: Peers, reached: watch::Receiver<bool>) {
         tokio::select! {
             () = self.follow_catalog(&catalog, &peers) => {}
-            never = discovery::run(&self, &peers) => match never {},
+            (never, ()) = join(discovery::run(&self, &peers), self.confirm_address(&peers, reached)) => match never {},
         }
+    }
+
+    /// Calls this node's declared address, until that call or one of another member arrives.
+    async fn confirm_address(&self, peers: &Peers, mut reached: watch::Receiver<bool>) {
+        let calls = async {
+            while let Some(address) = peers.unconfirmed_address() {
+                // The answer may come from another process with this id.
+                let _ = peers.hello(&address, Some(self.node)).await;
+                tokio::time::sleep(SEARCH_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = calls => {}
+            Ok(_) = reached.wait_for(|reached| *reached) => {}
+        }
+        self.node_status.send_modify(|status| status.unconfirmed_address = None);
     }
 
     async fn follow_catalog(&self, catalog: &Catalog, peers: &Peers) {
@@ -117,8 +153,10 @@ impl Identity {
         let mut expected = self.expected.lock();
         expected.take_if(|expected| expected.version() <= state.version());
         if let Some(expected) = &*expected {
-            now.store = now.store.or_else(|| expected.store());
-            now.occupied |= has_declarations(expected, self.node);
+            now.store = self.adopted.or_else(|| expected.incarnation());
+            if has_declarations(expected, self.node) {
+                now.folder = FolderState::Occupied;
+            }
             for (node, at) in self::addresses(expected, self.node) {
                 let known = addresses.entry(node).or_insert_with(|| at.clone());
                 if *known != at {
@@ -140,7 +178,12 @@ impl Identity {
             addresses.extend(moved.clone());
             false
         });
-        set(&self.node_status, now);
+        self.node_status.send_modify(|status| {
+            status.store = now.store;
+            status.banned = now.banned;
+            status.folder = now.folder;
+            status.observed.retain(|node, _| addresses.contains_key(node));
+        });
         set(&self.addresses, Arc::new(addresses));
         sought
     }
@@ -165,7 +208,9 @@ async fn search(peers: &Peers, sought: &BTreeMap<NodeId, String>) -> BTreeMap<No
 }
 
 fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
-    let others = state.members().filter(|member| member.node != Some(node));
+    let others = state
+        .members()
+        .filter(|member| member.node != Some(node) && !member.is_lost);
     others
         .filter_map(|member| Some((member.node?, member.at.clone()?)))
         .collect()
@@ -179,11 +224,16 @@ pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
 }
 
 fn node_status(state: &CatalogState, node: NodeId, adopted: Option<Uuid>) -> NodeStatus {
+    let is_occupied = adopted.is_some() || has_declarations(state, node);
     NodeStatus {
-        store: adopted.or_else(|| state.store()),
-        // A dropped member that is still leaving transfers its leaderships, so peers must keep listening to it.
-        banned: Arc::new(state.banned().filter(|node| state.member(*node).is_none()).collect()),
-        occupied: adopted.is_some() || has_declarations(state, node),
+        store: adopted.or_else(|| state.incarnation()),
+        banned: Arc::new(state.banned().filter(|node| state.is_excluded(*node)).collect()),
+        folder: if is_occupied {
+            FolderState::Occupied
+        } else {
+            FolderState::Empty
+        },
+        ..NodeStatus::default()
     }
 }
 
@@ -270,7 +320,7 @@ mod tests {
         let store = Uuid::from_u128(7);
         let is_member = |identity: &Identity| {
             let node_status = identity.node_status().borrow().clone();
-            node_status.store == Some(store) && node_status.occupied
+            node_status.store == Some(store) && node_status.folder == FolderState::Occupied
         };
         assert!(is_member(&Identity::new(ONE, Some(store))));
         let mut state = state("127.0.0.1:2", 0);

@@ -1,7 +1,7 @@
 //! Subscriptions to the other members: the leaders of their ranges, and their status.
 
 use super::gossip::{Gossip, SILENT_AFTER};
-use super::identity::Addresses;
+use super::identity::Identity;
 use super::run::StoreHandles;
 use crate::ids::{NodeId, SYSTEM_RANGE};
 use crate::peer::{LeaderReport, PeerError};
@@ -16,14 +16,10 @@ use tokio::time::{sleep, timeout};
 /// Pause before reconnecting to a member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 
-/// Subscribes to every member in `addresses`. `dropped` is set once another member reports that this node was dropped
+/// Subscribes to every other member. `dropped` is set once another member reports that this node was dropped
 /// from the store.
-pub(super) async fn listen(
-    store: StoreHandles,
-    gossip: Gossip,
-    dropped: watch::Sender<bool>,
-    mut addresses: watch::Receiver<Addresses>,
-) {
+pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: watch::Sender<bool>) {
+    let mut addresses = identity.addresses();
     // The tasks of a former member end when their set is dropped.
     let mut subscriptions: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
     loop {
@@ -32,8 +28,8 @@ pub(super) async fn listen(
         for node in members.keys().copied() {
             subscriptions.entry(node).or_insert_with(|| {
                 let mut tasks = JoinSet::new();
-                tasks.spawn(follow_leaders(store.clone(), gossip.clone(), node));
-                tasks.spawn(follow_status(store.clone(), gossip.clone(), dropped.clone(), node));
+                tasks.spawn(follow_leaders(store.clone(), identity.gossip.clone(), node));
+                tasks.spawn(follow_status(store.clone(), identity.clone(), dropped.clone(), node));
                 tasks
             });
         }
@@ -87,7 +83,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
 
 /// Stores a member's status reports, for ever. A dropped node no longer receives the catalog, so it learns of its
 /// removal here.
-async fn follow_status(store: StoreHandles, gossip: Gossip, dropped: watch::Sender<bool>, node: NodeId) {
+async fn follow_status(store: StoreHandles, identity: Identity, dropped: watch::Sender<bool>, node: NodeId) {
     loop {
         let reports = async {
             let mut reports = pin!(store.peers.watch_status(node).await?);
@@ -97,11 +93,16 @@ async fn follow_status(store: StoreHandles, gossip: Gossip, dropped: watch::Send
                 if report.led.contains_key(&SYSTEM_RANGE) {
                     store.catalog.hear(report.catalog);
                 }
-                gossip.put(node, report);
+                identity.observe(node, |peer| {
+                    peer.process = Some(report.process);
+                    peer.log_end = peer.log_end.max(report.log_end);
+                });
+                identity.gossip.put(node, report);
             }
             Ok::<_, PeerError>(())
         };
         let ended = reports.await;
+        identity.observe(node, |peer| peer.process = None);
         tracing::debug!(%node, ?ended, "lost the status stream of a member; reconnecting");
         if let Err(PeerError::Dropped(_)) = ended {
             dropped.send_replace(true);

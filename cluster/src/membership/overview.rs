@@ -206,6 +206,7 @@ mod tests {
             heard: true,
             voter: false,
             is_copying: false,
+            lacks_committed: false,
         };
         assert_eq!(two(&state, &seen(Some(report), true)), MemberState::CatchingUp(5000));
         change(&mut state, MemberCommand::Joined { node: NodeId(2) });

@@ -1,18 +1,19 @@
 //! The control loop of membership on this node.
 
-use super::adoption::{Adoptions, is_replaceable};
+use super::adoption::Adoptions;
 use super::cadence::Cadence;
 use super::changes::{CHANGE_TIMEOUT, Changes};
 use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
-use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, ReplicaReport, StatusReport};
+use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, StatusReport};
 use super::identity::Identity;
 use super::listen::listen;
 use super::overview::{Overview, overview};
 use super::progress::ProgressWatch;
 use super::proposals::propose;
+use super::redundancy::{self, Loss, Replica};
 use super::status::status;
-use super::steps::{Replica, Step, next_step};
+use super::steps::{Step, next_step};
 use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
 use crate::clock::{self, Clock};
 use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
@@ -21,6 +22,7 @@ use crate::peer::{Peers, SUPPORTED_STORE_VERSION};
 use crate::raft::{DiskState, RangeHost, RangeProgress};
 use crate::routes::{MemberStatus, Routes};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +50,9 @@ pub(super) struct Inner {
     dropped: watch::Sender<bool>,
     adoptions: Adoptions,
     stopping: AtomicBool,
+    has_damaged_folder: AtomicBool,
+    /// The commit index of each range that this node led at its last report.
+    committed: Mutex<BTreeMap<RangeId, Option<u64>>>,
     clock: Arc<Clock>,
     load: OnceLock<LoadSource>,
     progress: ProgressWatch,
@@ -78,14 +83,16 @@ impl Membership {
     pub fn new(identity: Identity, reported: ReportedAddresses) -> Self {
         let membership = Self {
             inner: Arc::new(Inner {
+                adoptions: Adoptions::new(identity.gossip.clone()),
                 gossip: identity.gossip.clone(),
                 identity,
                 reported,
                 status_report: watch::Sender::default(),
                 wanted: watch::Sender::default(),
                 dropped: watch::Sender::default(),
-                adoptions: Adoptions::default(),
                 stopping: AtomicBool::new(false),
+                has_damaged_folder: AtomicBool::new(false),
+                committed: Mutex::default(),
                 clock: Arc::new(Clock::unconfirmed()),
                 load: OnceLock::new(),
                 progress: ProgressWatch::default(),
@@ -117,13 +124,7 @@ impl Membership {
         // Before the first client request.
         self.report_members(&store, started);
         let mut tasks = JoinSet::new();
-        let addresses = inner.identity.addresses();
-        tasks.spawn(listen(
-            store.clone(),
-            inner.gossip.clone(),
-            inner.dropped.clone(),
-            addresses,
-        ));
+        tasks.spawn(listen(store.clone(), inner.identity.clone(), inner.dropped.clone()));
         tasks.spawn(self.clone().run(store, started));
         tasks
     }
@@ -150,19 +151,35 @@ impl Membership {
         live
     }
 
-    /// Whether this node may give up its damaged folder now. The others must have a majority of all its ranges. Of
-    /// several members with damaged folders, the one with the lowest id goes first.
-    pub fn may_rejoin(&self, state: &CatalogState) -> bool {
-        let (me, seen, live) = (self.me(), self.inner.gossip.seen(), self.live());
-        let is_damaged = |node: &NodeId| seen.load(*node).is_some_and(|load| !load.damaged_folder.is_empty());
-        // Leaders notice only after a while that a member has left.
-        let all_run = state
-            .members()
-            .all(|member| member.node.is_some_and(|node| live.contains(&node)));
-        all_run
-            && !live.range(..me).any(is_damaged)
-            && seen.has_majority_without(SYSTEM_RANGE, me)
-            && is_replaceable(state, &seen, me).is_ok()
+    /// Reports from now on whether this node could not start from its files.
+    pub fn set_damaged_folder(&self, is_damaged: bool) {
+        self.inner.has_damaged_folder.store(is_damaged, Ordering::Relaxed);
+    }
+
+    /// Checks that this node may stop serving from its damaged folder, in order to copy everything again.
+    ///
+    /// # Errors
+    /// What it must wait for.
+    pub fn may_rejoin(&self, state: &CatalogState) -> Result<(), String> {
+        let seen = self.inner.gossip.seen_running();
+        let loss = Loss::Folder {
+            is_serving: true,
+            can_copy: !state.moves().is_paused && seen.disk(self.me()) == DiskState::Sound,
+        };
+        redundancy::check_node(state, &seen, self.me(), loss)
+    }
+
+    /// Checks that this node may delete its files of a range that has moved away. They may include the partitions of
+    /// children that don't run here.
+    ///
+    /// # Errors
+    /// What it must wait for.
+    pub fn may_delete(&self, state: &CatalogState, host: &RangeHost, range: RangeId) -> Result<(), String> {
+        let seen = self.inner.gossip.seen_running();
+        let in_use = state.ranges().filter(|row| !row.is_empty());
+        let mut held =
+            in_use.filter(|row| row.id == range || row.ancestors.contains(&range) && host.range(row.id).is_none());
+        held.try_for_each(|row| redundancy::check_range(state, &seen, row.id, self.me(), Loss::Files))
     }
 
     /// Whether a range has settled without this node, so that its local data is no longer needed. The catalog must
@@ -181,7 +198,7 @@ impl Membership {
         self.inner.stopping.store(true, Ordering::Relaxed);
         let led = led(store, self.me());
         // Reported first, so that no other member gives leadership back.
-        self.publish_status(report_of(store, &led));
+        self.publish_status(report_of(store, &led, &mut self.inner.committed.lock()));
         join_all(led.into_keys().map(|range| self.transfer_leadership_of(store, range))).await;
     }
 
@@ -190,7 +207,7 @@ impl Membership {
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
         while let Some(progress) = store.host.progress(range) {
             let seen = self.inner.gossip.seen();
-            let mut voters = replicas(&progress, &store.catalog.view(), &seen);
+            let mut voters = replicas(range, &progress, &store.catalog.view(), &seen);
             voters.retain(|node, replica| {
                 let is_there = replica.heard && !replica.declines && seen.live.contains(node);
                 *node != self.me() && replica.voter && is_there
@@ -230,6 +247,8 @@ impl Membership {
                 BTreeMap::new()
             },
             load: inner.load.get().map(|load| load()),
+            process: inner.identity.node_status().borrow().process,
+            has_damaged_folder: of_store.has_damaged_folder || inner.has_damaged_folder.load(Ordering::Relaxed),
             ..of_store
         };
         inner.clock.compare(&inner.gossip.clocks(self.me()));
@@ -328,8 +347,9 @@ impl Membership {
         if !led.keys().eq(inner.status_report.borrow().led.keys()) {
             work.cadence.note_change();
         }
-        self.publish_status(report_of(store, &led));
+        self.publish_status(report_of(store, &led, &mut self.inner.committed.lock()));
         store.host.set_move_rate(state.moves().rate());
+        store.host.wal().write_commit_indexes();
         let mut seen = inner.gossip.seen();
         if led.contains_key(&SYSTEM_RANGE) {
             let controller = work.controller.get_or_insert_with(Controller::new);
@@ -344,7 +364,7 @@ impl Membership {
             }
         }
         for (range, progress) in &led {
-            let replicas = replicas(progress, &state, &seen);
+            let replicas = replicas(*range, progress, &state, &seen);
             if let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
                 work.changes.hurry(*range);
                 work.changes.consider(&store.host, *range, Step::Transfer(successor));
@@ -394,18 +414,29 @@ struct LoopState {
     proposals: JoinSet<()>,
 }
 
-/// The part of a status report that describes the ranges, the catalog and the disk.
-fn report_of(store: &StoreHandles, led: &BTreeMap<RangeId, RangeProgress>) -> StatusReport {
+/// The part of a status report that describes the ranges, the catalog and the disk. `committed` keeps the commit
+/// indexes from one report to the next.
+fn report_of(
+    store: &StoreHandles,
+    led: &BTreeMap<RangeId, RangeProgress>,
+    committed: &mut BTreeMap<RangeId, Option<u64>>,
+) -> StatusReport {
     let (mut digests, mut copied) = (Vec::new(), BTreeMap::new());
+    let mut damaged_ranges = BTreeSet::new();
     let usage = |range| store.host.bulk(range).map(|bulk| bulk.usage()).unwrap_or_default();
     for range in store.host.running_ranges() {
         digests.extend(range.digests().into_iter().map(|digest| (range.id(), digest)));
+        if store.host.bulk(range.id()).is_some_and(|bulk| bulk.is_damaged()) {
+            damaged_ranges.insert(range.id());
+        }
         if !range.votes() || range.is_installing() {
             copied.insert(range.id(), usage(range.id()).bytes);
         }
     }
-    let report = |(range, progress): (&RangeId, _)| {
-        let mut report = RangeReport::of(progress);
+    let now = led.iter().map(|(range, progress)| (*range, progress.committed));
+    let before = std::mem::replace(committed, now.collect());
+    let report = |(range, progress): (&RangeId, &RangeProgress)| {
+        let mut report = RangeReport::of(progress, *before.get(range).unwrap_or(&progress.committed));
         report.usage = usage(*range);
         (*range, report)
     };
@@ -415,6 +446,9 @@ fn report_of(store: &StoreHandles, led: &BTreeMap<RangeId, RangeProgress>) -> St
         fetch_rate: store.host.fetch_rate(),
         disk: store.host.disk_state(),
         catalog: store.catalog.view().progress(),
+        damaged_ranges,
+        has_damaged_folder: !store.host.wal().damaged_segments().borrow().is_empty(),
+        log_end: store.host.wal().durable_end(),
         digests,
         ..StatusReport::default()
     }
@@ -431,16 +465,12 @@ fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
     ranges.filter_map(progress).collect()
 }
 
-fn replicas(progress: &RangeProgress, state: &CatalogState, seen: &ClusterView) -> BTreeMap<NodeId, Replica> {
-    let replica = |(node, report): (NodeId, ReplicaReport)| {
-        let replica = Replica {
-            voter: report.voter,
-            near: report.is_caught_up(),
-            heard: report.heard,
-            declines: seen.stopping(node) || seen.disk(node) != DiskState::Sound,
-            gone: !report.heard && state.is_banned(node),
-        };
-        (node, replica)
-    };
-    RangeReport::of(progress).members.into_iter().map(replica).collect()
+/// The members of a range that this node leads. They may lack some entries: Raft sends these before any change.
+fn replicas(
+    range: RangeId,
+    progress: &RangeProgress,
+    state: &CatalogState,
+    seen: &ClusterView,
+) -> BTreeMap<NodeId, Replica> {
+    redundancy::replicas(state, seen, range, &RangeReport::of(progress, None))
 }

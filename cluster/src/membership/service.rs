@@ -10,7 +10,7 @@ use crate::peer::proto::adoption_server::{Adoption, AdoptionServer};
 use crate::peer::proto::gossip_client::GossipClient;
 use crate::peer::proto::gossip_server::{Gossip, GossipServer};
 use crate::peer::proto::{self, AdoptReply, AdoptRequest, HostPort, WatchStatusRequest, node_bytes, node_id};
-use crate::peer::{CallingNode, Class, PeerError, PeerServer, Peers};
+use crate::peer::{CallingNode, Class, FolderState, Greeting, PeerError, PeerServer, Peers};
 use crate::raft::StateDigest;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
@@ -64,13 +64,18 @@ impl Gossip for Membership {
 #[tonic::async_trait]
 impl Adoption for Membership {
     async fn adopt(&self, request: Request<AdoptRequest>) -> Result<Response<AdoptReply>, Status> {
-        let store = Uuid::from_slice(&request.into_inner().store)
-            .map_err(|_| Status::invalid_argument("a store id must have 16 bytes"))?;
+        let AdoptRequest { store, replaces } = request.into_inner();
+        let store = Uuid::from_slice(&store).map_err(|_| Status::invalid_argument("a store id must have 16 bytes"))?;
         let node_status = self.inner.identity.node_status().borrow().clone();
         if node_status.store == Some(store) {
             return Ok(Response::new(AdoptReply {}));
         }
-        if node_status.occupied {
+        let may_be_emptied = match node_status.folder {
+            FolderState::Empty => replaces.is_none(),
+            FolderState::Damaged(ids) => replaces == Some(ids.encode()),
+            FolderState::Occupied | FolderState::Unchecked => false,
+        };
+        if !may_be_emptied {
             return Err(Status::failed_precondition("the node has declarations of its own"));
         }
         // The first store to ask adopts the node.
@@ -86,11 +91,13 @@ impl Adoption for Membership {
 }
 
 impl Peers {
-    /// Asks `node` at `address` to leave its store, which must be empty, and to join the caller's.
-    pub(super) async fn adopt(&self, address: &str, node: NodeId, store: Uuid) -> Result<(), PeerError> {
-        let mut client = AdoptionClient::new(self.connection(address, Some(node))?);
+    /// Asks the node that sent `greeting` to empty its folder, and to join the caller's store. It refuses if the
+    /// greeting no longer holds.
+    pub(super) async fn adopt(&self, address: &str, greeting: &Greeting, store: Uuid) -> Result<(), PeerError> {
+        let mut client = AdoptionClient::new(self.connection(address, Some(greeting.node))?);
         let call = client.adopt(AdoptRequest {
             store: Bytes::copy_from_slice(store.as_bytes()),
+            replaces: greeting.folder.former_ids().map(|ids| ids.encode()),
         });
         let answer = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
         answer.map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {ADOPT_TIMEOUT:?}")))??;
@@ -116,6 +123,7 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         lag_bytes: report.lag_bytes,
         heard: report.heard,
         filling: report.is_copying,
+        lacks_committed: report.lacks_committed,
     };
     let range = |(range, report): (&RangeId, &RangeReport)| proto::RangeReport {
         range: range.0,
@@ -145,6 +153,10 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         rack: rack.unwrap_or_default(),
         copied: status.copied.iter().map(|(range, bytes)| (range.0, *bytes)).collect(),
         fetch_rate: status.fetch_rate,
+        process: status.process,
+        log_end: status.log_end,
+        has_damaged_folder: status.has_damaged_folder,
+        damaged_ranges: status.damaged_ranges.iter().map(|range| range.0).collect(),
     }
 }
 
@@ -165,6 +177,7 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
             lag_bytes: report.lag_bytes,
             heard: report.heard,
             is_copying: report.filling,
+            lacks_committed: report.lacks_committed,
         };
         Ok((node_id(&report.node)?, replica))
     };
@@ -201,6 +214,10 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
             .map(|(range, bytes)| (RangeId(range), bytes))
             .collect(),
         fetch_rate: status.fetch_rate,
+        process: status.process,
+        log_end: status.log_end,
+        has_damaged_folder: status.has_damaged_folder,
+        damaged_ranges: status.damaged_ranges.into_iter().map(RangeId).collect(),
     })
 }
 
@@ -217,6 +234,7 @@ mod tests {
             lag_bytes: 5000,
             heard: true,
             is_copying: true,
+            lacks_committed: true,
         };
         let range = RangeReport {
             usage: proto::RangeUsage {
@@ -230,6 +248,10 @@ mod tests {
         let full = StatusReport {
             copied: [(RangeId(4), 5)].into(),
             fetch_rate: 6,
+            process: 7,
+            log_end: 8,
+            has_damaged_folder: true,
+            damaged_ranges: [RangeId(2)].into(),
             disk: DiskState::Slow,
             catalog: CatalogProgress {
                 version: 9,

@@ -7,8 +7,9 @@
 //!   leader:          (unwanted, or another is preferred) -> leader transfer to a voter close to the end of the log
 //! ```
 //!
-//! A step changes one voter. A step is never taken if it would cost the range its live majority.
+//! A step changes one voter. A voter is removed only if [`may_give_up`] allows it.
 
+use super::redundancy::{Loss, Replica, may_give_up};
 use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,28 +27,6 @@ pub struct Goal {
     pub learners: BTreeSet<NodeId>,
     /// The preferred leader; one of the voters.
     pub leader: Option<NodeId>,
-}
-
-/// A member of a range, as the range's leader sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replica {
-    /// Whether it votes.
-    pub voter: bool,
-    /// Whether it is close to the end of the log.
-    pub near: bool,
-    /// Whether it answered recently.
-    pub heard: bool,
-    /// Whether it is stopping, or its disk is full or slow. It then must not get leadership or a vote.
-    pub declines: bool,
-    /// Whether it is banned and silent. It will never vote again.
-    pub gone: bool,
-}
-
-impl Replica {
-    /// Whether it may become a voter, or lead.
-    pub fn ready(&self) -> bool {
-        self.heard && self.near && !self.declines
-    }
 }
 
 /// A change that the range's leader makes.
@@ -68,11 +47,11 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     let voters: BTreeSet<NodeId> = members.iter().filter(|(_, m)| m.voter).map(|(node, _)| *node).collect();
     let heard = |node: &NodeId| members.get(node).is_some_and(|m| m.heard);
     let ready = |node: &NodeId| members.get(node).is_some_and(Replica::ready);
-    // The other voters, if a majority of them is live.
+    // The other voters, if the range can do without this one.
     let without = |node: &NodeId| {
         let mut fewer = voters.clone();
         fewer.remove(node);
-        has_live_majority(&fewer, heard).then_some(fewer)
+        may_give_up(*node, Loss::Vote, members).is_ok().then_some(fewer)
     };
 
     // A dead voter counts in every majority. If its successor were added first, one more silent voter could stop the
@@ -89,11 +68,11 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
         return Some(Step::Voters(voters.iter().chain([new]).copied().collect()));
     }
     // Silent members first, because they are useless. This node last, because it must transfer leadership before.
-    let unwanted = voters.difference(&goal.voters);
-    let unwanted = unwanted.min_by_key(|node| (**node == me, heard(node), **node));
+    let mut unwanted: Vec<_> = voters.difference(&goal.voters).collect();
+    unwanted.sort_by_key(|node| (**node == me, heard(node)));
     // All desired voters vote, or as many voters as desired remain.
     let replaced = |fewer: &BTreeSet<NodeId>| goal.voters.is_subset(fewer) || fewer.len() >= goal.voters.len();
-    if let Some(fewer) = unwanted.and_then(without).filter(replaced) {
+    if let Some(fewer) = unwanted.into_iter().find_map(without).filter(replaced) {
         if fewer.contains(&me) {
             return Some(Step::Voters(fewer));
         }
@@ -111,15 +90,15 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     ready(&leader).then_some(Step::Transfer(leader))
 }
 
-/// Whether a majority of `voters` is live.
-fn has_live_majority(voters: &BTreeSet<NodeId>, heard: impl Fn(&NodeId) -> bool) -> bool {
-    voters.iter().filter(|node| heard(node)).count() * 2 > voters.len()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    /// Whether a majority of `voters` is live.
+    fn has_live_majority(voters: &BTreeSet<NodeId>, heard: impl Fn(&NodeId) -> bool) -> bool {
+        voters.iter().filter(|node| heard(node)).count() * 2 > voters.len()
+    }
 
     fn nodes(nodes: impl IntoIterator<Item = u128>) -> BTreeSet<NodeId> {
         nodes.into_iter().map(NodeId).collect()
@@ -130,8 +109,7 @@ mod tests {
             voter,
             near,
             heard,
-            declines: false,
-            gone: false,
+            ..Replica::default()
         }
     }
 
@@ -232,6 +210,14 @@ mod tests {
             Step::RemoveLearner(NodeId(1)),
         ];
         assert_eq!(steps, expected);
+    }
+
+    #[test]
+    fn a_drain_waits_while_a_remaining_disk_is_full() {
+        let mut sim = Sim::of([1, 2, 3]);
+        sim.members.get_mut(&NodeId(3)).unwrap().declines = true;
+        assert_eq!(next_step(sim.me, &goal([1, 3], 1), &sim.members), None);
+        assert_eq!(sim.run(&goal([1], 1))[0], Step::Voters(nodes([1, 2])));
     }
 
     #[test]

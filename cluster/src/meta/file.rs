@@ -85,6 +85,22 @@ fn create(files: &dyn FileSystem, path: &Path) -> Result<Database, MetaError> {
     reopen(files, path)
 }
 
+/// Writes the rows of `damaged` into a new file at `draft`, and verifies that they are complete and current.
+pub(super) fn copy(
+    files: &dyn FileSystem,
+    damaged: &Database,
+    draft: &Path,
+    anchor: AnchorPoint,
+) -> Result<Database, MetaError> {
+    fs::remove_if_exists(files, draft)?;
+    let db = builder().create_with_backend(Backend(files.create(draft)?))?;
+    // redb asserts that its pages make sense.
+    let copied = catch_unwind(AssertUnwindSafe(|| rows::copy_all(damaged, &db)));
+    copied.map_err(|_| MetaError::corrupt("a page can't be read"))??;
+    Summary::anchored(rows::verify_all(&db)?, anchor)?;
+    Ok(db)
+}
+
 fn builder() -> redb::Builder {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);

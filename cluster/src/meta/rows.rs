@@ -127,6 +127,21 @@ pub(super) fn verify_all(db: &Database) -> Result<Option<Summary>, MetaError> {
     Ok(summary)
 }
 
+/// Copies all rows as they are stored, in one durable transaction. Verifies nothing.
+pub(super) fn copy_all(from: &Database, to: &Database) -> Result<(), MetaError> {
+    let read = from.begin_read()?;
+    let mut write = to.begin_write()?;
+    write.set_quick_repair(true);
+    for table in read.list_tables()? {
+        let mut copy = write.open_table(definition(table.name()))?;
+        for row in read.open_table(definition(table.name()))?.iter()? {
+            let (key, stored) = row?;
+            copy.insert(key.value(), stored.value())?;
+        }
+    }
+    Ok(write.commit()?)
+}
+
 /// Applies changes in one durable transaction. Returns the number of writes so far.
 pub(super) fn apply(db: &Database, changes: Vec<Change>, anchor: AnchorPoint) -> Result<u64, MetaError> {
     let mut write = db.begin_write()?;

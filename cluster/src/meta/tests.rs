@@ -222,3 +222,19 @@ fn an_open_store_notices_that_its_file_is_outdated() {
     fs::replace(&files, path, &earlier).unwrap();
     assert!(matches!(store.verify(), Err(MetaError::Corrupt(_))));
 }
+
+#[test]
+fn a_damaged_file_is_written_again_from_the_open_store() {
+    let disk = MemoryFs::new(1);
+    let path = Path::new("/meta.redb");
+    let store = MetaStore::open(disk.for_process(), path).unwrap();
+    store.write(vec![Change::put("table", *b"before", *b"1")]).unwrap();
+    disk.open(path).unwrap().write_all_at(&[0; 512], 0).unwrap();
+    assert!(store.verify().is_err());
+    store.rewrite().unwrap();
+    store.verify().unwrap();
+    store.write(vec![Change::put("table", *b"after", *b"2")]).unwrap();
+    disk.crash();
+    let store = MetaStore::open(disk.for_process(), path).unwrap();
+    assert_eq!(store.scan("table", b"").unwrap().len(), 2);
+}

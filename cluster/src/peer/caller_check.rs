@@ -1,8 +1,7 @@
 //! Access control for peers, and the metadata with which callers identify themselves.
 
+use super::NodeStatus;
 use crate::ids::NodeId;
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
@@ -10,36 +9,16 @@ use tonic::{Request, Status};
 use uuid::Uuid;
 
 /// Oldest version of the peer protocol that this program supports.
-pub const PROTOCOL_OLDEST: u32 = 4;
+pub const PROTOCOL_OLDEST: u32 = 5;
 /// Newest version of the peer protocol that this program supports.
-pub const PROTOCOL_NEWEST: u32 = 4;
+pub const PROTOCOL_NEWEST: u32 = 5;
 
 const NEWEST_KEY: &str = "tessaridb-protocol";
 const OLDEST_KEY: &str = "tessaridb-protocol-oldest";
 const NODE_KEY: &str = "tessaridb-node";
 const TO_KEY: &str = "tessaridb-to";
 const STORE_KEY: &str = "tessaridb-store";
-
-/// The node's status in its store. Derived from the catalog and watched by the peer code.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeStatus {
-    /// The store that the node belongs to. `None` while it waits for adoption; it then answers only Hello and Adopt.
-    pub store: Option<Uuid>,
-    /// Nodes that were dropped from the store. All their calls are refused.
-    pub banned: Arc<BTreeSet<NodeId>>,
-    /// Whether the node has declarations of its own, which it would lose in another store.
-    pub occupied: bool,
-}
-
-impl NodeStatus {
-    /// Refuses nodes that were dropped from the store.
-    pub(crate) fn admits(&self, caller: NodeId) -> Result<(), Status> {
-        if self.banned.contains(&caller) {
-            return Err(Status::permission_denied(format!("node {caller} was dropped")));
-        }
-        Ok(())
-    }
-}
+const PROCESS_KEY: &str = "tessaridb-process";
 
 /// Checks the metadata of calls. Cheap to clone.
 #[derive(Clone)]
@@ -50,6 +29,8 @@ pub(crate) struct CallerCheck {
     pub(super) allow_other_stores: bool,
     /// Another store whose members expect one of theirs at this node's address.
     pub(super) claimed: watch::Sender<Option<Uuid>>,
+    /// Whether a call from this node's store has arrived.
+    pub(super) reached: watch::Sender<bool>,
 }
 
 /// The calling node. Added to the request's extensions.
@@ -63,6 +44,7 @@ impl CallerCheck {
             node_status,
             allow_other_stores: false,
             claimed: watch::Sender::new(None),
+            reached: watch::Sender::new(false),
         }
     }
 
@@ -91,8 +73,18 @@ impl CallerCheck {
                 None => "this node belongs to no store yet".into(),
             }));
         }
-        // Checked after the store: a dropped node may have been adopted by another store since.
-        node_status.admits(caller)?;
+        // A ban holds only within one incarnation of a store.
+        if store.is_none() || store == node_status.store {
+            node_status.admits(caller)?;
+        }
+        if !self.allow_other_stores {
+            node_status.admits_process(caller, field(metadata, PROCESS_KEY)?)?;
+        }
+        // A node that searches its seeds may find itself there. That says nothing of its declared address.
+        let is_own_search = caller == self.node && to.is_none();
+        if store == node_status.store && !is_own_search && !*self.reached.borrow() {
+            self.reached.send_replace(true);
+        }
         Ok(CallingNode(caller))
     }
 }
@@ -147,6 +139,7 @@ impl Interceptor for AddIdentity {
         add(NEWEST_KEY, PROTOCOL_NEWEST.to_string())?;
         add(OLDEST_KEY, PROTOCOL_OLDEST.to_string())?;
         add(NODE_KEY, self.node.to_string())?;
+        add(PROCESS_KEY, self.node_status.borrow().process.to_string())?;
         if let Some(to) = self.to {
             add(TO_KEY, to.to_string())?;
         }

@@ -1,6 +1,7 @@
 //! The client side: addresses, connections, and errors.
 
-use super::caller_check::{AddIdentity, NodeStatus};
+use super::NodeStatus;
+use super::caller_check::AddIdentity;
 use super::credentials::PeerCredentials;
 use crate::ids::NodeId;
 use arc_swap::ArcSwap;
@@ -176,6 +177,11 @@ impl Peers {
     /// This node.
     pub fn node(&self) -> NodeId {
         self.inner.node
+    }
+
+    /// See [`NodeStatus::unconfirmed_address`].
+    pub(crate) fn unconfirmed_address(&self) -> Option<String> {
+        self.inner.node_status.borrow().unconfirmed_address.clone()
     }
 
     /// Nodes with a known address.

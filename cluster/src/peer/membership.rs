@@ -1,14 +1,14 @@
 //! Hello: how nodes introduce themselves.
 
 use super::SUPPORTED_STORE_VERSION;
-use super::caller_check::{CallerCheck, PROTOCOL_NEWEST, PROTOCOL_OLDEST, common_version};
+use super::caller_check::{CallerCheck, CallingNode, PROTOCOL_NEWEST, PROTOCOL_OLDEST, common_version};
 use super::dial::{PeerError, Peers};
 use super::leadership::LeadershipFeed;
+use super::node_status::{FolderState, store_bytes, store_id};
 use super::proto::membership_client::MembershipClient;
 use super::proto::membership_server::Membership;
 use super::proto::{HelloReply, HelloRequest, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
 use crate::ids::NodeId;
-use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -18,18 +18,20 @@ use uuid::Uuid;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The answer to Hello.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
     /// The version of the peer protocol that both sides support.
     pub version: u32,
     /// The node's id.
     pub node: NodeId,
-    /// The store it belongs to.
+    /// The incarnation of the store that it belongs to.
     pub store: Option<Uuid>,
     /// Its program's version.
     pub build: String,
-    /// Whether it has declarations of its own, which it would lose in another store.
-    pub occupied: bool,
+    /// What its folder holds.
+    pub folder: FolderState,
+    /// The highest end of the caller's write-ahead log that was reported to it; 0 if none was.
+    pub caller_log_end: u64,
     /// The newest store version that it supports.
     pub supported_store_version: u32,
 }
@@ -47,16 +49,13 @@ impl Peers {
             .await
             .map_err(|_| PeerError::Unreachable(format!("{address} did not answer in {HELLO_TIMEOUT:?}")))??
             .into_inner();
-        let store = match &reply.store[..] {
-            [] => None,
-            bytes => Some(Uuid::from_slice(bytes).map_err(|error| PeerError::Answer(error.to_string()))?),
-        };
         Ok(Greeting {
             version: reply.version,
             node: node_id(&reply.node).map_err(|status| PeerError::Answer(status.message().into()))?,
-            store,
+            store: store_id(&reply.store)?,
             build: reply.build,
-            occupied: reply.occupied,
+            folder: FolderState::decode(reply.folder)?,
+            caller_log_end: reply.caller_log_end,
             supported_store_version: reply.supported_store_version,
         })
     }
@@ -73,17 +72,18 @@ impl Membership for Service {
     type WatchLeadershipStream = BoxStream<'static, Result<LeadershipNews, Status>>;
 
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
+        let caller = request.extensions().get::<CallingNode>().copied();
         let HelloRequest { oldest, newest, .. } = request.into_inner();
         let version = common_version(oldest, newest)?;
-        let node_status = self.caller_check.node_status.borrow().clone();
+        let node_status = self.caller_check.node_status.borrow();
+        let observed = caller.and_then(|CallingNode(node)| node_status.observed.get(&node));
         Ok(Response::new(HelloReply {
             version,
             node: node_bytes(self.caller_check.node),
-            store: node_status
-                .store
-                .map_or_else(Bytes::new, |store| Bytes::copy_from_slice(store.as_bytes())),
+            store: store_bytes(node_status.store),
             build: env!("CARGO_PKG_VERSION").into(),
-            occupied: node_status.occupied,
+            folder: node_status.folder.encode(),
+            caller_log_end: observed.map_or(0, |peer| peer.log_end),
             supported_store_version: SUPPORTED_STORE_VERSION,
         }))
     }

@@ -1,6 +1,7 @@
 //! The server side: one listener, TLS, and the services of all modules that peers may call.
 
-use super::caller_check::{CallerCheck, NodeStatus};
+use super::NodeStatus;
+use super::caller_check::CallerCheck;
 use super::credentials::PeerCredentials;
 use super::dial::{CONNECT_TIMEOUT, MAX_FRAME_BYTES, Transport, WINDOW_BYTES};
 use super::leadership::LeadershipFeed;
@@ -99,6 +100,11 @@ impl PeerServer {
         self.caller_check.claimed.subscribe()
     }
 
+    /// Whether a call from this node's store has arrived.
+    pub fn reached(&self) -> watch::Receiver<bool> {
+        self.caller_check.reached.subscribe()
+    }
+
     /// The services, for calls through a [`SimulatedNetwork`](super::SimulatedNetwork).
     #[cfg(feature = "testing")]
     pub fn simulated(self) -> super::SimulatedServer {
@@ -170,6 +176,15 @@ fn encrypted(
 }
 
 impl Serving {
+    /// The handle of a server that a [`SimulatedNetwork`](super::SimulatedNetwork) calls. It stops nothing.
+    #[cfg(feature = "testing")]
+    pub fn simulated() -> Self {
+        Self {
+            stop: CancellationToken::new().drop_guard(),
+            task: AbortOnDropHandle::new(tokio::spawn(async {})),
+        }
+    }
+
     /// Accepts no more calls and waits briefly for running ones. Streams are cut.
     pub async fn stop(self) {
         drop(self.stop);

@@ -84,9 +84,16 @@ async fn nodes_of_one_authority_greet_each_other() {
         (greeting.node, greeting.store, greeting.version),
         (one.id, Some(store), super::caller_check::PROTOCOL_NEWEST)
     );
-    two.node_status.send_modify(|node_status| node_status.occupied = true);
+    let damaged = super::FolderState::Damaged(super::FormerIds {
+        store: Some(store),
+        node: None,
+    });
+    two.node_status.send_modify(|node_status| node_status.folder = damaged);
     let greeting = one.peers.hello(&two.address, None).await.unwrap();
-    assert_eq!((greeting.node, greeting.store, greeting.occupied), (two.id, None, true));
+    assert_eq!(
+        (greeting.node, greeting.store, greeting.folder),
+        (two.id, None, damaged)
+    );
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 use super::distance::FollowerDistance;
 use super::headroom::Headroom;
+use super::store::durable;
 use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
 use crate::ids::NodeId;
 use crate::wal::{GroupLog, Wal};
@@ -14,6 +15,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+/// Pause until a range tries again to purge entries in a damaged segment. They must be applied first.
+const DAMAGE_RETRY: Duration = Duration::from_secs(1);
 
 /// The state of a range on this node that its state machine and its tasks share.
 pub(super) struct ReplicaState {
@@ -207,6 +211,36 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
         if let Ok(covered) = timeout(wait, covered).await {
             return covered;
         }
+    }
+}
+
+/// Purges a range's entries in damaged segments, also those that other members lack. `None` once the range has stopped.
+pub(super) async fn purge_damaged(
+    raft: Raft,
+    group: GroupLog,
+    state: Arc<ReplicaState>,
+    log: Arc<NodeLog>,
+) -> Option<()> {
+    let mut damaged = log.wal.damaged_segments();
+    loop {
+        let newest = *damaged.wait_for(|all| !all.is_empty()).await.ok()?.last()?;
+        // This write makes the log leave a damaged segment.
+        let written = durable(|done| {
+            group.sync_committed(done);
+            Ok(())
+        });
+        written.await.ok()?;
+        if let Some(last) = group.last_up_to_segment(newest) {
+            if *state.unsaved.borrow() > 0 {
+                checkpoint(&raft, &state, DAMAGE_RETRY).await?;
+            }
+            let covered = raft.data_metrics().borrow_watched().snapshot;
+            if let Some(upto) = covered.map(|covered| covered.index.min(last)) {
+                raft.trigger().purge_log(upto).await.ok()?;
+                state.floor.send_replace(upto);
+            }
+        }
+        sleep(DAMAGE_RETRY).await;
     }
 }
 

@@ -12,6 +12,7 @@ use crate::ids::{NodeId, RangeId};
 use crate::machine::{BulkSource, Machine};
 use crate::peer::{LeadershipFeed, Peers};
 use crate::wal::{self, GroupLog, Wal};
+use futures::FutureExt;
 use openraft::Config;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
@@ -312,6 +313,8 @@ impl RangeHost {
         tasks.spawn(leadership::follow(range.clone(), inner.feed.clone(), state.clone()));
         let interval = inner.log.config.heartbeat;
         tasks.spawn(heartbeats::run(raft.clone(), state.clone(), inner.first_tick, interval));
+        let purge = checkpoint::purge_damaged(raft.clone(), group.clone(), state.clone(), inner.log.clone());
+        tasks.spawn(purge.map(drop));
         tasks.spawn(checkpoint::run(raft, group, state.clone(), inner.log.clone()));
         let running = Running {
             range: range.clone(),

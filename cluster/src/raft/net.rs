@@ -99,6 +99,14 @@ impl RangeClient {
         peers.ok_or_else(|| unreachable(PeerError::NoAddress(self.target)))
     }
 
+    fn grpc_as_candidate(&self) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
+        if let Some(address) = self.peers()?.unconfirmed_address() {
+            let why = format!("no call has reached this node at {address}, so it asks for no votes");
+            return Err(unreachable(PeerError::Unreachable(why)));
+        }
+        self.grpc(Class::Urgent)
+    }
+
     fn grpc(&self, class: Class) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
         let channel = self.peers()?.channel(self.target, class);
         let client = RaftClient::new(channel.map_err(unreachable)?);
@@ -150,7 +158,7 @@ impl RaftNetworkV2<Types> for RangeClient {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let mut client = self.grpc(Class::Urgent)?;
+        let mut client = self.grpc_as_candidate()?;
         let call = client.vote(convert::vote_request_to(self.network.range, &rpc));
         convert::vote_response_from(within(option, call).await?.into_inner()).map_err(invalid_message)
     }
@@ -160,7 +168,7 @@ impl RaftNetworkV2<Types> for RangeClient {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let mut client = self.grpc(Class::Urgent)?;
+        let mut client = self.grpc_as_candidate()?;
         let call = client.pre_vote(convert::vote_request_to(self.network.range, &rpc));
         convert::vote_response_from(within(option, call).await?.into_inner()).map_err(invalid_message)
     }

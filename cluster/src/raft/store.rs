@@ -11,10 +11,13 @@ use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Payload bytes per read when the log is streamed or replicated.
 const READ_BYTES: usize = 1 << 20;
+/// Pause before replication reads a damaged entry again.
+const DAMAGE_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
 pub(super) struct LogStore {
@@ -119,8 +122,17 @@ impl RaftLogReader<Types> for LogStore {
         read(&self.group, from, to, usize::MAX).await
     }
 
+    /// Only replication calls this. An error would end the range, although this node no longer needs an applied entry.
+    /// Without entries, openraft sends a heartbeat and tries again. That ends when `checkpoint::purge_damaged` has
+    /// purged them: the follower then gets a snapshot.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        read(&self.group, start, end, READ_BYTES).await
+        match read(&self.group, start, end, READ_BYTES).await {
+            Err(_) if self.group.is_applied(start) => {
+                tokio::time::sleep(DAMAGE_PAUSE).await;
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -138,6 +138,18 @@ impl RangeHost {
         durable(|done| group.append(vec![entry], done)).await?;
         Ok(())
     }
+
+    /// Appends a command behind the entry of [`Self::force_sole_voter`]. Durable when this returns.
+    ///
+    /// # Errors
+    /// The log is empty, or can't be written.
+    pub async fn force_command(&self, range: RangeId, command: Payload) -> Result<(), HostError> {
+        let group = self.group(range);
+        let mut id = group.state().last.ok_or(HostError::Missing(range))?;
+        id.index += 1;
+        let body = wal::Body::Normal(command);
+        Ok(durable(|done| group.append(vec![wal::Entry { id, body }], done)).await?)
+    }
 }
 
 fn each(

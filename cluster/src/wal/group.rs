@@ -120,7 +120,18 @@ impl GroupLog {
 
     /// Saves the last committed entry. Written only with the next state, so a restart may bring back an earlier one.
     pub fn save_committed(&self, committed: Option<LogId>) {
-        self.log.lock().state.committed = committed;
+        let mut log = self.log.lock();
+        log.has_new_commit |= log.state.committed != committed;
+        log.state.committed = committed;
+    }
+
+    /// Queues the state if the commit index has moved since the last call.
+    pub(super) fn write_new_commit(&self) {
+        let mut log = self.log.lock();
+        if std::mem::take(&mut log.has_new_commit) {
+            self.queue(&log, LogOperation::SaveState, None);
+            self.shared.wake.notify_one();
+        }
     }
 
     /// Writes the last committed entry. `done` is called when it is durable, and so are all entries.
@@ -205,6 +216,20 @@ impl GroupLog {
         log.state.next() - last.count() as u64
     }
 
+    /// Index of the last entry that is stored in this segment or in an earlier one.
+    pub fn last_up_to_segment(&self, seq: u64) -> Option<u64> {
+        let log = self.log.lock();
+        let last = log
+            .records_from(0)
+            .rfind(|record| record.is_written() && record.seq <= seq);
+        last.map(|record| record.id.index)
+    }
+
+    /// Whether the entry at `index` was reported by [`Self::applied`].
+    pub fn is_applied(&self, index: u64) -> bool {
+        index < self.log.lock().applied
+    }
+
     /// Total bytes of the entries from index `from` on.
     pub fn bytes_from(&self, from: u64) -> u64 {
         let log = self.log.lock();
@@ -229,7 +254,7 @@ impl GroupLog {
     pub fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
         let (stored, cached) = self.log.lock().find(from, to, limit, &self.shared.segments)?;
         let mut entries = Vec::with_capacity(stored.len() + cached.len());
-        for (entry, body) in stored.iter().zip(read_bodies(self.id, &stored)?) {
+        for (entry, body) in stored.iter().zip(read_bodies(&self.shared.segments, self.id, &stored)?) {
             let decoded = format::decode_entry(&body).filter(|decoded| decoded.id == entry.record.id);
             entries.push(decoded.ok_or_else(|| entry.damaged())?);
         }

@@ -38,7 +38,9 @@ pub(super) struct MemoryLog {
     cache: VecDeque<Body>,
     cached_bytes: usize,
     /// Entries before this index have been applied.
-    applied: u64,
+    pub applied: u64,
+    /// Whether the commit index has moved since [`Wal::write_commit_indexes`](super::Wal::write_commit_indexes).
+    pub has_new_commit: bool,
 }
 
 impl MemoryLog {

@@ -43,8 +43,8 @@ impl StoredEntry {
     }
 }
 
-/// Reads the record bodies of a group's entries, and verifies them.
-pub(super) fn read_bodies(group: RangeId, entries: &[StoredEntry]) -> io::Result<Vec<Bytes>> {
+/// Reads the record bodies of a group's entries, and verifies them. A segment that fails is marked as damaged.
+pub(super) fn read_bodies(segments: &Segments, group: RangeId, entries: &[StoredEntry]) -> io::Result<Vec<Bytes>> {
     let begin = |entry: &StoredEntry| u64::from(entry.record.offset);
     let end = |entry: &StoredEntry| begin(entry) + RECORD_HEADER_LEN as u64 + u64::from(entry.record.len);
     let is_near = |a: &StoredEntry, b: &StoredEntry| {
@@ -54,14 +54,17 @@ pub(super) fn read_bodies(group: RangeId, entries: &[StoredEntry]) -> io::Result
     for run in entries.chunk_by(is_near) {
         let (first, last) = (&run[0], &run[run.len() - 1]);
         let mut bytes = BytesMut::zeroed((end(last) - begin(first)) as usize);
-        first.segment.file.read_exact_at(&mut bytes, begin(first))?;
+        let note_damage = |error: &io::Error| segments.note_damage(first.record.seq, error);
+        let read = first.segment.file.read_exact_at(&mut bytes, begin(first));
+        read.inspect_err(note_damage)?;
         let bytes = bytes.freeze();
         // A slice keeps all bytes in memory, also those of other groups.
         let needed: u64 = run.iter().map(|entry| u64::from(entry.record.len)).sum();
         let is_sparse = bytes.len() as u64 > 2 * needed;
         for entry in run {
             let record = bytes.slice((begin(entry) - begin(first)) as usize..);
-            let body = entry.body(&record, group).ok_or_else(|| entry.damaged())?;
+            let body = entry.body(&record, group).ok_or_else(|| entry.damaged().into());
+            let body = body.inspect_err(note_damage)?;
             bodies.push(if is_sparse { Bytes::copy_from_slice(&body) } else { body });
         }
     }

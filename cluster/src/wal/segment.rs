@@ -5,14 +5,14 @@ use super::{Extents, WalConfig, WalError};
 use crate::fs::{self, File, FileSystem, Pages, VolumeSpace};
 use crate::threads::{self, Thread};
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Suffix of segment files.
 const SUFFIX: &str = ".wal";
@@ -86,6 +86,8 @@ pub(super) struct Segments {
     last_check: Mutex<Instant>,
     /// Notified when the disk becomes full.
     pub filled: Notify,
+    /// The segments in use that are known to be damaged. Their files are never reused.
+    pub damaged: watch::Sender<BTreeSet<u64>>,
     pub extents: Arc<Extents>,
 }
 
@@ -120,6 +122,7 @@ impl Segments {
             size: AtomicU64::new(u64::MAX),
             last_check: Mutex::new(Instant::now()),
             filled: Notify::new(),
+            damaged: watch::Sender::default(),
             extents,
         };
         segments.refresh_free_space();
@@ -168,8 +171,39 @@ impl Segments {
         Ok(segment)
     }
 
-    /// Releases all segments before `seq`.
+    /// The durable end of the log: its segment in the upper 32 bits, and its offset in the lower ones.
+    pub fn durable_end(&self) -> u64 {
+        let live = self.live.read();
+        let mut ends = live.iter().map(|(seq, segment)| (seq, segment.durable().0));
+        ends.rfind(|(_, end)| *end > 0)
+            .map_or(0, |(seq, end)| seq << 32 | u64::from(end))
+    }
+
+    /// Marks a segment as damaged, if it is in use.
+    pub fn note_damage(&self, seq: u64, error: &io::Error) {
+        let live = self.live.read();
+        if live.contains_key(&seq) && self.damaged.send_if_modified(|damaged| damaged.insert(seq)) {
+            tracing::error!(segment = seq, %error, "a log segment is damaged: taking it out of use");
+        }
+    }
+
+    /// Writes a segment's file again if it was removed. The open file may have the last copy of its extents.
+    fn restore_name(&self, seq: u64) -> io::Result<()> {
+        let segment = self.get(seq)?;
+        let path = self.dir.join(&segment.name);
+        if fs::exists(&*self.files, &path)? {
+            return Ok(());
+        }
+        fs::replace(&*self.files, &path, &segment.read_all()?)
+    }
+
+    /// Releases the segments before `seq`. Stops at a removed file that can't be written again.
     pub fn release_before(&self, seq: u64) {
+        let damaged = self.damaged.borrow().clone();
+        let nameless = damaged
+            .range(..seq)
+            .find(|damaged| self.restore_name(**damaged).is_err());
+        let seq = nameless.copied().unwrap_or(seq);
         let (mut released, limit) = {
             let mut live = self.live.write();
             let limit = if self.full.load(Ordering::Acquire) {
@@ -183,7 +217,15 @@ impl Segments {
         };
         if !released.is_empty() {
             released.retain(|seq, segment| self.extents.release(*seq, segment));
+            let damaged = self.damaged.borrow().clone();
+            for segment in damaged.iter().filter_map(|seq| released.remove(seq)) {
+                self.remove(&segment);
+            }
             self.spare(released.into_values(), limit);
+            if damaged.range(..seq).next().is_some() {
+                tracing::info!("a damaged log segment is out of use");
+                self.damaged.send_modify(|damaged| damaged.retain(|kept| *kept >= seq));
+            }
         }
     }
 
@@ -196,10 +238,12 @@ impl Segments {
         let (mut kept, mut extra): (Vec<_>, Vec<_>) = std::mem::take(&mut *spare).into_iter().partition(usual);
         extra.extend(kept.drain(limit.min(kept.len())..));
         *spare = kept;
-        for extra in extra {
-            if let Err(error) = self.files.remove(&self.dir.join(&extra.name)) {
-                tracing::warn!(segment = extra.name, %error, "cannot remove a log segment");
-            }
+        extra.iter().for_each(|extra| self.remove(extra));
+    }
+
+    fn remove(&self, segment: &WalSegment) {
+        if let Err(error) = self.files.remove(&self.dir.join(&segment.name)) {
+            tracing::warn!(segment = segment.name, %error, "cannot remove a log segment");
         }
     }
 

@@ -1,10 +1,14 @@
 //! Verifies the log's files while it is open, so that damage is known before a start needs them.
+//!
+//! A damaged segment is taken out of use: the writer begins the next one, and the ranges purge their entries in it.
 
 use super::Wal;
 use super::format::{PAGE, RECORD_HEADER_LEN, SegmentHeader};
 use super::recover::next_record;
 use super::segment::{Segments, WalSegment};
+use std::collections::BTreeSet;
 use std::io;
+use tokio::sync::watch;
 
 /// Bytes read at once. Fresh memory for a whole segment would cost more than its checksums.
 const READ_BYTES: usize = 256 << 10;
@@ -18,7 +22,7 @@ impl Wal {
     /// Verifies the durable records of a segment, if it is still in use. Returns the bytes read. Blocks.
     ///
     /// # Errors
-    /// The file is damaged, missing or unreadable.
+    /// The file is damaged, missing or unreadable. The segment is then among [`Self::damaged_segments`].
     pub fn verify_segment(&self, seq: u64) -> io::Result<usize> {
         let segments = &self.shared.segments;
         let Ok(segment) = segments.get(seq) else { return Ok(0) };
@@ -27,10 +31,30 @@ impl Wal {
             Err(_) if segments.get(seq).is_err() => Ok(0),
             Err(error) => {
                 let path = segments.dir.join(&segment.name);
-                Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+                let error = io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+                segments.note_damage(seq, &error);
+                Err(error)
             }
             verified => verified,
         }
+    }
+
+    /// Takes the segments with damaged lists of extents out of use, so that the lists can be rebuilt. Blocks.
+    pub fn verify_extent_lists(&self) {
+        let segments = &self.shared.segments;
+        for (seq, error) in segments.extents.verify_open_lists() {
+            segments.note_damage(seq, &error);
+        }
+    }
+
+    /// The segments in use that are known to be damaged. Each stays until no group has entries in it or before it.
+    pub fn damaged_segments(&self) -> watch::Receiver<BTreeSet<u64>> {
+        self.shared.segments.damaged.subscribe()
+    }
+
+    /// A number that grows with each durable write. It is lower after a start only if the files are an older copy.
+    pub fn durable_end(&self) -> u64 {
+        self.shared.segments.durable_end()
     }
 
     /// Writes the anchor again if it is damaged, missing or outdated. Does nothing during a write. Blocks.

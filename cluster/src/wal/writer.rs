@@ -194,6 +194,7 @@ impl Writer {
                 self.add_record(id, RecordKind::Truncate, &from.to_le_bytes())?;
             }
             LogOperation::SaveState => {
+                self.leave_damaged_segment()?;
                 self.add_record(id, RecordKind::State, &state.encode())?;
                 self.may_release = true;
             }

@@ -14,7 +14,6 @@ use crate::support::group_member::until;
 use crate::support::load::{Load, Stream};
 use crate::support::process::Process;
 use crate::support::wire::Wire;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const MEMBERS: usize = 3;
@@ -85,20 +84,6 @@ fn members_restore_a_lost_folder_without_losing_records() {
     }
 }
 
-/// Waits until `/ready` reports this reason. The node must not become ready.
-fn refuses(node: &Process, why: &str) {
-    until(why, || {
-        let answer = node.get("/ready");
-        answer.is_some_and(|(status, text)| {
-            assert_eq!(status, 503, "{text}");
-            text.contains(why)
-        })
-    });
-    for port in [node.kafka, node.resp] {
-        assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "port {port} is open");
-    }
-}
-
 #[test]
 #[ignore = "slow"]
 fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
@@ -107,9 +92,9 @@ fn a_member_that_lost_its_folder_opens_no_port_while_the_others_are_down() {
     cluster.nodes.iter_mut().for_each(Process::kill);
     cluster.nodes[0].wipe();
     cluster.nodes[0].begin();
-    refuses(&cluster.nodes[0], "no answer from");
+    cluster.nodes[0].until_refuses("no answer from");
     cluster.nodes[1].begin();
-    refuses(&cluster.nodes[0], "waits to join the store");
+    cluster.nodes[0].until_refuses("waits to join the store");
     cluster.nodes[2].begin();
     cluster.nodes.iter_mut().for_each(Process::until_ready);
     assert!(cluster.nodes[0].script("INFO FOR STORE").contains("'shop'"));
@@ -142,5 +127,5 @@ fn a_member_that_lost_its_folder_does_not_come_back_under_its_old_id() {
     cluster.wait("the others say why", &[0, 1], |reported| {
         reported.contains("start it without --node-id")
     });
-    refuses(&cluster.nodes[2], "waits to join the store");
+    cluster.nodes[2].until_refuses("waits to join the store");
 }

@@ -1,5 +1,7 @@
 //! Damaged, lost and outdated files on real nodes. [`sweep`] tries many places; the tests here are single cases.
 
+mod pairs;
+mod slips;
 mod store;
 mod sweep;
 
@@ -91,10 +93,7 @@ fn the_last_sound_batches_are_read_from_a_folder_that_does_not_open() {
     for member in 0..2 {
         // The first batch is in the segment. The third is large, so it is in the write-ahead log.
         flip(&store.segment(member), 64 + 61 + 9);
-        let log = files(&store.nodes()[member].data().join("wal"), ".wal").remove(0);
-        let (bytes, third) = (fs::read(&log).expect("a log file"), 2_usize.to_be_bytes().repeat(100));
-        let at = bytes.windows(third.len()).position(|found| found == third);
-        flip(&log, at.expect("the third record") as u64);
+        flip_in_log(&store.nodes()[member], &2_usize.to_be_bytes().repeat(100));
     }
     for node in &store.nodes()[..2] {
         until("both know of the damage on both", || {
@@ -102,11 +101,18 @@ fn the_last_sound_batches_are_read_from_a_folder_that_does_not_open() {
         });
     }
     store.nodes_mut()[2].begin();
-    // All three folders are damaged, so each member restarts in its turn and closes its connections.
-    let rejoined = || store.nodes().iter().filter(|node| node.log().contains(REJOINS)).count();
-    (1..=3).for_each(|count| until("one more member joins again", || rejoined() >= count));
+    store.nodes_mut()[2].until_ready();
+    assert!(store.nodes()[2].log().contains(REJOINS));
     store.until_in_sync();
     store.assert_records(0);
+}
+
+/// Flips a bit where the first file of a write-ahead log has these bytes.
+fn flip_in_log(node: &Process, content: &[u8]) {
+    let log = files(&node.data().join("wal"), ".wal").remove(0);
+    let bytes = fs::read(&log).expect("a log file");
+    let at = bytes.windows(content.len()).position(|found| found == content);
+    flip(&log, at.expect("the content") as u64);
 }
 
 /// Flips a bit in the last byte of a write-ahead log that has one file.
@@ -287,7 +293,7 @@ fn a_running_member_repairs_the_loss_of_all_its_segments() {
 
 #[test]
 #[ignore = "slow"]
-fn a_follower_whose_folder_went_back_in_time_gets_the_entries_again() {
+fn a_follower_whose_folder_went_back_in_time_returns_as_a_new_node() {
     let store = Store::with_records(3);
     let follower = (store.leader() + 1) % 3;
     let mut store = store.stopped(follower);
@@ -299,6 +305,7 @@ fn a_follower_whose_folder_went_back_in_time_gets_the_entries_again() {
     store.kill(follower);
     restore(&backup, &folder);
     store.restart(follower);
+    assert!(store.nodes()[follower].log().contains("it is an old copy"));
     store.assert_whole(follower);
 }
 

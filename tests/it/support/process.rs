@@ -118,6 +118,41 @@ impl Process {
         self.arguments[at.expect("the flag") + 1] = value.to_owned();
     }
 
+    /// Sets the script of the next start, as for [`Self::start_by`].
+    pub fn set_script(&mut self, script: &str) {
+        self.by = Some(script.to_owned());
+    }
+
+    /// Leaves all flags that begin so out of the next start, with their values.
+    pub fn remove_flags(&mut self, prefix: &str) {
+        while let Some(at) = self.arguments.iter().position(|argument| argument.starts_with(prefix)) {
+            self.arguments.drain(at..at + 2);
+        }
+    }
+
+    /// A stopped node with the same flags, other ports, and a copy of this member's folder.
+    pub fn copy(&self) -> Self {
+        let mut copy = Self::prepare(&[], &[], None, None);
+        copy.arguments = self.arguments.clone();
+        copy.set_argument("--cluster-address", &format!("127.0.0.1:{}", free_port()));
+        let copied = Command::new("cp").arg("-a").args([self.data(), copy.data()]).status();
+        assert!(copied.expect("cp").success());
+        copy
+    }
+
+    /// Waits until `/ready` reports this reason. The node must not become ready.
+    pub fn until_refuses(&self, why: &str) {
+        super::group_member::until(why, || {
+            self.get("/ready").is_some_and(|(status, text)| {
+                assert_eq!(status, 503, "{text}");
+                text.contains(why)
+            })
+        });
+        for port in [self.kafka, self.resp] {
+            assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "port {port} is open");
+        }
+    }
+
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }

@@ -4,6 +4,7 @@ use crate::node::Node;
 use crate::plan::{FIRST_MEMBERS, Plan};
 use crate::world::World;
 use cluster::ids::{PartitionId, SYSTEM_RANGE};
+use partition_log::{Offset, ReadError};
 use std::collections::BTreeMap;
 
 fn open_nodes(world: &World) -> impl Iterator<Item = &Node> {
@@ -30,6 +31,16 @@ pub fn ends(world: &World, id: PartitionId) -> BTreeMap<u128, (i64, i64)> {
         .filter(|node| holds(node, id))
         .map(|node| (node.id.0, bounds(node)))
         .collect()
+}
+
+/// `false` if all nodes are open, and every copy has damage at this offset.
+pub fn may_be_sound_somewhere(world: &World, id: PartitionId, offset: Offset) -> bool {
+    let may_have = |node: &Node| match node.logs.get(id) {
+        Some(log) => !matches!(log.read(offset, 1), Err(ReadError::Storage { .. })),
+        // The records may still be in its write-ahead log.
+        None => holds(node, id),
+    };
+    (0..world.endpoints.count()).any(|node| world.open(node).is_none_or(may_have))
 }
 
 /// The number of ranges that were split off.

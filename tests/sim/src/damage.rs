@@ -13,6 +13,8 @@ pub struct Damage {
     /// The end of the file's name.
     pub suffix: &'static str,
     pub how: How,
+    /// Whether the node is stopped meanwhile.
+    pub stops: bool,
     /// Chooses among such files, and the place in it.
     place: u64,
 }
@@ -46,7 +48,19 @@ impl Damage {
     }
 
     pub fn of_folder(random: &mut StdRng) -> Self {
-        Self::among(&FOLDER, random)
+        Self {
+            stops: random.random_bool(0.6),
+            ..Self::among(&FOLDER, random)
+        }
+    }
+
+    pub fn while_stopped(self) -> Self {
+        Self { stops: true, ..self }
+    }
+
+    /// Damage to the write-ahead log of a node that keeps running.
+    pub fn of_running_log(random: &mut StdRng) -> Self {
+        Self::among(&[".wal"], random)
     }
 
     fn among(suffixes: &[&'static str], random: &mut StdRng) -> Self {
@@ -63,12 +77,18 @@ impl Damage {
             suffix: suffixes.choose(random).expect("suffixes"),
             how: *ways.choose(random).expect("ways"),
             place: random.random(),
+            stops: false,
         }
     }
 
     /// Whether only a start reads the file.
     pub fn is_of_folder(&self) -> bool {
         FOLDER.contains(&self.suffix)
+    }
+
+    /// Whether the node may have to copy everything again, without any further fault.
+    pub fn may_cost_folder(&self) -> bool {
+        self.stops || self.suffix == "meta.redb"
     }
 
     /// Whether it zeroes the end of the write-ahead log, which only its anchor can tell from entries never written.

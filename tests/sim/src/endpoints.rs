@@ -49,7 +49,10 @@ impl Endpoints {
     }
 
     pub fn set(&self, node: usize, life: Option<Life>) {
-        self.lives.lock()[node] = life;
+        // Clients do not know the spare machine.
+        if let Some(known) = self.lives.lock().get_mut(node) {
+            *known = life;
+        }
     }
 
     pub fn count(&self) -> usize {
@@ -81,7 +84,7 @@ impl Endpoints {
         self.pause(3).await;
         let life = self.lives.lock()[node].clone();
         // The process of a dropped member ends, so no client waits for it.
-        let serves = |life: &Life| life.node.get().is_some_and(|node| !*node.dropped.borrow());
+        let serves = |life: &Life| life.node.get().is_some_and(|node| node.stop_reason.get().is_none());
         let life = life.filter(serves).ok_or(Gone::Closed)?;
         let runtime = life.runtime.clone();
         let answer = runtime.spawn(async move { work(life).await });

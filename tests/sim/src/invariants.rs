@@ -3,8 +3,10 @@
 mod acknowledged;
 mod catalog;
 pub mod compaction;
+mod identity;
 mod leaders;
 mod liveness;
+mod majority;
 mod offsets;
 mod owners;
 mod positions;
@@ -22,7 +24,9 @@ use crate::history::Violation;
 pub struct Invariants {
     pub acknowledged: acknowledged::Acknowledged,
     pub catalog: catalog::Catalogs,
+    pub identity: identity::Identity,
     pub leaders: leaders::Leaders,
+    pub majority: majority::Majority,
     pub offsets: offsets::Offsets,
     pub owners: owners::Owners,
     pub positions: positions::Positions,

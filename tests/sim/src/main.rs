@@ -12,7 +12,7 @@
 //!        history --> invariants, one file each
 //! ```
 //!
-//! The nodes consist of the product's modules, connected as in `node`. Simulated are: the network
+//! Each node is the product's `LocalStore`, with its start checks. Simulated are: the network
 //! (`Transport::Simulated` instead of gRPC over TLS), the disk (`MemoryFs`), threads (`cluster::threads`, which become
 //! coroutines), the clock, randomness, and the client ports (clients call the broker).
 //!
@@ -156,7 +156,7 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     let mut well = true;
     if requested.wants("seeds") {
-        well &= many(vec![job(9, 5), job(1, 3), job(2, 3), job(3, 3)])?;
+        well &= many(vec![job(11, 5), job(1, 3), job(2, 3), job(3, 3)])?;
     }
     if requested.wants("twice") {
         well &= twice(&job(21, 3))?;

@@ -2,6 +2,8 @@
 //!
 //! Depends on nothing but the seed and the number of nodes. Times are milliseconds of the simulation.
 
+pub mod pairs;
+
 use crate::damage::Damage;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -100,6 +102,23 @@ pub enum Fault {
         /// Bytes that are left.
         left: u64,
     },
+    /// The syncs of a node's log take up to a second and a half.
+    Slow {
+        /// The node.
+        node: usize,
+    },
+    /// An operator pauses all moves.
+    PauseMoves {
+        /// Milliseconds until they are resumed.
+        lasts: u64,
+    },
+    /// An operator makes a mistake.
+    Slip {
+        /// The node.
+        node: usize,
+        /// The mistake.
+        slip: Slip,
+    },
     /// A node's clock is set, and set right again at the end.
     Clock {
         /// The node.
@@ -126,6 +145,21 @@ pub enum Fault {
         /// To whom.
         to: usize,
     },
+}
+
+/// A mistake of an operator with a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slip {
+    /// Its folder is copied. At the end, the copy is recovered and started on a spare machine.
+    Drill,
+    /// A copy of its folder is started on a spare machine as it is.
+    Copy,
+    /// Its folder is copied, and put back at the end.
+    OldFolder,
+    /// Until the end, a damaged folder of another incarnation runs at its address.
+    ForeignFolder,
+    /// It is started without its cluster flags, and with them at the end.
+    NoFlags,
 }
 
 /// A fault, and its time.
@@ -171,6 +205,8 @@ pub struct Plan {
     pub has_racks: bool,
     /// Whether the simulation goes on until the members have deleted the copies that they gave up.
     pub awaits_removals: bool,
+    /// Whether it has exactly two faults of the fault model, at the same time.
+    pub is_pair: bool,
     /// In order of their beginnings.
     pub episodes: Vec<Episode>,
 }
@@ -196,8 +232,17 @@ impl Plan {
             grows: seed.is_multiple_of(2),
             has_racks: seed.is_multiple_of(3),
             awaits_removals: seed.is_multiple_of(8),
+            is_pair: seed % 5 >= 3,
             episodes: Vec::new(),
         };
+        if plan.is_pair {
+            plan.grows = false;
+            plan.length = pairs::LENGTH;
+            // Writes rarely stall here. With thousands of batches, the scrubbers would take most of the time.
+            plan.pause = plan.pause.max(100);
+            plan.episodes = pairs::draw(r, nodes);
+            return plan;
+        }
         // Only one node's clock is ever wrong: the store trusts the median.
         let wrong_clock = r.random_range(0..nodes);
         // Some seeds know few kinds of faults, so that each kind is also met alone.
@@ -242,7 +287,8 @@ impl Plan {
             }),
             4 | 5 => faults.push(Fault::Damage {
                 node,
-                damage: Damage::of_folder(r),
+                // A running node could meet a power cut before it has noticed.
+                damage: Damage::of_folder(r).while_stopped(),
             }),
             _ => {}
         }

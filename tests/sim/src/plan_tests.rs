@@ -19,7 +19,7 @@ fn a_seed_has_one_plan() {
 
 #[test]
 fn every_kind_of_fault_comes_about() {
-    let plans: Vec<_> = (0..100).flat_map(|seed| Plan::new(seed, 5).episodes).collect();
+    let plans: Vec<_> = (0..300).flat_map(|seed| Plan::new(seed, 5).episodes).collect();
     let has = |kind: fn(&Fault) -> bool| plans.iter().any(|e| kind(&e.fault));
     assert!(has(|f| matches!(f, Fault::Cut { both: false, .. })));
     assert!(has(|f| matches!(f, Fault::Cut { both: true, .. })));
@@ -41,4 +41,19 @@ fn every_kind_of_fault_comes_about() {
         |f| matches!(f, Fault::Damage { damage, .. } if !damage.is_of_folder())
     ));
     assert!(has(|f| matches!(f, Fault::Clock { .. })));
+    assert!(has(|f| matches!(f, Fault::Slow { .. })));
+    assert!(has(|f| matches!(f, Fault::PauseMoves { .. })));
+    for wanted in [
+        Slip::Drill,
+        Slip::Copy,
+        Slip::OldFolder,
+        Slip::ForeignFolder,
+        Slip::NoFlags,
+    ] {
+        assert!(
+            plans
+                .iter()
+                .any(|e| matches!(e.fault, Fault::Slip { slip, .. } if slip == wanted))
+        );
+    }
 }

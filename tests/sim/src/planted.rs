@@ -2,7 +2,7 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Plan, Slip, pairs};
 use cluster::planted::Bug;
 use parking_lot::Mutex;
 use strum::VariantArray;
@@ -27,7 +27,9 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::UnsavedPositions => "positions",
         Bug::SkippedDeclaration => "catalog",
         Bug::NeverReady => "liveness",
-        Bug::OldIdReturns | Bug::ForgetsQuietly => "promises",
+        Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
+        Bug::KeepsIncarnation | Bug::AdoptsAnyFolder => "identity",
+        Bug::IgnoresRemainingCopies => "majority",
         Bug::IdleScrubber => "scrubbed",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
     }
@@ -38,10 +40,23 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let damages = |suffix, ways: &[How]| {
         plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.suffix == suffix && ways.contains(&damage.how)))
     };
+    let slips = |wanted| plan.has(|fault| matches!(fault, Fault::Slip { slip, .. } if *slip == wanted));
+    let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
+        Bug::KeepsIncarnation => slips(Slip::Drill),
+        Bug::AdoptsAnyFolder => slips(Slip::ForeignFolder),
+        Bug::StartsOutdated => slips(Slip::OldFolder) && !plan.moves_ranges(),
+        Bug::IgnoresRemainingCopies => match &plan.episodes[..] {
+            [first, second] if second.at == first.at + pairs::LATE => matches!(
+                (&first.fault, &second.fault),
+                (Fault::Kill { node: down, .. }, Fault::Roles { node, .. } | Fault::Replace { node }) if node != down
+            ),
+            _ => false,
+        },
+        _ if plan.is_pair => false,
         Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
-        Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && !plan.moves_ranges(),
+        Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.moves_ranges(),
         Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })) && !plan.moves_ranges(),
         Bug::SplitForgetsProducers | Bug::SplitKeepsAppending => plan.grows,
         // The member must come back behind the log that the others keep.

@@ -7,7 +7,7 @@ use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::{Clients, Shared, Stage, Working, change_roles, declare, scratch, split};
+use crate::workload::{Clients, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split};
 use crate::world::World;
 use cluster::catalog::Topic;
 use cluster::ids::{PartitionId, SYSTEM_RANGE};
@@ -227,11 +227,11 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Wipe { node } => world.wipe(*node),
         Fault::Replace { node } => world.replace(*node),
         Fault::Damage { node, damage } => world.aim(*node, *damage),
-        Fault::Roles { node, lasts } => {
-            let id = world.id(*node);
-            world.operate(|endpoints| change_roles(endpoints, id, *lasts));
-        }
-        Fault::Grow { node } => world.operate(|endpoints| change_roles(endpoints, id_of(*node), 0)),
+        Fault::Roles { node, lasts } => world.operate(|endpoints| change_roles(endpoints, *node, *lasts)),
+        Fault::Grow { node } => world.operate(|endpoints| change_roles(endpoints, *node, 0)),
+        Fault::PauseMoves { lasts } => world.operate(|endpoints| pause_moves(endpoints, *lasts)),
+        Fault::Slow { node } => world.slow_syncs(*node, Some(1_500)),
+        Fault::Slip { node, slip } => world.begin_slip(*node, *slip),
         Fault::Split { range } => world.operate(|endpoints| split(endpoints, *range)),
         Fault::Scratch => world.operate(scratch),
         Fault::Full { node, left } => world.limit_space(*node, Some(*left)),
@@ -253,7 +253,10 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Full { node, .. } => world.limit_space(*node, None),
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
         Fault::Damage { node, damage } => world.damage(*node, *damage),
+        Fault::Slow { node } => world.slow_syncs(*node, None),
+        Fault::Slip { node, slip } => world.end_slip(*node, *slip),
         Fault::HandOver { .. }
+        | Fault::PauseMoves { .. }
         | Fault::Replace { .. }
         | Fault::Roles { .. }
         | Fault::Grow { .. }
@@ -318,6 +321,7 @@ fn is_sound(world: &World, rounds: &mut BTreeMap<usize, u64>) -> bool {
             .or_insert(now);
         is_sound &=
             now > *first + 1 && node.logs.damaged().is_empty() && node.host.extents().lists_to_rebuild().is_empty();
+        is_sound &= node.folder_damage.borrow().is_none() && node.host.wal().damaged_segments().borrow().is_empty();
     }
     is_sound
 }
@@ -331,7 +335,13 @@ fn compare(world: &World, topic: &Topic) {
             let mut offset = log.log_start();
             while offset < log.log_end() {
                 // A node that is being crashed or fills up from a snapshot reads nothing now.
-                let Ok(slice) = log.read(offset, 1) else { break };
+                let Ok(slice) = log.read(offset, 1) else {
+                    let may_exist = copies::may_be_sound_somewhere(world, partition, offset);
+                    world
+                        .history
+                        .report(|i| i.replicas.unreadable(index, offset, may_exist));
+                    break;
+                };
                 let Ok(sum) = sum(&slice) else { break };
                 if slice.bytes == 0 {
                     break;

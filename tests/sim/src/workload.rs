@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 pub use declare::declare;
 pub use ranges::{scratch, split};
 pub use replace::replace;
-pub use roles::change_roles;
+pub use roles::{change_roles, pause_moves};
 
 /// How far the simulation is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,33 +4,32 @@
 //! still is not stepped, one that goes on finds that its clock has jumped, and one that is killed is dropped with its
 //! runtime.
 
+mod observe;
+mod slips;
+
 use crate::damage::{Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
-use crate::history::{History, Violation};
-use crate::invariants::LIVENESS;
+use crate::history::History;
 use crate::net::Net;
-use crate::node::{Beginning, Node, id_of};
+use crate::node::{Beginning, DATA, Launch, Node, id_of};
 use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::replace;
 use cluster::fs::{FileSystem, MemoryFs};
-use cluster::ids::{NodeId, SYSTEM_RANGE};
+use cluster::ids::NodeId;
 use cluster::planted::{self, Bug};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tessaridb::node::storage::Damaged;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 /// Milliseconds of a step. What is sent within one arrives in a later one.
 pub const STEP: u64 = 2;
-
-/// Milliseconds between two looks at what followers have confirmed.
-const PROMISES: u64 = 100;
 
 pub struct World {
     pub now: u64,
@@ -39,34 +38,40 @@ pub struct World {
     pub history: History,
     pub clients: Runtime,
     plan: Arc<Plan>,
+    /// One for each member, and a spare one for copies of their folders.
     machines: Vec<Machine>,
+    /// A folder that an operator has put aside.
+    aside: Option<MemoryFs>,
     /// Members that are being replaced, and whether nothing is left on them.
     leaving: Vec<(usize, Arc<AtomicBool>)>,
     /// The files that are about to be damaged.
-    victims: BTreeMap<Damage, Victim>,
+    victims: BTreeMap<(usize, Damage), Victim>,
     operators: Vec<JoinHandle<()>>,
 }
 
 /// Where a node lives.
 struct Machine {
-    /// The node that lives there.
+    /// The node that was last open there.
     id: NodeId,
-    /// Its disk was lost, and no store has taken it in since.
-    empty: Arc<AtomicBool>,
+    /// As `--node-id`.
+    configured_id: Option<NodeId>,
     files: MemoryFs,
-    /// It has begun the store, or is not to.
-    began: bool,
+    /// The longest sync of its log, in milliseconds.
+    slow_sync: u64,
     life: Option<Alive>,
     stands: bool,
     /// Milliseconds that it stood still, of which its clock does not know yet.
     behind: u64,
     /// Seconds that its wall clock is ahead.
     ahead: i64,
-    /// A file was damaged without which the node can't start.
+    /// Its folder was damaged, or replaced by an old copy.
     may_be_damaged: bool,
 }
 
 struct Alive {
+    launch: Launch,
+    /// When it began.
+    since: u64,
     runtime: Runtime,
     node: Arc<OnceLock<Node>>,
     failed: Arc<Mutex<Option<anyhow::Error>>>,
@@ -92,9 +97,9 @@ impl World {
         let history = History::new(trace.clone(), only);
         let machine = |node: usize| Machine {
             id: id_of(node),
-            empty: Arc::default(),
+            configured_id: Some(id_of(node)),
             files: MemoryFs::new(seed.wrapping_mul(1000) + node as u64),
-            began: node > 0,
+            slow_sync: plan.slow_sync,
             life: None,
             stands: false,
             behind: 0,
@@ -107,7 +112,8 @@ impl World {
             endpoints: Endpoints::new(seed, plan.nodes, history.clone()),
             history,
             clients: runtime(),
-            machines: (0..plan.nodes).map(machine).collect(),
+            machines: (0..=plan.nodes).map(machine).collect(),
+            aside: None,
             leaving: Vec::new(),
             victims: BTreeMap::new(),
             operators: Vec::new(),
@@ -146,22 +152,31 @@ impl World {
 
     /// A node's next life begins.
     pub fn start(&mut self, node: usize) {
+        let launch = match (self.now, node) {
+            (0, 0) => Launch::First,
+            (0, _) => Launch::New,
+            _ => Launch::Usual,
+        };
+        self.launch(node, launch);
+    }
+
+    fn launch(&mut self, node: usize, launch: Launch) {
+        self.slow_syncs(node, Some(self.machines[node].slow_sync));
         let machine = &mut self.machines[node];
         if machine.life.is_some() {
             return;
         }
-        self.history.note(format_args!("start {node}"));
+        self.history.note(format_args!("start {node}: {launch:?}"));
         let line = self.net.begin(id_of(node));
         let runtime = runtime();
         let (open, failed) = (Arc::new(OnceLock::new()), Arc::new(Mutex::new(None)));
         let beginning = Beginning {
             net: self.net.clone(),
             line,
-            id: machine.id,
-            empty: machine.empty.clone(),
+            id: machine.configured_id,
             files: machine.files.clone(),
             plan: self.plan.clone(),
-            first: !std::mem::replace(&mut machine.began, true),
+            launch,
         };
         runtime.spawn({
             let (open, failed) = (open.clone(), failed.clone());
@@ -178,6 +193,8 @@ impl World {
         };
         self.endpoints.set(node, Some(life));
         machine.life = Some(Alive {
+            launch,
+            since: self.now,
             runtime,
             node: open,
             failed,
@@ -214,9 +231,9 @@ impl World {
         self.history.note(format_args!("wipe {node}"));
         let machine = &mut self.machines[node];
         if !planted::has(Bug::OldIdReturns) {
-            machine.id = NodeId(machine.id.0 + 100);
+            machine.id = NodeId(machine.id.0.wrapping_add(100));
         }
-        machine.empty.store(true, Ordering::Relaxed);
+        machine.configured_id = Some(machine.id);
         machine.files = MemoryFs::new(machine.id.0 as u64);
     }
 
@@ -234,20 +251,29 @@ impl World {
         files.set_capacity(left.map_or(u64::MAX, |left| files.used() + left));
     }
 
+    /// The syncs of a node's log take up to so many milliseconds; `None`: as the plan says.
+    pub fn slow_syncs(&mut self, node: usize, most: Option<u64>) {
+        let machine = &mut self.machines[node];
+        machine.slow_sync = most.unwrap_or(self.plan.slow_sync);
+        machine
+            .files
+            .slow_syncs(&Path::new(DATA).join("wal"), Duration::from_millis(machine.slow_sync));
+    }
+
     /// Chooses the file for a damage.
     pub fn aim(&mut self, node: usize, damage: Damage) {
         if let Some(victim) = damage.choose(&self.machines[node].files) {
-            self.victims.insert(damage, victim);
+            self.victims.insert((node, damage), victim);
         }
     }
 
-    /// Damages the chosen file. If only a start reads it, the node's process ends before, and starts again.
+    /// Damages the chosen file.
     pub fn damage(&mut self, node: usize, damage: Damage) {
         // Compaction or the log may have removed the file meanwhile.
         let files = self.machines[node].files.clone();
         let chosen = self
             .victims
-            .remove(&damage)
+            .remove(&(node, damage))
             .filter(|victim| files.open(&victim.path).is_ok() && !damage.loses_last_writes());
         let Some(victim) = chosen.or_else(|| damage.choose(&files)) else {
             return;
@@ -257,13 +283,15 @@ impl World {
             if self.open(node).is_none() {
                 return;
             }
-            self.kill(node, false, false);
             self.machines[node].may_be_damaged = true;
+        }
+        if damage.stops {
+            self.kill(node, false, false);
         }
         let outcome = damage.apply(&files, &victim);
         self.history
             .note(format_args!("{:?} {}: {outcome:?}", damage.how, victim.path.display()));
-        if damage.is_of_folder() {
+        if damage.stops {
             self.start(node);
         }
     }
@@ -310,67 +338,6 @@ impl World {
     pub fn command<F: Future<Output = ()> + Send + 'static>(&self, node: usize, work: impl FnOnce(&Node) -> F) {
         if let (Some(alive), Some(open)) = (&self.machines[node].life, self.open(node)) {
             drop(alive.runtime.spawn(work(open)));
-        }
-    }
-
-    /// What shows at every moment.
-    fn look(&mut self) {
-        let (mut ended, mut damaged) = (Vec::new(), Vec::new());
-        for (number, machine) in self.machines.iter().enumerate() {
-            let Some(alive) = &machine.life else { continue };
-            if let Some(error) = alive.failed.lock().take() {
-                let why = format!("{error:#}");
-                if machine.may_be_damaged && error.is::<Damaged>() {
-                    damaged.push((number, why));
-                    continue;
-                }
-                // A disk that fails or is full ends what is being opened, too.
-                if why.contains("os error 5") || why.contains("os error 28") {
-                    ended.push(number);
-                    continue;
-                }
-                self.history.violate(Violation {
-                    invariant: LIVENESS,
-                    what: format!("node {number} does not open: {why}"),
-                });
-            }
-            let Some(node) = alive.node.get() else { continue };
-            if node.host.fatal().borrow().is_some() {
-                ended.push(number);
-                continue;
-            }
-            if !self.plan.moves_ranges() && !alive.is_checked.swap(true, Ordering::Relaxed) {
-                self.history.report(|i| i.promises.restarted(node.id, &node.host));
-            }
-            let diverged = &node.broker.routes().members().diverged;
-            self.history.report(|i| i.replicas.agree(diverged));
-            let view = node.broker.catalog().view();
-            self.history.report(|i| i.catalog.show(node.id.0, &view));
-            let ranges = view.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
-            for range in ranges.filter_map(|id| node.host.range(id)) {
-                let now = *range.leadership().borrow();
-                if now.serves_here
-                    && self.now.is_multiple_of(PROMISES)
-                    && let Some(progress) = node.host.progress(range.id())
-                {
-                    self.history.report(|i| i.promises.note(node.id, range.id(), &progress));
-                }
-                if let Some(leader) = now.leader {
-                    self.history
-                        .report(|i| i.leaders.report(node.id, range.id(), now.term, leader));
-                }
-            }
-        }
-        // It returns as a new node, as `node::rejoin` does.
-        for (node, why) in damaged {
-            self.history.note(format_args!("node {node}: {why}"));
-            self.machines[node].may_be_damaged = false;
-            self.wipe(node);
-            self.start(node);
-        }
-        for node in ended {
-            self.history.note(format_args!("node {node} writes no more"));
-            self.kill(node, true, false);
         }
     }
 }

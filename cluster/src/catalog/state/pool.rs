@@ -169,8 +169,15 @@ impl CatalogState {
     fn grow_pool(&mut self, replication: Option<u8>) {
         let count = self.pool(replication).count();
         let mut wanted = self.pool_size();
-        // A new range has all its voters at once.
-        if self.pool(replication).all(|row| self.drawbacks(row).lacks_voters) {
+        let founders: Vec<NodeId> = self.holders().filter(|node| !self.is_excluded(*node)).collect();
+        if founders.is_empty() {
+            return;
+        }
+        // A new range has all its voters at once. That helps only if they exist, and a majority of them runs.
+        let replicas = self.replicas(replication);
+        let running = founders.iter().filter(|node| !self.avoided.contains(node)).count();
+        let would_be_complete = founders.len() >= replicas && running > replicas / 2;
+        if would_be_complete && self.pool(replication).all(|row| self.drawbacks(row).lacks_voters) {
             wanted = (count + 1).clamp(wanted, wanted * MAX_POOL_GROWTH);
         }
         for _ in count..wanted {
@@ -179,7 +186,7 @@ impl CatalogState {
                 is_last_resort: self.avoided.contains(&node),
                 rank: self.ranges().filter(|row| row.voters.contains(&node)).count(),
             };
-            let mut voters = self.choose(self.holders().map(candidate).collect(), self.replicas(replication));
+            let mut voters = self.choose(founders.iter().copied().map(candidate).collect(), replicas);
             voters.sort_unstable();
             self.add_range(RangeRow {
                 founders: voters.clone(),

@@ -9,6 +9,7 @@ use super::super::replica::{
 use super::{CatalogState, name_taken, unknown};
 use crate::ids::{BrokerId, NodeId, RangeId};
 use std::sync::Arc;
+use uuid::Uuid;
 
 impl CatalogState {
     /// The members, by broker id.
@@ -29,6 +30,12 @@ impl CatalogState {
     /// Whether the node was dropped. Members ignore such a node.
     pub fn is_banned(&self, node: NodeId) -> bool {
         self.banned.contains(&node)
+    }
+
+    /// Whether members refuse all contact with a node. A dropped member is not excluded until it has handed over its
+    /// ranges.
+    pub fn is_excluded(&self, node: NodeId) -> bool {
+        self.is_banned(node) && self.member(node).is_none_or(|member| member.is_lost)
     }
 
     /// All dropped nodes.
@@ -81,8 +88,12 @@ impl CatalogState {
                 }
                 // The row keeps its broker id, name, addresses and roles.
                 (member.node, member.phase) = (None, MemberPhase::Declared);
+                member.is_lost = false;
+                member.inherited_at = None;
                 self.banned.insert(node);
             }
+            MemberCommand::DeclareLost { nodes } => nodes.into_iter().for_each(|node| self.declare_lost(node)),
+            MemberCommand::BeginIncarnation { id } => self.begin_incarnation(id),
             MemberCommand::Joined { node } => {
                 let member = self.member_mut(node)?;
                 if member.phase == MemberPhase::Declared {
@@ -132,6 +143,26 @@ impl CatalogState {
         }
     }
 
+    fn declare_lost(&mut self, node: NodeId) {
+        self.banned.insert(node);
+        if let Ok(member) = self.member_mut(node) {
+            member.is_lost = true;
+        }
+    }
+
+    fn begin_incarnation(&mut self, id: Uuid) {
+        self.incarnation = Some(id);
+        for (_, member) in self.members.clone() {
+            let mut member = Arc::unwrap_or_clone(member);
+            if let KafkaAddress::At(_) = member.kafka {
+                member.kafka = KafkaAddress::Reported;
+            }
+            member.reported.kafka = None;
+            member.inherited_at.clone_from(&member.at);
+            self.put_member(member);
+        }
+    }
+
     fn new_member(&mut self, node: Option<NodeId>, phase: MemberPhase) -> Member {
         let broker = BrokerId(self.next.broker);
         self.next.broker += 1;
@@ -139,6 +170,8 @@ impl CatalogState {
             broker,
             node,
             was_found: false,
+            is_lost: false,
+            inherited_at: None,
             name: None,
             at: None,
             clients_at: None,
@@ -204,6 +237,7 @@ impl CatalogState {
         match change {
             ReplicaChange::At(at) => {
                 self.check_peer_address(&at, member.broker)?;
+                member.inherited_at.take_if(|inherited| *inherited == at);
                 member.at = Some(at);
             }
             ReplicaChange::ClientsAt(at) => member.clients_at = at.map(checked_address).transpose()?,

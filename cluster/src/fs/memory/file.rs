@@ -8,8 +8,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A crash keeps or loses whole sectors.
 const SECTOR: usize = 512;
@@ -39,8 +39,8 @@ pub(super) struct MemoryFile {
     pub fs: MemoryFs,
     pub content: Arc<Mutex<Content>>,
     pub life: u64,
-    /// Longest duration of a sync.
-    pub slow: Option<Duration>,
+    /// Where it was opened.
+    pub path: PathBuf,
 }
 
 /// Like `Vec::resize`, which sets one byte at a time in a test build.
@@ -202,7 +202,8 @@ impl File for MemoryFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if let Some(most) = self.slow {
+        let slow = self.fs.state.lock().slow.clone();
+        if let Some((_, most)) = slow.filter(|(dir, _)| self.path.parent() == Some(dir)) {
             let part = self.fs.state.lock().random.random_range(0.0..1.0);
             threads::sleep(most.mul_f64(part));
         }

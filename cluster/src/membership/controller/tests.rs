@@ -1,5 +1,6 @@
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
-use super::super::steps::{Replica, Step, next_step};
+use super::super::redundancy::Replica;
+use super::super::steps::{Step, next_step};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, ReplicaSpec, ReportedAddresses, Roles, TopicSpec};
 use crate::ids::RangeId;
@@ -161,6 +162,7 @@ impl Cluster {
                     heard,
                     declines: false,
                     gone: !heard && self.state.is_banned(*node),
+                    ..Replica::default()
                 };
                 (*node, replica)
             });

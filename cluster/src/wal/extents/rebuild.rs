@@ -21,16 +21,22 @@ impl Extents {
             .collect()
     }
 
-    /// Verifies the lists that may still grow, and their sums. Only a start can take these out of use. Blocks.
-    pub fn verify_open_lists(&self) -> io::Result<()> {
-        sums::read(&*self.fs, &self.dir)?;
+    /// Whether the file with the lists' sums is damaged. The next [`Self::sync`] then writes it again. Blocks.
+    pub fn has_damaged_sums(&self) -> bool {
+        let is_damaged = sums::read(&*self.fs, &self.dir).is_err();
+        self.state.lock().sums_changed |= is_damaged;
+        is_damaged
+    }
+
+    /// What is wrong with the lists that may still grow, by segment. Blocks.
+    pub(in crate::wal) fn verify_open_lists(&self) -> BTreeMap<u64, io::Error> {
         let open = self
             .state
             .lock()
             .sums()
             .into_iter()
             .filter_map(|(seq, sum)| sum.map(|_| seq));
-        self.damaged_among(open.collect()).into_values().try_for_each(Err)
+        self.damaged_among(open.collect())
     }
 
     /// The segments whose lists are damaged and get no more claims. Blocks.

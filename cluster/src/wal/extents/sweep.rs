@@ -120,8 +120,11 @@ impl Sweeper<'_> {
         let extents = self.extents;
         let (movable, mut moved) = (extents.state.lock().movable(), false);
         for (seq, name) in movable {
-            match extents.fs.rename(&extents.wal_dir.join(name), &extents.moved_path(seq)) {
+            let path = extents.wal_dir.join(name);
+            match extents.fs.rename(&path, &extents.moved_path(seq)) {
                 Err(error) if fs::is_full(&error) => break,
+                // Reads notice the loss, and the extents are repaired like any damaged records.
+                Err(error) if error.kind() == ErrorKind::NotFound && !fs::exists(&*extents.fs, &path)? => {}
                 renamed => renamed?,
             }
             let mut state = extents.state.lock();

@@ -148,7 +148,7 @@ fn entries_read_from_disk_keep_no_bytes_of_other_groups() {
     let log = wal.shared.groups.read()[&RangeId(1)].clone();
     let stored = |record| read::StoredEntry::new(record, &wal.shared.segments).unwrap();
     let entries: Vec<_> = log.lock().records_from(0).map(stored).collect();
-    let bodies = read::read_bodies(RangeId(1), &entries).unwrap();
+    let bodies = read::read_bodies(&wal.shared.segments, RangeId(1), &entries).unwrap();
     assert_eq!(bodies.len(), 4);
     assert!(bodies.iter().all(Bytes::is_unique));
 }
@@ -200,4 +200,19 @@ async fn the_only_worker_of_a_runtime_never_writes_the_log() {
         group.append_inline(vec![Entry { id, body }], done).unwrap();
         assert_ne!(writer.recv().unwrap(), std::thread::current().id());
     }
+}
+
+#[test]
+fn a_quiet_group_keeps_its_commit_index_through_a_restart() {
+    let files = Arc::new(MemoryFs::new(1));
+    let open = || Wal::open(files.clone(), Path::new("/wal"), small()).unwrap();
+    let wal = open();
+    let group = wal.group(RangeId(1));
+    append(&group, vec![entry(1, 0, 100)]).unwrap();
+    let last = group.state().last;
+    group.save_committed(last);
+    wal.write_commit_indexes();
+    append(&group, vec![entry(1, 1, 100)]).unwrap();
+    drop((group, wal));
+    assert_eq!(open().group(RangeId(1)).state().committed, last);
 }

@@ -33,7 +33,11 @@ impl Writer {
                 let entries = records.map(|record| StoredEntry::new(record, &self.shared.segments));
                 entries.collect::<Result<_, _>>()?
             };
-            for (entry, body) in entries.iter().zip(read_bodies(id, &entries)?) {
+            // The segment is now marked as damaged, so the group purges these entries.
+            let Ok(bodies) = read_bodies(&self.shared.segments, id, &entries) else {
+                continue;
+            };
+            for (entry, body) in entries.iter().zip(bodies) {
                 let offset = self.add_record(id, RecordKind::Moved, &body)?;
                 let copy = EntryRecord {
                     seq: self.tail.seq,

@@ -1,6 +1,7 @@
 //! Adds records to the writer's batch.
 
 use super::{WalTail, Writer};
+use crate::fs;
 use crate::ids::RangeId;
 use crate::threads;
 use crate::wal::format::{self, EncodedEntry, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, SegmentHeader};
@@ -54,10 +55,30 @@ impl Writer {
         // A segment is durable before the next one is written. If a next one exists, this one is therefore complete.
         self.flush()?;
         self.shared.timer.begin();
-        self.tail = self.retry_while_full(|writer| {
-            let WalTail { seq, chain, salt, .. } = writer.tail;
-            WalTail::in_new_segment(&writer.shared.segments, seq + 1, chain, salt)
-        })?;
+        let next = self.retry_while_full(|writer| writer.next_segment())?;
+        self.continue_in(next)
+    }
+
+    /// Begins the next segment if this one is damaged, and the disk has space for that.
+    pub(super) fn leave_damaged_segment(&mut self) -> io::Result<()> {
+        if !self.shared.segments.damaged.borrow().contains(&self.tail.seq) {
+            return Ok(());
+        }
+        self.flush()?;
+        match self.next_segment() {
+            Ok(next) => self.continue_in(next),
+            Err(error) if fs::is_full(&error) || error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn next_segment(&self) -> io::Result<WalTail> {
+        let WalTail { seq, chain, salt, .. } = self.tail;
+        WalTail::in_new_segment(&self.shared.segments, seq + 1, chain, salt)
+    }
+
+    fn continue_in(&mut self, next: WalTail) -> io::Result<()> {
+        self.tail = next;
         self.pages_at = 0;
         // A segment with extents is not reused, so zero-filling would write each of them twice.
         let was_large = std::mem::take(&mut self.large_bytes) > self.shared.config.segment_bytes / 2;

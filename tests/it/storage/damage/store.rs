@@ -190,6 +190,21 @@ impl Store {
         node.log()
     }
 
+    /// Starts a member on an empty folder, and does not wait for it.
+    pub fn replace_disk(&mut self, member: usize) {
+        self.kill(member);
+        let node = &mut self.cluster.nodes[member];
+        node.wipe();
+        node.remove_flags("--node-id");
+        node.begin();
+    }
+
+    /// Waits until the answer to a script contains a text.
+    pub fn until_says(&self, script: &str, text: &str) {
+        self.cluster
+            .wait_for(text, &self.running()[..1], script, |answer| answer.contains(text));
+    }
+
     /// The first segment file of a member.
     pub fn segment(&self, member: usize) -> PathBuf {
         files(&self.nodes()[member].data().join("topics"), ".log").remove(0)

@@ -142,6 +142,28 @@ fn age(store: &mut Store, member: usize, Case(kind, damage, _): Case) -> HashMap
     earlier
 }
 
+/// Waits until a member has found a damage, and has done what it can do alone.
+fn until_handled(store: &Store, member: usize, Case(kind, _, runs): Case) {
+    store.until_scrubbed(member);
+    // The log first takes the segment out of use. Later rounds look at its extents and its list.
+    if runs && [".wal", ".list"].contains(&kind) {
+        store.until_scrubbed(member);
+    }
+}
+
+/// Where a file with this content belongs now. A segment of the log moves when it is taken out of use.
+fn current_path(path: &Path, content: &[u8]) -> PathBuf {
+    if path.extension().is_none_or(|extension| extension != "wal") {
+        return path.to_owned();
+    }
+    let seq = u64::from_le_bytes(*content[16..].first_chunk().expect("a header"));
+    let number = |file: &PathBuf| file.file_name()?.to_str()?.split(['-', '.']).next()?.parse().ok();
+    let mut moved = files(&path.with_file_name("extents"), ".data").into_iter();
+    moved
+        .find(|file| number(file) == Some(seq))
+        .unwrap_or_else(|| path.to_owned())
+}
+
 #[test]
 #[ignore = "slow"]
 fn three_members_heal_any_damage_to_one_file() {
@@ -163,7 +185,7 @@ fn three_members_heal_any_damage_to_one_file() {
         }
         // Clients read on, through another member.
         store.assert_records((member + 1) % 3);
-        store.until_scrubbed(member);
+        until_handled(&store, member, case);
         store.until_in_sync();
         let (seconds, log) = (start.elapsed().as_secs(), store.nodes()[member].log().split_off(logged));
         store.assert_whole(member);
@@ -201,7 +223,7 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
         println!("{case:?}: {damaged:?}");
         let mut is_reported = true;
         if runs {
-            store.until_scrubbed(0);
+            until_handled(&store, 0, case);
             store.assert_nothing_wrong(0);
             is_reported = !store.script("INFO FOR HEALTH").contains("state: 'ok'");
             store.kill(0);
@@ -225,7 +247,11 @@ fn a_single_node_is_whole_again_once_the_damaged_file_is_restored() {
                 if ![".list", "sums"].contains(&kind) {
                     // A replay may have appended to a segment meanwhile.
                     let grows = [".log", ".index"].contains(&kind);
-                    let file = File::options().write(true).create(true).truncate(!grows).open(path);
+                    let file = File::options()
+                        .write(true)
+                        .create(true)
+                        .truncate(!grows)
+                        .open(current_path(path, &sound[path]));
                     file.and_then(|file| file.write_all_at(&sound[path], 0))
                         .expect("restored");
                 }

@@ -24,6 +24,13 @@ impl Replicas {
         })
     }
 
+    /// A node can't read an offset. The last sound copy of it must stay.
+    pub fn unreadable(&self, partition: u32, offset: Offset, may_be_sound_elsewhere: bool) -> Checked {
+        check(NAME, may_be_sound_elsewhere, || {
+            format!("partition {partition}: no sound copy of offset {offset} is left")
+        })
+    }
+
     /// Everything has healed and settled: a node can read all of its copy.
     pub fn readable(&self, log: &PartitionLog, node: u128) -> Checked {
         let first_offset = |offset| {

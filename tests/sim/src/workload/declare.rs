@@ -141,6 +141,6 @@ pub(super) async fn propose(endpoints: &Endpoints, at: usize, command: CatalogCo
             Ok(Err(error)) => endpoints.history.note(format_args!("declaration refused: {error}")),
         }
         endpoints.pause(200).await;
-        at = if at == 0 { 0 } else { endpoints.some() };
+        at = endpoints.some();
     }
 }

@@ -1,16 +1,27 @@
-//! An operator who takes a member's roles, and gives them back.
+//! An operator who takes a member's roles or pauses moves, and later undoes that.
 
 use super::declare::propose;
 use crate::endpoints::Endpoints;
-use cluster::catalog::{CatalogCommand, MemberCommand, Roles};
-use cluster::ids::NodeId;
+use cluster::catalog::{CatalogCommand, MemberCommand, MoveChange, ReplicaChange, Roles};
 
 /// `lasts`: milliseconds without roles.
-pub async fn change_roles(endpoints: Endpoints, node: NodeId, lasts: u64) {
+pub async fn change_roles(endpoints: Endpoints, node: usize, lasts: u64) {
     for (roles, pause) in [(Roles::NONE, lasts), (Roles::ALL, 0)] {
-        let command = CatalogCommand::Member(MemberCommand::NodeRoles { node, roles });
+        let command = CatalogCommand::Member(MemberCommand::Alter {
+            name: format!("member{node}"),
+            change: ReplicaChange::Roles(roles),
+        });
         propose(&endpoints, endpoints.some(), command).await;
-        endpoints.history.note(format_args!("node {} has {roles:?}", node.0));
+        endpoints.history.note(format_args!("node {node} has {roles:?}"));
+        tokio::time::sleep(std::time::Duration::from_millis(pause)).await;
+    }
+}
+
+/// `lasts`: milliseconds without moves.
+pub async fn pause_moves(endpoints: Endpoints, lasts: u64) {
+    for (is_paused, pause) in [(true, lasts), (false, 0)] {
+        let command = MemberCommand::AlterMoves(MoveChange::IsPaused(is_paused));
+        propose(&endpoints, endpoints.some(), CatalogCommand::Member(command)).await;
         tokio::time::sleep(std::time::Duration::from_millis(pause)).await;
     }
 }

@@ -1,0 +1,185 @@
+//! Decides whether a copy of a range may be given up. Rejoins, drains, moves and replacements all ask [`may_give_up`].
+
+use super::gossip::{ClusterView, RangeReport, ReplicaReport};
+use crate::catalog::CatalogState;
+use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use crate::planted::{self, Bug};
+use crate::raft::DiskState;
+use std::collections::BTreeMap;
+
+/// A member of a range, as the range's leader and the member's own reports show it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replica {
+    /// Whether it votes.
+    pub voter: bool,
+    /// Whether it is close to the end of the log.
+    pub near: bool,
+    /// Whether it answered recently.
+    pub heard: bool,
+    /// Whether it is stopping, or its disk is full or slow. It then must not get leadership or a vote.
+    pub declines: bool,
+    /// Whether it is banned and silent. It will never vote again.
+    pub gone: bool,
+    /// Whether it knows of damaged records in this range.
+    pub has_damaged_records: bool,
+    /// Whether it could not start from its files as they are now.
+    pub has_damaged_folder: bool,
+}
+
+impl Replica {
+    /// Whether it may become a voter, or lead.
+    pub fn ready(&self) -> bool {
+        self.heard && self.near && !self.declines
+    }
+}
+
+/// What a member gives up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Its id, because an empty node is at its address. Its data is gone already.
+    Id,
+    /// Its vote, in a move or a drain.
+    Vote,
+    /// The files of a range that has moved away.
+    Files,
+    /// Its damaged folder, in order to copy everything again.
+    Folder {
+        /// Whether the member still runs on it.
+        is_serving: bool,
+        /// Whether new copies can be made now.
+        can_copy: bool,
+    },
+}
+
+/// Why a copy must stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Too few of the other copies answer and are complete.
+    Incomplete,
+    /// This member is needed, but takes no writes.
+    NotWritable(NodeId),
+    /// This member's copy is damaged.
+    Damaged(NodeId),
+    /// The copy could not be made again now.
+    CannotCopy,
+}
+
+/// Whether `node` may give up its copy of a range with these members.
+///
+/// A majority must remain that is complete, writable and not known to be damaged. A copy that can't be reached helps no
+/// other, so a complete majority is enough to go on without it.
+pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
+    if planted::has(Bug::IgnoresRemainingCopies) {
+        return Ok(());
+    }
+    let own = members.get(&node).copied().unwrap_or_default();
+    let others: Vec<_> = members
+        .iter()
+        .filter(|(other, copy)| **other != node && copy.voter)
+        .collect();
+    let needed = match loss {
+        Loss::Vote => others.len() / 2 + 1,
+        // Its vote counts until the others have removed it.
+        Loss::Id | Loss::Folder { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
+        // Keeping the files costs only space.
+        Loss::Files => others.len().max(1),
+    };
+    let complete: Vec<_> = others.iter().filter(|(_, copy)| copy.heard && copy.near).collect();
+    let spare = complete.len().checked_sub(needed).ok_or(Obstacle::Incomplete)?;
+    if loss == Loss::Id || loss == Loss::Vote && !own.heard {
+        return Ok(());
+    }
+    // Any damage counts. Only its repair shows that one of the others has the batch.
+    if let Some((other, _)) = others.iter().find(|(_, copy)| copy.has_damaged_records) {
+        return Err(Obstacle::Damaged(**other));
+    }
+    // A folder that does not open could not stand in for another one that fails. Waiting would keep both damaged.
+    let can_stand_in = !matches!(loss, Loss::Folder { is_serving: false, .. });
+    let mut unsound = complete.iter().filter_map(|(other, copy)| {
+        if copy.declines {
+            Some(Obstacle::NotWritable(**other))
+        } else {
+            (copy.has_damaged_folder && can_stand_in).then_some(Obstacle::Damaged(**other))
+        }
+    });
+    match (unsound.nth(spare), loss) {
+        (Some(obstacle), _) => Err(obstacle),
+        (None, Loss::Folder { can_copy: false, .. }) => Err(Obstacle::CannotCopy),
+        (None, _) => Ok(()),
+    }
+}
+
+/// The members of a range, from its leader's report.
+pub fn replicas(
+    state: &CatalogState,
+    seen: &ClusterView,
+    range: RangeId,
+    report: &RangeReport,
+) -> BTreeMap<NodeId, Replica> {
+    let replica = |(&node, report): (&NodeId, &ReplicaReport)| {
+        let own = seen.recent(node);
+        let replica = Replica {
+            voter: report.voter,
+            near: report.is_caught_up() && !report.lacks_committed,
+            heard: report.heard,
+            declines: seen.stopping(node) || seen.disk(node) != DiskState::Sound,
+            gone: !report.heard && state.is_banned(node),
+            has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),
+            has_damaged_folder: own.is_some_and(|own| own.has_damaged_folder),
+        };
+        (node, replica)
+    };
+    report.members.iter().map(replica).collect()
+}
+
+/// Applies [`may_give_up`] to the reports about a range. The error is for operators.
+pub fn check_range(
+    state: &CatalogState,
+    seen: &ClusterView,
+    range: RangeId,
+    node: NodeId,
+    loss: Loss,
+) -> Result<(), String> {
+    let report = seen.range(range);
+    let mut members = report
+        .map(|report| replicas(state, seen, range, report))
+        .unwrap_or_default();
+    // Without a member's own report, nothing is known of its disk.
+    members
+        .iter_mut()
+        .for_each(|(member, copy)| copy.heard &= seen.live.contains(member));
+    let name = |node| state.member_name(node);
+    may_give_up(node, loss, &members).map_err(|obstacle| match obstacle {
+        Obstacle::Incomplete if matches!(loss, Loss::Files | Loss::Folder { is_serving: true, .. }) => {
+            format!("too few other copies of range {range} answer and are complete")
+        }
+        Obstacle::Incomplete => {
+            let otherwise = match state.range(range).map(|row| row.voters.len()) {
+                Some(1) => "drop the member and give up what only it had",
+                _ => "run `tessaridb unsafe-recover` on the members that have a copy",
+            };
+            let first = if state.is_excluded(node) { "" } else { "start that node on its old folder, or " };
+            format!("range {range} has no majority without node {node}. If that lasts, {first}{otherwise}")
+        }
+        Obstacle::NotWritable(other) => {
+            format!("range {range} needs {}, which is stopping or has a full or slow disk", name(other))
+        }
+        Obstacle::Damaged(other) => format!(
+            "the copy of range {range} on {} is damaged, and node {node} may have the last sound one. It waits for the repair",
+            name(other)
+        ),
+        Obstacle::CannotCopy if state.moves().is_paused => "moves are paused; run ALTER STORE RESUME MOVES".to_owned(),
+        Obstacle::CannotCopy => format!("the disk of node {node} is full or slow"),
+    })
+}
+
+/// The same for every range that a node may hold. A range that was moved may still have its only copy there.
+pub fn check_node(state: &CatalogState, seen: &ClusterView, node: NodeId, loss: Loss) -> Result<(), String> {
+    let in_use = state.ranges().filter(|row| !row.lost && !row.is_empty());
+    let held = in_use.filter(|row| row.moved || row.voters.contains(&node));
+    let mut ranges = held.map(|row| row.id).chain([SYSTEM_RANGE]);
+    ranges.try_for_each(|range| check_range(state, seen, range, node, loss))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! Checks the decision on all states of three members. The first member gives up its copy.
+
+use super::*;
+
+const FIRST: NodeId = NodeId(0);
+
+fn losses() -> Vec<Loss> {
+    let folders = [true, false].map(|is_serving| [true, false].map(|can_copy| Loss::Folder { is_serving, can_copy }));
+    [&[Loss::Id, Loss::Vote, Loss::Files], folders.as_flattened()].concat()
+}
+
+/// Calls `check` with each state and each loss, and with whether the loss is allowed.
+fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
+    let losses = losses();
+    for state in 0..1_u32 << 18 {
+        let copies = [0, 6, 12].map(|first| {
+            let bit = |number: u32| state >> (first + number) & 1 == 1;
+            Replica {
+                voter: bit(0),
+                near: bit(1),
+                heard: bit(2),
+                declines: bit(3),
+                has_damaged_records: bit(4),
+                has_damaged_folder: bit(5),
+                gone: false,
+            }
+        });
+        let members = (0..).map(NodeId).zip(copies).collect();
+        for loss in &losses {
+            let decision = may_give_up(FIRST, *loss, &members);
+            assert!(
+                check(copies, *loss, decision.is_ok()),
+                "{loss:?} of {copies:?}: {decision:?}"
+            );
+        }
+    }
+}
+
+/// Whether most voters are well. `None` stands for a voter that is gone.
+fn has_majority(voters: &[Option<Replica>], is_well: fn(&Replica) -> bool) -> bool {
+    voters.iter().flatten().filter(|copy| is_well(copy)).count() * 2 > voters.len()
+}
+
+#[test]
+fn a_copy_is_given_up_exactly_if_the_range_stays_safe_without_it() {
+    for_all_states(|[own, others @ ..], loss, is_allowed| {
+        let mut voters: Vec<_> = others.into_iter().filter(|copy| copy.voter).map(Some).collect();
+        if own.voter && matches!(loss, Loss::Id | Loss::Folder { .. }) {
+            voters.push(None);
+        }
+        let elects = has_majority(&voters, |copy| copy.heard && copy.near);
+        let takes_writes = has_majority(&voters, Replica::ready);
+        let survives_restarts = has_majority(&voters, |copy| copy.ready() && !copy.has_damaged_folder);
+        let has_all_records = voters.iter().flatten().all(|copy| !copy.has_damaged_records);
+        let is_safe = match loss {
+            // Waiting could save nothing.
+            Loss::Id => elects,
+            Loss::Vote if !own.heard => elects,
+            Loss::Vote | Loss::Files => survives_restarts && has_all_records,
+            Loss::Folder { is_serving, can_copy } => {
+                can_copy && has_all_records && takes_writes && (survives_restarts || !is_serving)
+            }
+        };
+        is_allowed == is_safe
+    });
+}
+
+#[test]
+fn one_silent_member_of_five_holds_back_only_the_deletion_of_files() {
+    let copy = |number| {
+        let replica = Replica {
+            voter: true,
+            near: true,
+            heard: number != 4,
+            ..Replica::default()
+        };
+        (NodeId(number), replica)
+    };
+    let members = (0..5).map(copy).collect();
+    for loss in losses() {
+        let expected = match loss {
+            Loss::Files => Err(Obstacle::Incomplete),
+            Loss::Folder { can_copy: false, .. } => Err(Obstacle::CannotCopy),
+            _ => Ok(()),
+        };
+        assert_eq!(may_give_up(FIRST, loss, &members), expected, "{loss:?}");
+    }
+}

@@ -1,0 +1,119 @@
+//! The steps of a start that wait for the catalog.
+
+use anyhow::Context;
+use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
+use cluster::ids::{BrokerId, NodeId};
+use cluster::peer::SUPPORTED_STORE_VERSION;
+use cluster::raft::{ProposeError, Range};
+use http_api::NotReadyReason;
+use std::time::{Duration, SystemTime};
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+/// How long a node waits for the catalog before it reports a reason.
+pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(10);
+/// Interval between requests to the catalog's leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The reason that a node without a catalog reports after [`CATALOG_WAIT`].
+pub(super) const NO_CATALOG: &str = "no catalog received yet. Its leader sends it, which needs a majority of the store's \
+                          members. A node that was dropped from the store gets none: start it with an empty folder";
+/// The reason of a node that reaches the catalog's leader, but gets nothing from it.
+const NO_ENTRIES: &str = "the catalog's leader does not reach this node, or its disk takes no writes. If the member has \
+                          moved, declare its address with ALTER REPLICA .. AT. If this folder is a copy, run \
+                          `tessaridb unsafe-recover` on it";
+
+/// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
+/// get outdated topics, addresses and rights.
+pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
+    let mut wait = Instant::now() + CATALOG_WAIT;
+    while catalog.view().members().nth(1).is_some() {
+        // Joining again changes nothing. Once this command is applied here, so is everything before it.
+        match catalog.propose_at(CatalogCommand::JoinNode { node: id }).await {
+            Ok((index, _)) => match timeout(RETRY_INTERVAL, catalog.wait_applied(index)).await {
+                Ok(()) => return Ok(()),
+                Err(_) => reason.set(NO_ENTRIES.to_owned()),
+            },
+            Err(CatalogFailure::Refused(CatalogError::NodeTombstoned { .. })) => return Err(dropped(id)),
+            Err(CatalogFailure::Refused(error)) => return Err(error.into()),
+            Err(CatalogFailure::Range(ProposeError::NoSpace)) => {
+                tracing::warn!("the catalog's leader has no disk space; this node may open with an older catalog");
+                return Ok(());
+            }
+            Err(CatalogFailure::Range(ProposeError::Fatal(why))) => anyhow::bail!("this node no longer writes: {why}"),
+            Err(CatalogFailure::Range(error)) => {
+                if Instant::now() >= wait {
+                    wait = Instant::now() + CATALOG_WAIT;
+                    reason.set(format!("{NO_CATALOG} ({error})"));
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Raises the version of a store whose only member is this node. Without a peer port, no control loop does that.
+pub(super) async fn raise_version_if_alone(catalog: &Catalog) {
+    let view = catalog.view();
+    if view.members().count() == 1
+        && let Some(raise) = view.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION))
+        && let Err(error) = catalog.propose(CatalogCommand::Member(raise)).await
+    {
+        // A node on a full disk must still start, so that space can be freed.
+        tracing::warn!(%error, "can't raise the store version; the next start tries again");
+    }
+}
+
+/// The first producer id of a new store: the time in microseconds.
+///
+/// Producers may outlive a deleted store and keep their ids: Java's client and librdkafka request a new one only after
+/// 32,767 errors. If a new store issued the same ids again, records of one producer would count as repeats of
+/// another's. The time is above all ids of an earlier store, and below 2^53, so that JavaScript can represent it.
+fn first_producer_id() -> i64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(now.as_micros()).unwrap_or(0)
+}
+
+/// The error of a node that was dropped from its store.
+pub(super) fn dropped(id: NodeId) -> anyhow::Error {
+    anyhow::anyhow!("node {id} was dropped from its store; start it with an empty folder, which gives it a new id")
+}
+
+/// Registers this node in the catalog; initialises the catalog of a new store. An adopted node waits for the store's
+/// catalog, and a member waits until the catalog contains it.
+pub(super) async fn join(
+    catalog: &Catalog,
+    system: &Range,
+    id: NodeId,
+    adopted: bool,
+    reason: &NotReadyReason,
+) -> anyhow::Result<BrokerId> {
+    let mut changed = catalog.changed();
+    let mut leadership = system.leadership();
+    let mut wait = tokio::time::interval_at(Instant::now() + CATALOG_WAIT, CATALOG_WAIT);
+    loop {
+        let view = catalog.view();
+        if view.is_excluded(id) {
+            return Err(dropped(id));
+        }
+        if let (Some(_), Some(member)) = (view.store(), view.member(id)) {
+            return Ok(member.broker);
+        }
+        if !adopted && leadership.borrow_and_update().serves_here {
+            let initialize = CatalogCommand::InitializeStore {
+                store: Uuid::new_v4(),
+                producers_from: Some(first_producer_id()),
+            };
+            catalog.propose(initialize).await?;
+            match catalog.propose(CatalogCommand::JoinNode { node: id }).await? {
+                CatalogReply::Broker(broker) => return Ok(broker),
+                other => anyhow::bail!("unexpected answer from the catalog to a join: {other:?}"),
+            }
+        }
+        tokio::select! {
+            changed = changed.changed() => changed.context("the catalog has stopped")?,
+            changed = leadership.changed() => changed.context("the catalog's range has stopped")?,
+            _ = wait.tick() => reason.set(NO_CATALOG.to_owned()),
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! This node's part of the store: its files, its ranges, the broker, and the connections to the other members. The
+//! simulation opens it in the same way, with other files and another network.
+
+use super::folder::{Folder, identify};
+use super::folder_scrub::{FolderDamage, FolderScrubber};
+use super::join::{catch_up, dropped, join, raise_version_if_alone};
+use super::peering::{ClusterLinks, PeerPort, Peering, StopReason};
+use super::rejoin::rejoin;
+use super::storage::{Damaged, Storage, mark_damage, may_hide_damage, while_writing};
+use super::{adoption, bootstrap, check, ranges, recover, start_checks};
+use broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, command_check};
+use cluster::catalog::{Catalog, CatalogMachine};
+use cluster::clock::Clock;
+use cluster::forward::{Forward, ForwardParts};
+use cluster::ids::{BrokerId, NodeId, SYSTEM_RANGE};
+use cluster::membership::Membership;
+use cluster::meta::MetaStore;
+use cluster::raft::{HostConfig, RangeHost, Start};
+use cluster::routes::Routes;
+use http_api::NotReadyReason;
+use partition_log::{LogConfig, Logs};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// The settings of a [`LocalStore`].
+#[derive(Clone, Debug)]
+pub struct StoreSettings {
+    /// The id that a new folder gets, and that an existing one must have. `None`: any.
+    pub node_id: Option<NodeId>,
+    /// Of the ranges and the write-ahead log.
+    pub host: HostConfig,
+    /// Of the partition logs.
+    pub log: LogConfig,
+    /// Of the broker and the scrubbers.
+    pub broker: BrokerConfig,
+}
+
+/// This node's part of a running store.
+pub struct LocalStore {
+    /// The node's id.
+    pub id: NodeId,
+    /// Kafka's semantics over the ranges.
+    pub broker: Arc<Broker>,
+    /// The ranges.
+    pub host: RangeHost,
+    /// The partition logs.
+    pub logs: Arc<Logs>,
+    /// Why the node could not start from its files as they are now, if anything is known.
+    pub folder_damage: FolderDamage,
+    pub(super) broker_id: BrokerId,
+    pub(super) clock: Arc<Clock>,
+    pub(super) links: Option<ClusterLinks>,
+    meta: Arc<MetaStore>,
+    /// Background work, aborted when the store closes.
+    tasks: JoinSet<()>,
+}
+
+impl LocalStore {
+    /// Opens the folder, and connects to the other members if `port` is given. A node with an empty, damaged or outdated
+    /// folder may first wait until its store adopts it. `reason` says what it waits for.
+    ///
+    /// # Errors
+    /// The folder can't be opened, and no other member can replace it. Or the node must not run: it was dropped, or it is
+    /// a member without `port`.
+    pub async fn open(
+        folder: &Folder,
+        settings: &StoreSettings,
+        port: Option<&PeerPort>,
+        reason: &NotReadyReason,
+    ) -> anyhow::Result<Self> {
+        if let Some(port) = port {
+            bootstrap::settle(folder, settings.node_id, port, reason).await?;
+        }
+        loop {
+            let (error, port) = match (Box::pin(Self::open_once(folder, settings, port, reason)).await, port) {
+                (Err(error), Some(port)) => (error, port),
+                (opened, _) => return opened,
+            };
+            let is_damaged =
+                error.is::<Damaged>() || may_hide_damage(&error) && check::is_damaged(folder, settings).await;
+            if !is_damaged {
+                return Err(error);
+            }
+            rejoin(folder, settings, port, error, reason).await?;
+        }
+    }
+
+    async fn open_once(
+        folder: &Folder,
+        settings: &StoreSettings,
+        port: Option<&PeerPort>,
+        reason: &NotReadyReason,
+    ) -> anyhow::Result<Self> {
+        let Folder { files, dir, .. } = folder;
+        // First finish an interrupted adoption.
+        let adopted = adoption::adopted(&**files, dir)?;
+        let id = identify(&**files, dir, settings.node_id).map_err(mark_damage)?;
+        let peering = port.map(|port| Peering::new(port, id, adopted));
+        let peers = peering.as_ref().map(|peering| peering.peers.clone());
+        let storage = Storage::open(files.clone(), dir, id, settings, peers.clone()).await?;
+        if let Err(error) = start_checks::run(&storage, id, adopted, peering.as_ref(), reason).await {
+            storage.close().await;
+            return Err(error);
+        }
+        let Storage { host, meta, logs } = storage;
+
+        let machine = CatalogMachine::open(meta.clone())?;
+        let source = machine.source();
+        let start = adopted.map_or(Start::Bootstrap, |_| Start::Join);
+        let system = host.start(SYSTEM_RANGE, Box::new(machine), start).await?;
+        let catalog = Catalog::new(source, system.clone());
+        let routes = Routes::new(id);
+        routes.follow(&system);
+        let forward = Forward::new(ForwardParts {
+            node: id,
+            host: host.clone(),
+            leaders: routes.clone(),
+            peers,
+            check_command: command_check(&logs),
+        });
+        catalog.forward_through(&forward);
+        let membership = peering.as_ref().map(|peering| peering.membership.clone());
+        let live_members: LiveMembers = match membership.clone() {
+            Some(membership) => Arc::new(move || membership.live()),
+            None => Arc::new(BTreeSet::new),
+        };
+        let clock = membership.as_ref().map(Membership::clock).unwrap_or_default();
+        let broker = Broker::start(BrokerParts {
+            node: id,
+            catalog: catalog.clone(),
+            routes,
+            forward,
+            logs: logs.clone(),
+            meta: meta.clone(),
+            live_members,
+            clock: clock.clone(),
+            config: settings.broker.clone(),
+        });
+        let mut links = peering.map(|peering| peering.serve(&host, &broker)).transpose()?;
+        let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
+        raise_version_if_alone(&catalog).await;
+        if let Some(links) = &links {
+            while_writing(&host, recover::finish_pending(&links.store, &meta, reason)).await?;
+        }
+
+        ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(ranges::follow_catalog(host.clone(), broker.clone(), id, membership));
+        if let Some(links) = &mut links {
+            links.start();
+            if adopted.is_none() {
+                tasks.spawn(adoption::record_store(files.clone(), dir.clone(), catalog, id));
+            }
+        }
+        let (report, folder_damage) = watch::channel(None);
+        let scrubber = FolderScrubber {
+            files: files.clone(),
+            dir: dir.clone(),
+            wal: host.wal(),
+            meta: meta.clone(),
+            logs: logs.clone(),
+            config: settings.broker.scrub,
+            rounds: broker.metrics().folder_scrub_rounds.clone(),
+        };
+        tasks.spawn(scrubber.run(report));
+        Ok(Self {
+            id,
+            broker,
+            host,
+            logs,
+            folder_damage,
+            broker_id,
+            clock,
+            links,
+            meta,
+            tasks,
+        })
+    }
+
+    /// Waits until this node has the current catalog.
+    pub(super) async fn catch_up(&self, reason: &NotReadyReason) -> anyhow::Result<()> {
+        let Some(links) = &self.links else { return Ok(()) };
+        tokio::select! {
+            caught_up = while_writing(&self.host, catch_up(self.broker.catalog(), self.id, reason)) => caught_up,
+            // The catalog's leader does not answer a dropped node, but the other members report it.
+            () = links.dropped() => Err(dropped(self.id)),
+        }
+    }
+
+    /// Resolves when the store must be closed and opened again.
+    ///
+    /// # Errors
+    /// The node was dropped from its store.
+    pub async fn stop_reason(&self) -> anyhow::Result<StopReason> {
+        match &self.links {
+            Some(links) => links.stop_reason(self.folder_damage.clone()).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Stops everything, and closes the files.
+    pub(super) async fn close(self) {
+        drop(self.tasks);
+        if let Some(links) = self.links {
+            links.stop().await;
+        }
+        self.broker.stop();
+        self.broker.catalog().close();
+        let Self { host, meta, logs, .. } = self;
+        Storage { host, meta, logs }.close().await;
+    }
+}
