@@ -81,6 +81,10 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
             return Some(Step::Transfer(*to));
         }
     }
+    // A new leader may have completed the change that takes its own vote. It must not remove itself while it leads.
+    if !voters.contains(&me) {
+        return voters.iter().find(|node| ready(node)).map(|to| Step::Transfer(*to));
+    }
     let idle =
         |(node, m): &(&NodeId, &Replica)| !m.voter && !goal.voters.contains(node) && !goal.learners.contains(node);
     if let Some((node, _)) = members.iter().find(idle) {
@@ -171,6 +175,29 @@ mod tests {
             voters: nodes(voters),
             learners: BTreeSet::new(),
             leader: Some(NodeId(leader)),
+        }
+    }
+
+    #[test]
+    fn a_leader_without_a_vote_hands_over_and_never_removes_itself() {
+        let me = NodeId(1);
+        let other = NodeId(2);
+        let goal = Goal {
+            voters: [other].into(),
+            ..Goal::default()
+        };
+        for (declines, expected) in [(false, Some(Step::Transfer(other))), (true, None)] {
+            let learner = Replica {
+                near: true,
+                heard: true,
+                ..Replica::default()
+            };
+            let voter = Replica {
+                voter: true,
+                declines,
+                ..learner
+            };
+            assert_eq!(next_step(me, &goal, &[(me, learner), (other, voter)].into()), expected);
         }
     }
 

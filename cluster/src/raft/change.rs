@@ -105,7 +105,7 @@ impl RangeHost {
 
     /// Sets the voters of a range that this node leads. Each must already be a member. Former voters stay as learners.
     /// Returns once the old and the new voters have committed the change. If the leader is not among the new voters, it
-    /// then steps down. Safe to repeat when the outcome is unknown.
+    /// leads on until a transfer. Safe to repeat when the outcome is unknown.
     pub async fn change_voters(&self, range: RangeId, voters: BTreeSet<NodeId>) -> Result<(), ChangeError> {
         self.change_members(range, ChangeMembers::ReplaceAllVoters(voters))
             .await
