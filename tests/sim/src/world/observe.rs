@@ -43,10 +43,20 @@ impl World {
                 self.gives_up_folder(number);
                 self.kill(number, false, false);
                 self.start(number);
+            } else if let Some(Err(_)) = node.stop_reason.get()
+                && self.may_have_lost_its_damage(number)
+            {
+                self.wipe(number);
             } else {
                 self.look_at(number, alive, node);
             }
         }
+    }
+
+    /// A power cut undoes damage to bytes that were not synced. If the store has given the node's place away by then, the
+    /// node ends and asks for an empty folder. The operator does that. Pairs have no power cuts.
+    fn may_have_lost_its_damage(&self, number: usize) -> bool {
+        self.machines[number].may_be_damaged && !self.plan.is_pair
     }
 
     /// A node that opens under a new id has emptied its folder.
@@ -78,6 +88,9 @@ impl World {
         self.history.note(format_args!("node {number} does not open: {why}"));
         let is_disk = why.contains("os error 5") || why.contains("os error 28");
         let is_dropped = why.contains("was dropped") && self.leaving.iter().any(|(node, _)| *node == number);
+        if why.contains("was dropped") && self.may_have_lost_its_damage(number) {
+            return self.wipe(number);
+        }
         if !is_disk && !is_dropped && !must_refuse(launch) {
             self.history.violate(Violation {
                 invariant: LIVENESS,
