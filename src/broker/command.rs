@@ -29,12 +29,12 @@ pub(super) enum RangeCommand {
         changes: Vec<PositionChange>,
         /// The limit on the memory of the range's positions. Part of the command so that all replicas agree.
         max_bytes: u64,
-        /// The only term in which the command applies. Needs store version 2.
+        /// The only term in which the command applies.
         term: Option<u64>,
     },
     /// Removes the topic's partitions and positions from the range, for good.
     DropTopic(TopicId),
-    /// Gives partitions to a new range with these voters. Needs store version 3, like the next one.
+    /// Gives partitions to a new range with these voters.
     SplitOff {
         child: RangeId,
         voters: BTreeSet<NodeId>,

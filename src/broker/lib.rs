@@ -182,9 +182,9 @@ pub enum PositionChange {
     SetGroup(GroupMetadata),
     /// Sets the metadata if the stored generation is still the given one. Otherwise the whole change is refused.
     SetGroupIf(i32, GroupMetadata),
-    /// Sets the row of a member of the reader's group, or deletes it. Needs store version 2.
+    /// Sets the row of a member of the reader's group, or deletes it.
     SetMember(String, Option<Bytes>),
-    /// Deletes all members of the reader's group. Needs store version 2.
+    /// Deletes all members of the reader's group.
     DeleteMembers,
     /// Deletes the metadata of the reader's group. If the group has members, the whole change is refused.
     DeleteGroup,

@@ -72,8 +72,7 @@ impl PositionStore {
         });
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The lead may be lost and won again before the command is in the log.
-        let term = self.catalog.view().replicates_groups().then_some(term);
-        let command = self.command(namespace, reader, changes, term).encode();
+        let command = self.command(namespace, reader, changes, Some(term)).encode();
         changed(&held.range.propose(Payload::head(command)).await?)
     }
 

@@ -29,9 +29,6 @@ pub enum GroupError {
     /// Invalid: the classic group has members that are no consumers, or whose assignments only they understand.
     #[error("the group can't change to the consumer protocol: it has a custom protocol or assignor")]
     NotConvertible,
-    /// Invalid: a member of the store is too old for KIP-848.
-    #[error("the consumer protocol needs store version 2: upgrade all members")]
-    StoreTooOld,
     /// Rejected: the group is rebalancing. The member must rejoin.
     #[error("a rebalance is in progress")]
     RebalanceInProgress,

@@ -100,9 +100,6 @@ impl Coordinator {
         request: &ConsumerHeartbeat,
     ) -> Result<HeartbeatAnswer, GroupError> {
         let (topics, arrived) = (self.topics(), self.clock.now());
-        if !topics.state.replicates_groups() {
-            return Err(GroupError::StoreTooOld);
-        }
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }

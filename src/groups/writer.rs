@@ -71,7 +71,7 @@ impl GroupWrite {
             ..self.metadata.clone()
         };
         let omits_members = planted::has(Bug::UnsavedGroup) && metadata.assignment_epoch.is_none();
-        if omits_members || !broker.catalog().view().replicates_groups() {
+        if omits_members {
             return vec![PositionChange::SetGroup(GroupMetadata {
                 generation: metadata.generation,
                 active_ms: metadata.active_ms,

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 
 /// The folder of a store, locked by this process.
 pub struct Folder {

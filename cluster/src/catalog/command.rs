@@ -197,7 +197,7 @@ pub enum CatalogCommand {
     RecordGroup { group: String, namespace: NamespaceId },
     /// Removes the record of a deleted group, if it still names this namespace.
     ForgetGroup { group: String, namespace: NamespaceId },
-    /// Sets or removes settings of a group. Needs store version 2.
+    /// Sets or removes settings of a group.
     AlterGroup {
         scope: Option<NamespaceId>,
         group: String,
@@ -250,7 +250,7 @@ pub enum CatalogCommand {
         topic: TopicId,
         privileges: Privileges,
     },
-    /// Sets or removes quotas, in bytes per second. Needs store version 4.
+    /// Sets or removes quotas, in bytes per second.
     AlterQuota {
         entity: QuotaEntity,
         changes: Vec<(QuotaKind, Option<u64>)>,

@@ -85,7 +85,7 @@ pub struct ReportedAddresses {
     pub kafka: Option<(String, u16)>,
     /// The address where it serves TessariQL.
     pub serve: Option<String>,
-    /// `--rack`. Needs store version 3.
+    /// `--rack`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
 }
@@ -187,7 +187,7 @@ pub struct ReplicaSpec {
     pub node: Option<NodeId>,
     /// Its roles. Without them, all.
     pub roles: Option<Roles>,
-    /// Its rack. Without it, the rack that the node reports. Needs store version 3.
+    /// Its rack. Without it, the rack that the node reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
 }
@@ -203,7 +203,7 @@ pub enum ReplicaChange {
     KafkaAt(Option<String>),
     Roles(Roles),
     Leads(Option<u32>),
-    /// Needs store version 3.
+    /// Its rack.
     Rack(Option<String>),
 }
 
@@ -278,15 +278,4 @@ pub enum MemberCommand {
         /// The nodes that support it. The command is refused if the store has another member that is not leaving.
         members: Vec<NodeId>,
     },
-}
-
-impl MemberCommand {
-    /// Whether an operator's command must wait until the store [spreads ranges](super::CatalogState::spreads_ranges).
-    pub fn needs_spreading(&self) -> bool {
-        match self {
-            Self::Define { spec, .. } => spec.rack.is_some(),
-            Self::Alter { change, .. } => matches!(change, ReplicaChange::Rack(_)),
-            other => matches!(other, Self::AlterMoves(_)),
-        }
-    }
 }

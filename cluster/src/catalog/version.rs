@@ -29,26 +29,6 @@ pub(super) fn check_supported(version: u32) -> Result<(), NewerVersion> {
 }
 
 impl CatalogState {
-    /// Whether all members can store the members and settings of consumer groups: since store version 2.
-    pub fn replicates_groups(&self) -> bool {
-        self.store_version >= 2
-    }
-
-    /// Whether all members know splits, racks, the settings of moves, and the default of three copies: since store
-    /// version 3.
-    pub fn spreads_ranges(&self) -> bool {
-        self.store_version >= 3
-    }
-
-    /// Checks that all members know quotas: since store version 4.
-    pub fn check_knows_quotas(&self) -> Result<(), CatalogError> {
-        if self.store_version < 4 {
-            let why = "quotas need store version 4: upgrade all members first";
-            return Err(CatalogError::InvalidValue(why.to_owned()));
-        }
-        Ok(())
-    }
-
     /// The store version. It is 0 until the first member of a new store has raised it.
     pub fn store_version(&self) -> u32 {
         self.store_version

@@ -133,8 +133,7 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     for member in state.members() {
         let Some(node) = member.node else { continue };
         if let Some(report) = seen.recent(node) {
-            let mut addresses = report.client_addresses.clone();
-            addresses.rack.take_if(|_| !state.spreads_ranges());
+            let addresses = report.client_addresses.clone();
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
@@ -156,7 +155,7 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     }
     commands.extend(lost(state, seen).map(|range| MemberCommand::MarkLost { range }));
     commands.extend(useless(state, seen).map(|range| MemberCommand::RemoveRange { range }));
-    let spare = state.spare_ranges().into_iter().filter(|_| state.spreads_ranges());
+    let spare = state.spare_ranges().into_iter();
     let terms = spare.filter_map(|range| Some((range, seen.range(range)?.term)));
     commands.extend(terms.map(|(range, term)| MemberCommand::RetireRange { range, term }));
     // Only recent reports count: a silent member may return with another build.

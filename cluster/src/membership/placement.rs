@@ -35,7 +35,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
     let (mut layout, mut split) = (required.clone(), None);
     if may_balance(state, seen) && required.knows_bytes {
         layout = balanced(required.clone());
-        if let Some((range, partitions)) = best_split(state, seen, &layout, &required) {
+        if let Some((range, partitions)) = best_split(seen, &layout, &required) {
             // A range that is moving is split once it has arrived.
             let row = required.ranges[range].row;
             let is_ready = required.nodes(&required.ranges[range]).0 == row.voters && is_settled(seen, row);
@@ -100,8 +100,8 @@ fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
 }
 
 /// The range whose split helps most, and the number of partitions for its child. `best`: what moves alone achieve.
-fn best_split(state: &CatalogState, seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
-    if !state.spreads_ranges() || best.copies_per_member() >= MAX_COPIES_PER_MEMBER {
+fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
+    if best.copies_per_member() >= MAX_COPIES_PER_MEMBER {
         return None;
     }
     let imbalance = best.imbalance();

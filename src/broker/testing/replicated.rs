@@ -35,7 +35,6 @@ impl ReplicatedCluster {
         many.replicate(SYSTEM_RANGE).await;
         let one = many.member(1).broker.catalog();
         one.propose(CatalogCommand::JoinNode { node: NodeId(1) }).await.unwrap();
-        super::store::raise_store_version(one).await;
         many
     }
 

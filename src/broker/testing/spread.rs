@@ -47,7 +47,6 @@ impl SpreadCluster {
                 catalog.propose(CatalogCommand::Member(joined)).await.unwrap();
             }
         }
-        super::store::raise_store_version(catalog).await;
         trio
     }
 

@@ -63,7 +63,6 @@ impl Store {
             .unwrap();
         let catalog = Catalog::new(source, system.clone());
         catalog.propose(CatalogCommand::JoinNode { node: NODE }).await.unwrap();
-        raise_store_version(&catalog).await;
         let routes = Routes::new(NODE);
         routes.follow(&system);
         let forward = Forward::new(ForwardParts {
@@ -230,14 +229,4 @@ pub fn to(topic: &Topic, index: u32, bytes: Bytes) -> AppendBatch {
 
 pub fn content(slice: &Slice) -> Vec<u8> {
     slice.load().unwrap().into()
-}
-
-/// Raises the store version to the newest, as a running store does by itself.
-pub async fn raise_store_version(catalog: &Catalog) {
-    if let Some(raise) = catalog
-        .view()
-        .version_to_raise(|_| Some(cluster::peer::SUPPORTED_STORE_VERSION))
-    {
-        catalog.propose(CatalogCommand::Member(raise)).await.unwrap();
-    }
 }

@@ -33,7 +33,6 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
         GroupError::FencedEpoch => ResponseError::FencedMemberEpoch,
         GroupError::StaleEpoch => ResponseError::StaleMemberEpoch,
         GroupError::UnreleasedInstance => ResponseError::UnreleasedInstanceId,
-        GroupError::StoreTooOld => ResponseError::UnsupportedVersion,
         GroupError::RebalanceInProgress => ResponseError::RebalanceInProgress,
         GroupError::FencedInstance => ResponseError::FencedInstanceId,
         GroupError::MemberIdRequired => ResponseError::MemberIdRequired,

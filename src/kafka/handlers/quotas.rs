@@ -129,7 +129,6 @@ async fn alter(call: &KafkaCall, entry: &requested::EntryData, validate_only: bo
     let audit_line = format!("AlterClientQuotas: {entity:?} {changes:?}");
     let command = CatalogCommand::AlterQuota { entity, changes };
     let invalid = |error: CatalogError| invalid_request(error.to_string());
-    state.check_knows_quotas().map_err(invalid)?;
     (*state).clone().apply(command.clone()).map_err(invalid)?;
     if !validate_only {
         let command = command.on_behalf_of(Some(access.requester()));

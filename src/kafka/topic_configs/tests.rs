@@ -39,7 +39,7 @@ fn replicas_are_those_declared_as_far_as_members_go() {
         (3, Some(1), 1),
         (3, Some(2), 2),
         (3, Some(5), 3),
-        (9, None, 7),
+        (9, None, 3),
     ] {
         assert_eq!(
             members(count).replicas(declared),
@@ -148,7 +148,7 @@ fn replicas_in_sync_are_taken_up_to_what_writes_wait_for() {
         (3, None, Acknowledge::Majority, 2),
         (3, Some(2), Acknowledge::Majority, 2),
         (3, Some(1), Acknowledge::Majority, 1),
-        (5, None, Acknowledge::Majority, 3),
+        (5, Some(5), Acknowledge::Majority, 3),
         (3, None, Acknowledge::Leader, 2),
     ] {
         let mut state = members(count);

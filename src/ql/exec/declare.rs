@@ -210,7 +210,6 @@ impl Rights<'_> {
             },
             Administration::AlterQuota { entity, changes } => {
                 self.may(Action::Administer, AccessTarget::Store, "the store")?;
-                self.state.check_knows_quotas()?;
                 CatalogCommand::AlterQuota { entity, changes }
             }
             Administration::Grant(grant) => CatalogCommand::Grant {
@@ -228,10 +227,6 @@ impl Rights<'_> {
 
     fn member(&self, command: MemberCommand) -> Result<CatalogCommand, ErrorKind> {
         self.may(Action::Administer, AccessTarget::Store, "the store")?;
-        if command.needs_spreading() && !self.state.spreads_ranges() {
-            let why = "racks and ALTER STORE need store version 3: upgrade all members first";
-            return Err(ErrorKind::InvalidValue(why.to_owned()));
-        }
         Ok(CatalogCommand::Member(command))
     }
 }

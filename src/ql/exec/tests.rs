@@ -81,7 +81,6 @@ impl Store {
             .unwrap();
         let catalog = Catalog::new(source, system.clone());
         catalog.propose(CatalogCommand::JoinNode { node: NODE }).await.unwrap();
-        broker::testing::store::raise_store_version(&catalog).await;
         let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
         let config = LogConfig {
             dir: "/store/topics".into(),

@@ -12,8 +12,6 @@ use std::sync::Arc;
 const RANGES_PER_MEMBER: usize = 2;
 /// A pool whose ranges all lack voters gets a further one, up to this many times its usual size.
 const MAX_POOL_GROWTH: usize = 4;
-/// The size of a pool was limited before store version 3.
-const OLD_MAX_RANGES: usize = 16;
 /// The replication factor of a namespace that declares none.
 const DEFAULT_REPLICAS: u8 = 3;
 /// Most replicas of one range. More don't make writes safer in practice.
@@ -56,12 +54,7 @@ impl CatalogState {
 
     /// The number of replicas that a replication factor gives with the present members.
     pub fn replicas(&self, replication: Option<u8>) -> usize {
-        let default = if self.spreads_ranges() {
-            DEFAULT_REPLICAS
-        } else {
-            MAX_REPLICAS
-        };
-        usize::from(replication.unwrap_or(default))
+        usize::from(replication.unwrap_or(DEFAULT_REPLICAS))
             .min(self.holders().count())
             .max(1)
     }
@@ -158,12 +151,7 @@ impl CatalogState {
     }
 
     fn pool_size(&self) -> usize {
-        let size = RANGES_PER_MEMBER * self.holders().count();
-        if self.spreads_ranges() {
-            size
-        } else {
-            size.min(OLD_MAX_RANGES)
-        }
+        RANGES_PER_MEMBER * self.holders().count()
     }
 
     fn grow_pool(&mut self, replication: Option<u8>) {

@@ -47,10 +47,6 @@ pub(super) fn alter(
     replace: bool,
 ) -> Result<CatalogCommand, AdminError> {
     let address = group(call, access, Action::Declare, &resource.resource_name)?;
-    if !access.state().replicates_groups() {
-        let why = "groups have settings from store version 2 on: upgrade all members";
-        return Err(AdminError::new(ResponseError::UnsupportedVersion, why.to_owned()));
-    }
     let removed = GROUP_KEYS
         .iter()
         .filter(|_| replace)

@@ -56,7 +56,7 @@ async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
     let all_joined = move |life: Life| async move {
         let view = life.node().broker.catalog().view();
         let joined = view.members().filter(|member| member.phase == MemberPhase::Joined);
-        joined.count() == count && view.spreads_ranges()
+        joined.count() == count
     };
     while endpoints.ask(0, all_joined).await != Ok(true) {
         endpoints.pause(100).await;
