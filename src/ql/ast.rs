@@ -202,6 +202,11 @@ pub enum Declaration {
         name: String,
         settings: NamespaceSettings,
     },
+    /// Of a namespace, or else of the store. In milliseconds.
+    DefaultRetention {
+        namespace: Option<String>,
+        ms: Option<u64>,
+    },
     DropNamespace(String),
     DefineDatabase {
         if_not_exists: bool,
@@ -246,6 +251,9 @@ pub enum Administration {
     NodeRoles(Roles),
     /// `ALTER STORE`.
     AlterMoves(MoveChange),
+    HoldVersion {
+        is_held: bool,
+    },
     DefineUser {
         if_not_exists: bool,
         name: String,

@@ -238,7 +238,7 @@ impl<'s> Parser<'s> {
             "NAMESPACE" => self.alter_namespace().map(Statement::Declare),
             "TOPIC" => self.alter_topic().map(Statement::Declare),
             "REPLICA" => self.alter_replica().map(Statement::Administer),
-            "STORE" => self.alter_store().map(Statement::Administer),
+            "STORE" => self.alter_store(),
             "QUOTA" => self.alter_quota().map(Statement::Administer),
             _ => self.alter_user().map(Statement::Administer),
         }

@@ -133,6 +133,13 @@ impl Display for Declaration {
                 define(f, "NAMESPACE", *if_not_exists, Identifier(name))?;
                 settings.fmt(f)
             }
+            Self::DefaultRetention { namespace, ms } => {
+                match namespace {
+                    Some(name) => write!(f, "ALTER NAMESPACE {}", Identifier(name))?,
+                    None => f.write_str("ALTER STORE")?,
+                }
+                clause_or_none(f, "DEFAULT RETAIN", ms.map(time))
+            }
             Self::AlterNamespace { name, settings } => write!(f, "ALTER NAMESPACE {}{settings}", Identifier(name)),
             Self::DropNamespace(name) => write!(f, "DROP NAMESPACE {}", Identifier(name)),
             Self::DefineDatabase { if_not_exists, name } => define(f, "DATABASE", *if_not_exists, Identifier(name)),
@@ -230,6 +237,8 @@ impl Display for Administration {
                     MoveChange::ReplaceAfterMs(ms) => clause_or_none(f, "REPLACE AFTER", ms.map(time)),
                 }
             }
+            Self::HoldVersion { is_held: true } => f.write_str("ALTER STORE HOLD VERSION"),
+            Self::HoldVersion { is_held: false } => f.write_str("ALTER STORE RELEASE VERSION"),
             Self::DropReplica(name) => write!(f, "DROP REPLICA {}", Identifier(name)),
             Self::NodeRoles(roles) => write!(f, "DEFINE NODE ROLES {}", role_names(*roles)),
             Self::DefineUser {

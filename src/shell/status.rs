@@ -61,7 +61,12 @@ impl Shell {
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
             out += &moves(node.field("moves"));
-            out += &format!("\nstore version {}\n", harmless(&text(node, "store_version")));
+            let held = if *node.field("store_version_held") == Value::Bool(true) {
+                ", held"
+            } else {
+                ""
+            };
+            out += &format!("\nstore version {}{held}\n", harmless(&text(node, "store_version")));
         }
         for problem in problems {
             let part = |name| harmless(&text(problem, name)).into_owned();

@@ -7,3 +7,4 @@ mod jobs;
 mod metrics;
 mod node;
 mod shell;
+mod store_settings;

@@ -166,6 +166,8 @@ pub enum CatalogCommand {
         replication: Option<Option<u8>>,
         acknowledge: Option<Acknowledge>,
     },
+    /// Sets the retention of new topics in a namespace, or else in the store. `ms`: at least 1; `None` removes it.
+    SetDefaultRetention { namespace: Option<String>, ms: Option<u64> },
     /// Drops an empty namespace.
     DropNamespace { name: String },
     /// Declares a database.

@@ -31,6 +31,8 @@ pub struct Namespace {
     pub replication: Option<u8>,
     /// When its writes are acknowledged.
     pub acknowledge: Acknowledge,
+    /// Milliseconds that its new topics keep their records. `None`: the store's default.
+    pub default_retain_ms: Option<u64>,
     /// The range whose leader coordinates the namespace's groups and holds its reader positions.
     pub coordinator: RangeId,
 }

@@ -272,6 +272,8 @@ pub enum MemberCommand {
     },
     /// Changes a setting of moves.
     AlterMoves(MoveChange),
+    /// Keeps the store version as it is, or lets it rise again.
+    HoldVersion { is_held: bool },
     /// Raises the store version, unless it is higher already.
     RaiseVersion {
         to: u32,

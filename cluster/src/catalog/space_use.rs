@@ -22,6 +22,7 @@ impl CatalogCommand {
             | Self::JoinNode { .. }
             | Self::Member(_)
             | Self::AlterNamespace { .. }
+            | Self::SetDefaultRetention { .. }
             | Self::DefineUser { only_first: true, .. }
             | Self::AlterUser { .. }
             | Self::DropUser { .. }

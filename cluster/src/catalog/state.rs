@@ -20,6 +20,7 @@ mod groups;
 mod pool;
 mod racks;
 mod replicas;
+mod retention;
 mod splits;
 mod topics;
 
@@ -37,6 +38,9 @@ pub struct CatalogState {
     /// Set by a forced recovery.
     incarnation: Option<Uuid>,
     pub(super) store_version: u32,
+    pub(super) is_version_held: bool,
+    /// Milliseconds that new topics keep their records, unless they or their namespace have another setting.
+    default_retain_ms: Option<u64>,
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
     namespaces: OrdMap<String, Arc<Namespace>>,
@@ -97,6 +101,8 @@ pub(super) struct Rows {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     incarnation: Option<Uuid>,
     store_version: u32,
+    is_version_held: bool,
+    default_retain_ms: Option<u64>,
     members: Vec<Arc<Member>>,
     banned: Vec<NodeId>,
     namespaces: Vec<Arc<Namespace>>,
@@ -127,6 +133,8 @@ impl From<&CatalogState> for Rows {
             store: s.store,
             incarnation: s.incarnation,
             store_version: s.store_version,
+            is_version_held: s.is_version_held,
+            default_retain_ms: s.default_retain_ms,
             members: s.members.values().cloned().collect(),
             banned: s.banned.iter().copied().collect(),
             namespaces: s.namespaces.values().cloned().collect(),
@@ -159,6 +167,8 @@ impl From<Rows> for CatalogState {
             store: r.store,
             incarnation: r.incarnation,
             store_version: r.store_version,
+            is_version_held: r.is_version_held,
+            default_retain_ms: r.default_retain_ms,
             members: index(&r.members, |m| m.broker),
             banned: r.banned.into_iter().collect(),
             namespaces: index(&r.namespaces, |n| n.name.clone()),
@@ -357,6 +367,7 @@ impl CatalogState {
                     name: name.clone(),
                     replication,
                     acknowledge,
+                    default_retain_ms: None,
                     coordinator: self.pick_coordinator_range(replication)?,
                 };
                 self.next.namespace += 1;
@@ -373,6 +384,7 @@ impl CatalogState {
                 row.acknowledge = acknowledge.unwrap_or(row.acknowledge);
                 self.namespaces.insert(name, Arc::new(row));
             }
+            CatalogCommand::SetDefaultRetention { namespace, ms } => self.set_default_retention(namespace, ms)?,
             CatalogCommand::DropNamespace { name } => self.drop_namespace(&name)?,
             CatalogCommand::DefineDatabase {
                 namespace,

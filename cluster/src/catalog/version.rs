@@ -8,6 +8,8 @@
 //! To add a command, a field or a message that older members can't read: raise [`SUPPORTED_STORE_VERSION`], and use the
 //! addition only once [`CatalogState::store_version`] has reached the new number.
 //!
+//! An operator can hold the version, so that members can return to the previous build.
+//!
 //! The version is never lowered. A build that is too old is not adopted into the store. If it is a member already, it
 //! stops when it reads the version in the log, in a snapshot or in its checkpoint.
 
@@ -34,9 +36,17 @@ impl CatalogState {
         self.store_version
     }
 
+    /// Whether an operator keeps the store version from rising.
+    pub fn is_version_held(&self) -> bool {
+        self.is_version_held
+    }
+
     /// The command that raises the store version to the newest that all members support; `None` if it must stay.
     /// `supported`: the version that a node supports, if it has reported one recently.
     pub fn version_to_raise(&self, supported: impl Fn(NodeId) -> Option<u32>) -> Option<MemberCommand> {
+        if self.is_version_held {
+            return None;
+        }
         let (mut to, mut members) = (u32::MAX, Vec::new());
         for member in self.members() {
             let node = member.node?;
@@ -53,6 +63,9 @@ impl CatalogState {
 
     /// Applies [`MemberCommand::RaiseVersion`]. The proposer's view may have lacked a member, so this checks again.
     pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
+        if self.is_version_held {
+            return Err(CatalogError::InvalidValue("the store version is held".to_owned()));
+        }
         let is_covered = self.members().all(|member| {
             member.phase == MemberPhase::Leaving || member.node.is_some_and(|node| members.contains(&node))
         });
@@ -136,6 +149,18 @@ mod tests {
         assert_eq!(after(&mut state, [Some(3); 3]), 3);
         apply(&mut state, late).unwrap();
         assert_eq!(after(&mut state, [Some(1); 3]), 3);
+    }
+
+    #[test]
+    fn a_held_version_rises_only_after_its_release() {
+        let mut state = three();
+        assert_eq!(after(&mut state, [Some(1); 3]), 1);
+        let in_flight = state.version_to_raise(|_| Some(2)).unwrap();
+        apply(&mut state, MemberCommand::HoldVersion { is_held: true }).unwrap();
+        assert!(apply(&mut state, in_flight).is_err());
+        assert_eq!(after(&mut state, [Some(2); 3]), 1);
+        apply(&mut state, MemberCommand::HoldVersion { is_held: false }).unwrap();
+        assert_eq!(after(&mut state, [Some(2); 3]), 2);
     }
 
     #[test]

@@ -122,6 +122,7 @@ async fn create(
     }
     check_cleanup(&spec)?;
     check(&spec, state, replication)?;
+    spec.retain_ms = state.retain_ms_for(parts.namespace, &spec);
     let configs = TOPIC_KEYS.iter().map(|key| {
         let (value, source) = topic_value(&spec, &call.shared.config, key);
         CreatableTopicConfigs::default()

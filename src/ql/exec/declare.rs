@@ -100,6 +100,13 @@ impl Rights<'_> {
                     acknowledge: settings.acknowledge,
                 }
             }
+            Declaration::DefaultRetention { namespace, ms } => {
+                match &namespace {
+                    Some(name) => self.may(Action::Declare, AccessTarget::Namespace(self.namespace(name)?), name)?,
+                    None => self.may(Action::Declare, AccessTarget::Store, "the store")?,
+                }
+                CatalogCommand::SetDefaultRetention { namespace, ms }
+            }
             Declaration::DropNamespace(name) => {
                 self.may(Action::Declare, AccessTarget::Store, &name)?;
                 CatalogCommand::DropNamespace { name }
@@ -165,6 +172,7 @@ impl Rights<'_> {
             Administration::AlterReplica { name, change } => self.member(MemberCommand::Alter { name, change })?,
             Administration::DropReplica(name) => self.member(MemberCommand::Drop { name })?,
             Administration::AlterMoves(change) => self.member(MemberCommand::AlterMoves(change))?,
+            Administration::HoldVersion { is_held } => self.member(MemberCommand::HoldVersion { is_held })?,
             Administration::NodeRoles(roles) => {
                 let node = broker.node();
                 self.member(MemberCommand::NodeRoles { node, roles })?

@@ -12,9 +12,15 @@ use super::{Engine, ScriptSession};
 use auth::{AccessTarget, Action};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{Acknowledge, CatalogState, User};
+use std::time::Duration;
 
 fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     Value::Array(names.map(|name| Value::String(name.clone())).collect())
+}
+
+/// Milliseconds as a duration.
+pub(super) fn duration(ms: Option<u64>) -> Value {
+    ms.map(|ms| Value::Duration(Duration::from_millis(ms))).into()
 }
 
 /// What the caller may know about an object.
@@ -31,6 +37,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             let namespaces = rights.state.namespaces();
             let seen = namespaces.filter(|one| rights.sees(AccessTarget::Namespace(one)));
             Value::object([
+                ("default_retain", duration(rights.state.default_retain_ms())),
                 ("namespaces", names(seen.map(|namespace| &namespace.name))),
                 ("node", settings.node.to_string().into()),
                 ("version", env!("CARGO_PKG_VERSION").into()),
@@ -47,6 +54,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             Value::object([
                 ("acknowledge", acknowledge.into()),
                 ("databases", names(seen.map(|database| &database.name))),
+                ("default_retain", duration(namespace.default_retain_ms)),
                 ("name", namespace.name.as_str().into()),
                 ("replication", namespace.replication.map(u32::from).into()),
             ])

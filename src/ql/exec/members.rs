@@ -63,6 +63,10 @@ impl MemberDirectory {
             ("moves", moves(view, &routes.members())),
             ("node", self.node.to_string().into()),
             ("store_version", view.store_version().into()),
+            (
+                "store_version_held",
+                view.is_version_held().then_some(Value::Bool(true)).into(),
+            ),
             ("version", env!("CARGO_PKG_VERSION").into()),
         ])
     }

@@ -3,6 +3,7 @@
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::compaction::{describe, retention};
+use super::info::duration;
 use super::leader_retry::wait_for_leaders;
 use super::readers::{readers_of, visible_namespaces};
 use super::rights::Rights;
@@ -13,7 +14,6 @@ use cluster::catalog::{CatalogState, Topic};
 use cluster::ids::{NodeId, RangeId};
 use cluster::routes::Table;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The copies of a range.
 pub(super) struct RangeReplicas {
@@ -44,11 +44,6 @@ impl RangeReplicas {
     pub(super) fn is_under_replicated(&self) -> bool {
         self.leader.is_some() && self.in_sync.len() < self.wanted
     }
-}
-
-fn retain(topic: &Topic) -> Value {
-    let retain = retention(topic).0.map(|ms| Value::Duration(Duration::from_millis(ms)));
-    retain.into()
 }
 
 /// Lists the topics of the selected database, of the selected namespace, or of the store.
@@ -86,7 +81,7 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
             ("namespace", topic.namespace_name.as_str().into()),
             ("partitions", (replicas.len() as u64).into()),
             ("replication", copies.into()),
-            ("retain", retain(topic)),
+            ("retain", duration(retention(topic).0)),
             ("retain_bytes", retention(topic).1.into()),
             ("under_replicated", count(RangeReplicas::is_under_replicated).into()),
             ("written", written.into()),
@@ -160,7 +155,7 @@ pub(super) async fn info_topic(
         ("max_bytes", (max_bytes as u64).into()),
         ("name", topic.name.as_str().into()),
         ("partitions", count.into()),
-        ("retain", retain(topic)),
+        ("retain", duration(retention(topic).0)),
         ("retain_bytes", retention(topic).1.into()),
     ]))
 }

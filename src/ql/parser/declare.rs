@@ -47,11 +47,19 @@ impl Parser<'_> {
     pub(super) fn alter_namespace(&mut self) -> Result<Declaration, Error> {
         let name = self.name(ObjectKind::Namespace)?;
         let mut settings = NamespaceSettings::default();
-        match self.one_of(&["REPLICATION", "ACKNOWLEDGE"])? {
+        match self.one_of(&["REPLICATION", "ACKNOWLEDGE", "DEFAULT"])? {
+            "DEFAULT" => return self.default_retention(Some(name)),
             "REPLICATION" => settings.replication = Some(self.replication()?),
             _ => settings.acknowledge = Some(self.acknowledge()?),
         }
         Ok(Declaration::AlterNamespace { name, settings })
+    }
+
+    /// The rest of `DEFAULT RETAIN ..`.
+    pub(super) fn default_retention(&mut self, namespace: Option<String>) -> Result<Declaration, Error> {
+        self.expect("RETAIN")?;
+        let ms = self.or_none(|parser| parser.positive_ms("RETAIN"))?;
+        Ok(Declaration::DefaultRetention { namespace, ms })
     }
 
     fn replication(&mut self) -> Result<u8, Error> {

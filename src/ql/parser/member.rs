@@ -1,6 +1,6 @@
 //! Parses statements about the members of the store.
 
-use super::super::ast::Administration;
+use super::super::ast::{Administration, Statement};
 use super::super::error::Error;
 use super::Parser;
 use cluster::catalog::{MoveChange, ObjectKind, ReplicaChange, ReplicaSpec, Roles};
@@ -51,8 +51,14 @@ impl Parser<'_> {
         Ok(Administration::AlterReplica { name, change })
     }
 
-    pub(super) fn alter_store(&mut self) -> Result<Administration, Error> {
-        let change = match self.one_of(&["PAUSE", "RESUME", "MOVE", "REPLACE"])? {
+    pub(super) fn alter_store(&mut self) -> Result<Statement, Error> {
+        let change = match self.one_of(&["PAUSE", "RESUME", "MOVE", "REPLACE", "DEFAULT", "HOLD", "RELEASE"])? {
+            "DEFAULT" => return self.default_retention(None).map(Statement::Declare),
+            verb @ ("HOLD" | "RELEASE") => {
+                self.expect("VERSION")?;
+                let is_held = verb == "HOLD";
+                return Ok(Statement::Administer(Administration::HoldVersion { is_held }));
+            }
             "MOVE" => {
                 self.expect("RATE")?;
                 MoveChange::BytesPerSecond(self.or_none(|parser| parser.count(1, i64::MAX as u64))?)
@@ -66,7 +72,7 @@ impl Parser<'_> {
                 MoveChange::IsPaused(verb == "PAUSE")
             }
         };
-        Ok(Administration::AlterMoves(change))
+        Ok(Statement::Administer(Administration::AlterMoves(change)))
     }
 
     pub(super) fn node_roles(&mut self) -> Result<Administration, Error> {

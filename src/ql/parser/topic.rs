@@ -131,7 +131,7 @@ impl Parser<'_> {
         Ok(u64::try_from(self.duration()?.as_millis()).unwrap_or(MAX_INT))
     }
 
-    fn positive_ms(&mut self, clause: &str) -> Result<u64, Error> {
+    pub(super) fn positive_ms(&mut self, clause: &str) -> Result<u64, Error> {
         match self.ms()? {
             0 => Err(self.invalid(format!("{clause} must be at least 1ms"))),
             ms => Ok(ms),

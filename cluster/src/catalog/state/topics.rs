@@ -36,6 +36,7 @@ impl CatalogState {
         spec.cleanup.check()?;
         let id = TopicId(self.next.topic);
         self.next.topic += 1;
+        let retain_ms = self.retain_ms_for(namespace, &spec);
         let mut topic = Topic {
             id,
             uuid,
@@ -46,7 +47,7 @@ impl CatalogState {
             name,
             partitions: Vec::new(),
             by: spec.by,
-            retain_ms: spec.retain_ms,
+            retain_ms,
             retain_bytes: spec.retain_bytes,
             max_bytes: spec.max_bytes,
             log_append_time: spec.log_append_time,
