@@ -7,7 +7,7 @@ use super::access::Access;
 use super::call::KafkaCall;
 use auth::Action;
 use auth::topic_names::TopicPath;
-use cluster::catalog::{Acknowledge, CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
+use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
 use cluster::clock::own_ms;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
@@ -47,22 +47,7 @@ pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPat
 ///
 /// The caller must have checked [`has_database`], and the right to declare at the existing part of the path.
 pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {
-    let (state, mut commands) = (access.state(), Vec::new());
-    if state.namespace(path.namespace).is_none() {
-        commands.push(CatalogCommand::DefineNamespace {
-            name: path.namespace.to_owned(),
-            if_not_exists: true,
-            replication: None,
-            acknowledge: Acknowledge::default(),
-        });
-    }
-    if state.database(path.namespace, path.database).is_none() {
-        commands.push(CatalogCommand::DefineDatabase {
-            namespace: path.namespace.to_owned(),
-            name: path.database.to_owned(),
-            if_not_exists: true,
-        });
-    }
+    let mut commands = access.state().commands_to_define(path.namespace, path.database);
     commands.push(CatalogCommand::DefineTopic {
         namespace: path.namespace.to_owned(),
         database: path.database.to_owned(),

@@ -10,6 +10,7 @@ mod explain;
 mod failure;
 mod groups;
 mod health;
+mod implied_database;
 mod info;
 mod leader_retry;
 mod members;
@@ -33,7 +34,7 @@ mod tests;
 pub use append::{MessageWriter, too_large};
 pub use outcome::{Note, Outcome, ResultRecord};
 
-use super::ast::{Administration, LocatedStatement, Statement};
+use super::ast::{LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
 use super::parser::{MAX_WAIT, Parameters, parse_bytes};
 use auth::topic_names::TopicNames;
@@ -47,6 +48,7 @@ use consumer_groups::Coordinator;
 use declare::DeclarationGroup;
 use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
+use implied_database::ImpliedDatabase;
 use leader_retry::{retry_without_leader, with_commit_timeout};
 use members::MemberDirectory;
 use read::MessageReader;
@@ -218,10 +220,13 @@ impl ScriptRun<'_> {
     async fn statement(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
         let engine = self.engine;
         let view = engine.broker.catalog().view();
+        let state = self.group.as_ref().map_or(&*view, |group| &group.pending);
+        let implied = ImpliedDatabase::of(&statement, state, &engine.settings.kafka_names).map(Box::new);
         let rights = Rights {
             access: access_rights(&view, &self.caller.subject)?,
-            state: self.group.as_ref().map_or(&*view, |group| &group.pending),
+            state: implied.as_ref().map_or(state, |implied| &implied.state),
             session: &self.session,
+            names: &self.engine.settings.kafka_names,
         };
         let by = Requester::from(rights.access.user());
         match statement {
@@ -237,6 +242,7 @@ impl ScriptRun<'_> {
                 return engine.writer.produce(topic, record).await;
             }
             Statement::Read(read) => {
+                rights.topic(&read.topic, Action::Read)?;
                 // Check this before a reader's position moves.
                 if self.answer.left == 0 {
                     return Err(ErrorKind::AnswerTooLarge(engine.answer_bytes));
@@ -263,18 +269,18 @@ impl ScriptRun<'_> {
                 compaction::check_stored_keys(&engine.broker, &declaration, &rights)
                     .boxed()
                     .await?;
-                let command = rights.declare(declaration, &engine.settings.kafka_names)?;
+                let command = rights.declare(declaration)?;
                 check_writable(&engine.broker)?;
-                self.apply(by, command, None).await?;
+                self.apply(by, command, implied, None).await?;
             }
             Statement::Administer(change) => {
-                let line = self.session.audit_line(change.clone());
+                let line = rights.audit_line(change.clone());
                 let command = rights.administer(change, &engine.broker, &engine.auth).await?;
                 // Changes of members need no writable member, otherwise the store could become read-only for good.
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
-                self.apply(by, command, Some(line)).await?;
+                self.apply(by, command, implied, Some(line)).await?;
             }
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),
             Statement::Cancel => self.group = None,
@@ -289,7 +295,16 @@ impl ScriptRun<'_> {
     }
 
     /// Adds a command to the declarations since BEGIN, or else proposes it.
-    async fn apply(&mut self, by: Requester, command: CatalogCommand, audit: Option<String>) -> Result<(), ErrorKind> {
+    async fn apply(
+        &mut self,
+        by: Requester,
+        mut command: CatalogCommand,
+        implied: Option<Box<ImpliedDatabase>>,
+        audit: Option<String>,
+    ) -> Result<(), ErrorKind> {
+        if let Some(implied) = implied {
+            command = implied.complete(command);
+        }
         match &mut self.group {
             Some(group) => group.add(command, audit),
             None => self.propose(by, command, audit.as_slice()).await,
@@ -347,16 +362,6 @@ impl ScriptSession {
                 database: Some(database.name.clone()),
             }),
         }
-    }
-
-    /// A change as written to the audit log: without secrets, and with full topic names.
-    fn audit_line(&self, mut change: Administration) -> String {
-        if let Administration::Grant(grant) | Administration::Revoke(grant) = &mut change
-            && grant.topic.database.is_none()
-        {
-            grant.topic.database = self.namespace.clone().zip(self.database.clone());
-        }
-        change.to_string()
     }
 }
 

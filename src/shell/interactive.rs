@@ -96,10 +96,15 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
 
 impl Shell {
     /// Contacts the store, and says which one it is.
-    fn greeting(&self) -> Result<String, StoreError> {
+    fn greeting(&mut self) -> Result<String, StoreError> {
         self.contact()?;
         // Any user may ask this.
-        let version = match self.info("INFO FOR STORE")?.field("version") {
+        let store = self.info("INFO FOR STORE")?;
+        self.plain_database = store
+            .field("kafka_plain_names")
+            .as_str()
+            .map(|name| harmless(name).into_owned());
+        let version = match store.field("version") {
             Value::None => String::new(),
             version => format!(", version {}", shown(version)),
         };
@@ -192,7 +197,7 @@ fn prompt(shell: &Shell, before: &str) -> String {
         (Some(namespace), Some(database)) => format!("{namespace}.{database}> "),
         (Some(namespace), None) => format!("{namespace}> "),
         (None, Some(database)) => format!("{database}> "),
-        (None, None) => "> ".to_owned(),
+        (None, None) => format!("{}> ", shell.plain_database.as_deref().unwrap_or_default()),
     };
     match before {
         "" => first,

@@ -65,6 +65,8 @@ pub struct Shell {
     store: ScriptTarget,
     parameters: Arc<ParameterSources>,
     selected: Selection,
+    /// The database in which the node begins each script, for the prompt.
+    plain_database: Option<String>,
     view: View,
     /// While the interactive shell runs an input.
     interrupts: Option<Interrupts>,
@@ -77,6 +79,7 @@ impl Shell {
             store,
             parameters: Arc::new(parameters.into_iter().collect()),
             selected: Selection::default(),
+            plain_database: None,
             view: View::default(),
             interrupts: None,
         }

@@ -107,7 +107,7 @@ fn member(member: &Value) -> Row {
         ("lag", member.field("lag").clone()),
         ("stores", bytes(member, "bytes").map_or(Value::None, Value::from)),
         ("free disk", disk),
-        ("scrub", scrub),
+        ("scrubber", scrub),
         ("memory", bytes(load, "memory").map_or(Value::None, Value::from)),
         ("up", uptime),
         ("version", load.field("version").clone()),
@@ -145,20 +145,25 @@ fn time(value: &Value) -> Option<String> {
     }
 }
 
-/// A number of bytes, such as `52.1 GiB`.
+/// A number of bytes, such as `55.9 GB`. The console writes it in the same way.
 fn bytes(load: &Value, name: &str) -> Option<String> {
     let Value::Int(bytes) = load.field(name) else {
         return None;
     };
     let (mut number, mut unit) = (*bytes as f64, "B");
-    for larger in ["KiB", "MiB", "GiB", "TiB"] {
-        if number < 1024.0 {
+    for larger in ["kB", "MB", "GB", "TB", "PB"] {
+        if number < 1000.0 {
             break;
         }
-        (number, unit) = (number / 1024.0, larger);
+        (number, unit) = (number / 1000.0, larger);
     }
-    let digits = usize::from(unit != "B" && number < 100.0);
-    Some(format!("{number:.digits$} {unit}"))
+    // Three significant digits.
+    let scale = match number {
+        ..10.0 => 100.0,
+        ..100.0 => 10.0,
+        _ => 1.0,
+    };
+    Some(format!("{} {unit}", (number * scale).round() / scale))
 }
 
 /// A time in its two largest units, such as `3d 4h`.
@@ -180,7 +185,7 @@ mod tests {
     fn sizes_and_ages_are_short() {
         let load = parse_literal("{ a: 7, b: 55943234355, c: 107374182400, d: NULL }").unwrap();
         let sizes = ["a", "b", "c", "d"].map(|name| bytes(&load, name));
-        assert_eq!(sizes.map(Option::unwrap_or_default), ["7 B", "52.1 GiB", "100 GiB", ""]);
+        assert_eq!(sizes.map(Option::unwrap_or_default), ["7 B", "55.9 GB", "107 GB", ""]);
         assert_eq!([59, 3_601, 273_700].map(age), ["0m 59s", "1h 0m", "3d 4h"]);
     }
 
@@ -189,7 +194,7 @@ mod tests {
         let line = |source| moves(&parse_literal(source).unwrap());
         assert_eq!(line("{ ranges: 0, bytes: 0, bytes_left: 0 }"), "");
         let moving = line("{ ranges: 2, bytes: 2048, bytes_left: 1024, time_left: 61s }");
-        assert_eq!(moving, "\nmoving 2 ranges: 1.0 KiB of 2.0 KiB left, about 1m 1s\n");
+        assert_eq!(moving, "\nmoving 2 ranges: 1.02 kB of 2.05 kB left, about 1m 1s\n");
     }
 
     #[test]
@@ -208,7 +213,7 @@ mod tests {
                 "4",
                 "0",
                 "5 B",
-                "1.0 KiB of 2.0 KiB",
+                "1.02 kB of 2.05 kB",
                 "40 %, 2 repaired",
                 "1 B",
                 "1m 0s",

@@ -257,7 +257,7 @@ async function loss({ page, go, fine }, name, kill) {
   await go("#/overview");
   await page.getByRole("img", { name: /leads/ }).first().waitFor();
   await kill();
-  await page.getByRole("columnheader", { name }).getByText("away").waitFor();
+  await page.getByRole("columnheader", { name }).getByText("unreachable").waitFor();
   await page.getByRole("region", { name: "Needs attention" }).getByText(`member ${name}`).first().waitFor();
   await go("#/topics");
   await row(page, "payments").first().waitFor();

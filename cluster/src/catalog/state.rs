@@ -2,7 +2,7 @@
 
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
-use super::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
+use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User, is_default};
 use super::moves::MoveSettings;
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
@@ -261,6 +261,27 @@ impl CatalogState {
     pub fn database(&self, namespace: &str, name: &str) -> Option<&Arc<Database>> {
         let namespace = self.namespaces.get(namespace)?;
         self.databases.get(&(namespace.id, name.to_owned()))
+    }
+
+    /// The commands that declare a database and its namespace, as far as they are missing.
+    pub fn commands_to_define(&self, namespace: &str, database: &str) -> Vec<CatalogCommand> {
+        let mut commands = Vec::new();
+        if self.namespace(namespace).is_none() {
+            commands.push(CatalogCommand::DefineNamespace {
+                name: namespace.to_owned(),
+                if_not_exists: true,
+                replication: None,
+                acknowledge: Acknowledge::default(),
+            });
+        }
+        if self.database(namespace, database).is_none() {
+            commands.push(CatalogCommand::DefineDatabase {
+                namespace: namespace.to_owned(),
+                name: database.to_owned(),
+                if_not_exists: true,
+            });
+        }
+        commands
     }
 
     /// All topics, by database and name.

@@ -105,7 +105,7 @@ const info = async (what, signal) => (await ask(`INFO FOR ${what}`, signal)).at(
 export const last = {};
 const remembered = (key, what) => async (signal) => (last[key] = await info(what, signal));
 
-export const store = (signal) => info("STORE", signal);
+export const store = remembered("store", "STORE");
 export const health = remembered("health", "HEALTH");
 export const node = remembered("node", "NODE");
 export const topics = remembered("topics", "TOPICS");

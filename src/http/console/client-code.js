@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { open } from "./dialog.js";
 import { h } from "./dom.js";
-import { button, copy, fullName } from "./parts.js";
+import { button, copy, clientName } from "./parts.js";
 import { LANGUAGES, snippet } from "./snippets.js";
 
 const CHOSEN = "tessaridb.language";
@@ -24,8 +24,7 @@ const EXAMPLE = { key: text("c-17"), value: text("120.00"), headers: [] };
 
 /** `topic`: `{ namespace, database, name }`. `record`: one to produce again. */
 export function clientCode(topic, record) {
-  const isPlain = api.last.node?.kafka_plain_names === `${topic.namespace}.${topic.database}`;
-  const name = isPlain ? topic.name : fullName(topic);
+  const name = clientName(topic);
   let language = localStorage.getItem(CHOSEN), produces = true;
   if (!LANGUAGES[language]) language = "python";
   const choice = (label, chosen, act) => button(label, () => {

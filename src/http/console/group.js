@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { count, exact, plural } from "./format.js";
 import { groupState, lagged, oldestUnread } from "./groups.js";
 import {
-  address, button, dim, facts, fullName, link, note, ownName, table, title, topicLabel, topicPath,
+  address, button, dim, facts, clientName, link, note, ownName, table, title, topicLabel, topicPath,
 } from "./parts.js";
 import { reset } from "./reset.js";
 import { mayTopic } from "./rights.js";
@@ -62,7 +62,7 @@ function overall(view, info, lags) {
 
 /** The member that reads a partition. Members may name a topic without its database. */
 const reader = (members, topic, partition) => members.find((member) => member.assigned.some((one) =>
-  (one.topic === topic.name || one.topic === fullName(topic)) &&
+  (one.topic === topic.name || one.topic === clientName(topic)) &&
     one.partitions.includes(partition)));
 
 function partitions(view, topic, info, lags) {
@@ -92,7 +92,7 @@ function partitions(view, topic, info, lags) {
 
 function members(view, all) {
   if (!all.length) return note("No consumer runs. If one should, compare its group.id.");
-  const shown = (topic) => (api.last.node?.kafka_plain_names ? topic : ownName(topic));
+  const shown = (topic) => (api.last.store?.kafka_plain_names ? topic : ownName(topic));
   const columns = [
     { title: "Member", by: (one) => one.client,
       cell: (one) => [one.client, one.instance && h("small", null, ` ${one.instance}`)] },

@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import { bytes, clock, count, duration, plural, rate, seconds } from "./format.js";
 import { groupId, groupLink, lagged, oldestUnread, shortNames } from "./groups.js";
-import { address, dim, empty, facts, fullName, link, note, status, table, title, topicPath } from "./parts.js";
+import { address, dim, empty, facts, clientName, link, note, status, table, title, topicPath } from "./parts.js";
 import { memberId, memberState, placement } from "./placement.js";
 import { Samples, appendSeconds, memberRates } from "./series.js";
 
@@ -86,7 +86,7 @@ function subject(text) {
   if (kind === "member") return h("a", { href: address(["overview"], { member: name }) }, text);
   if (kind === "group") return link(["groups", name], text);
   const topic = kind && (api.last.topics ?? [])
-    .find((one) => name === one.name || name === fullName(one));
+    .find((one) => name === one.name || name === clientName(one));
   return topic ? link(topicPath(topic, "partitions"), text) : text;
 }
 
@@ -178,7 +178,7 @@ const details = (one) => h("section", { class: "panel", "aria-label": `Member ${
     ["Roles", (one.roles ?? []).join(", ") || "none"], one.load && ["Memory", bytes(one.load.memory)],
     one.load && ["Scrubber", `${one.load.scrub_percent} % of a round, ${plural(one.load.scrub_rounds, "round")} done`],
     one.load && ["Segments", `${count(one.load.damaged_segments)} damaged, ${count(one.load.repaired_segments)} repaired`],
-    one.load && ["Running for", duration(one.load.uptime)],
+    one.load && ["Up", duration(one.load.uptime)],
     one.load && ["Version", one.load.version], ["Broker id", one.broker], ["Node id", h("code", null, one.node)]));
 
 const firstTopic = () => empty("There are no topics yet",

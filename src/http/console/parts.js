@@ -1,5 +1,6 @@
 // The parts that views are made of.
 
+import { last } from "./api.js";
 import { h, render } from "./dom.js";
 import { tokens } from "./tessariql.js";
 
@@ -26,10 +27,13 @@ export const link = (path, ...inside) => h("a", { href: address(path) }, ...insi
 export const topicPath = (topic, ...more) => ["topics", topic.namespace, topic.database, topic.name, ...more];
 /** The topic's own name in a full name. It may contain dots. */
 export const ownName = (full) => full.split(".").slice(2).join(".") || full;
-/** A topic's name with its namespace and database. */
-export const fullName = (topic) => `${topic.namespace}.${topic.database}.${topic.name}`;
-/** The same, with what comes before it less prominent. */
-export const topicLabel = (topic) => [dim(`${topic.namespace}.${topic.database}.`), h("wbr"), topic.name];
+/** Whether Kafka clients know the topic by its own name alone. */
+export const isPlain = (topic) => last.store?.kafka_plain_names === `${topic.namespace}.${topic.database}`;
+const prefix = (topic) => (isPlain(topic) ? "" : `${topic.namespace}.${topic.database}.`);
+/** A topic's name as Kafka clients write it. */
+export const clientName = (topic) => prefix(topic) + topic.name;
+/** The same, with namespace and database less prominent. */
+export const topicLabel = (topic) => [dim(prefix(topic)), h("wbr"), topic.name];
 
 /** A state with its colour and its word, so that neither is needed alone. */
 export const status = (level, ...text) => h("span", { class: `status ${level}` }, ...text);

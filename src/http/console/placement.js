@@ -15,7 +15,7 @@ const SIZE = 8;
 /** The state of a member, in a colour and a few words. */
 export function memberState(one) {
   const level = { voting: "ok", following: "ok", unreachable: "critical" }[one.state] ?? "warning";
-  const words = { unreachable: "away", "catching up": `catching up, ${bytes(one.bytes_left)} left` };
+  const words = { "catching up": `catching up, ${bytes(one.bytes_left)} left` };
   return [one.lag > 1000 && level === "ok" ? "warning" : level, words[one.state] ?? one.state];
 }
 
@@ -67,6 +67,6 @@ function tiles(topic, member) {
     Object.entries(kinds).map(([kind, all]) => h("path", { class: kind, d: all.map(tile).join("") })));
 }
 
-const LEGEND = { leads: "leads", follows: "has a copy", behind: "behind or away" };
+const LEGEND = { leads: "leads", follows: "has a copy", behind: "behind or unreachable" };
 const legend = () => h("span", { class: "legend" }, Object.entries(LEGEND).map(([kind, text]) => h("span", null,
   h("svg", { viewBox: "0 0 7 7", "aria-hidden": "true" }, h("path", { class: kind, d: tile(0) })), text)));

@@ -4,7 +4,7 @@ import { run } from "./api.js";
 import { form } from "./dialog.js";
 import { h } from "./dom.js";
 import { count, exact } from "./format.js";
-import { fullName, toast } from "./parts.js";
+import { clientName, toast } from "./parts.js";
 import { mayTopic } from "./rights.js";
 import { name, string, topicName } from "./tessariql.js";
 
@@ -55,7 +55,7 @@ export function reset(group, info, done) {
     name: "wide-dialog",
     fields: [
       { name: "topic", label: "Topic",
-        options: topics.map((topic, at) => [String(at), fullName(topic)]),
+        options: topics.map((topic, at) => [String(at), clientName(topic)]),
         when: () => topics.length > 1 },
       { name: "target", label: "Continue from", options: TARGETS },
       { name: "time", label: "Time", type: "datetime-local", when: (values) => values.target === "TIME" },

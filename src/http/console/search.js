@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { open } from "./dialog.js";
 import { h } from "./dom.js";
-import { address, fullName, topicPath } from "./parts.js";
+import { address, clientName, topicPath } from "./parts.js";
 
 const VIEWS = [["Overview", "overview"], ["Topics", "topics"], ["Groups", "groups"], ["Connectors", "connectors"],
   ["TessariQL", "query"], ["Users and grants", "users"]];
@@ -12,7 +12,7 @@ function places() {
   const { topics = [], groups = [], node } = api.last;
   return [
     ...topics.map((one) =>
-      ({ kind: "topic", text: fullName(one), to: address(topicPath(one)) })),
+      ({ kind: "topic", text: clientName(one), to: address(topicPath(one)) })),
     ...groups.map((one) =>
       ({ kind: "group", text: one.name, to: address(["groups", one.name], { in: one.namespace }) })),
     ...(node?.members ?? [])

@@ -18,13 +18,14 @@ export function declareTopic(known) {
   // The one with most topics is the likely one.
   const databases = [...new Set(used)].sort((a, b) => times(b) - times(a));
   const scope = me.user?.on?.replaceAll("`", "");
-  const inside = scope?.includes(".") ? scope : databases[0] ?? (scope ? `${scope}.main` : "main.main");
+  const plain = scope ? undefined : api.last.store?.kafka_plain_names;
+  const inside = scope?.includes(".") ? scope : plain ?? databases[0] ?? (scope ? `${scope}.main` : "main.main");
   form({
     title: "New topic",
     submit: "Declare",
     fields: [
       { name: "name", label: "Name", required: true, autofocus: true, placeholder: "payments",
-        pattern: api.last.node?.kafka_plain_names ? "[A-Za-z0-9._\\-]{1,249}" : "[A-Za-z0-9_\\-]{1,200}" },
+        pattern: api.last.store?.kafka_plain_names ? "[A-Za-z0-9._\\-]{1,249}" : "[A-Za-z0-9_\\-]{1,200}" },
       { name: "database", label: "Database", required: true, value: inside, among: databases,
         pattern: "[A-Za-z0-9_\\-]+\\.[A-Za-z0-9_\\-]+",
         hint: "As namespace.database. What is missing is declared, too." },
@@ -47,7 +48,7 @@ export function declareTopic(known) {
       const spread = partitions > 1 || field ? ` PARTITIONS ${partitions}${field ? ` BY ${name(field)}` : ""}` : "";
       const full = topicName({ namespace, database: inner, name: called });
       const topic = `DEFINE TOPIC ${full}${spread}${compact ? " COMPACT" : retain && ` RETAIN ${retain}`}`;
-      if (databases.includes(database) || database === scope) return topic;
+      if (databases.includes(database) || database === scope || database === plain) return topic;
       const outer = scope === namespace ? "" : `DEFINE NAMESPACE IF NOT EXISTS ${name(namespace)};\n`;
       return `${outer}USE NAMESPACE ${name(namespace)};\nDEFINE DATABASE IF NOT EXISTS ${name(inner)};\n${topic}`;
     },

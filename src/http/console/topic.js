@@ -5,7 +5,7 @@ import { clientCode } from "./client-code.js";
 import { h } from "./dom.js";
 import { bytes, count, exact, rate } from "./format.js";
 import { messages } from "./messages.js";
-import { address, button, dim, facts, link, note, status, table, title, topicPath } from "./parts.js";
+import { address, button, dim, facts, isPlain, link, note, status, table, title, topicPath } from "./parts.js";
 import { produce } from "./produce.js";
 import { mayTopic } from "./rights.js";
 import { Samples } from "./series.js";
@@ -33,7 +33,7 @@ export function topic(view) {
     const { info } = state;
     return [
       h("nav", { class: "crumbs", "aria-label": "Path" }, link(["topics"], "Topics"),
-        dim(`${namespace}.${database}`)),
+        !isPlain(which) && dim(`${namespace}.${database}`)),
       h("div", { class: "head" }, title(name, " ", h("small", null, summary(which))),
         info && button("Client code", () => clientCode(which)),
         info && mayTopic("declare", which) && [

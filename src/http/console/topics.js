@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, rate } from "./format.js";
-import { button, empty, fullName, link, note, status, table, title, topicLabel, topicPath } from "./parts.js";
+import { button, empty, clientName, link, note, status, table, title, topicLabel, topicPath } from "./parts.js";
 import { mayDeclare } from "./rights.js";
 import { Samples } from "./series.js";
 import { declareTopic } from "./topic-forms.js";
@@ -19,7 +19,7 @@ export function topics(view) {
   });
   const grows = (one) => seen.rate(id(one));
   const columns = [
-    { title: "Topic", by: (one) => fullName(one),
+    { title: "Topic", by: (one) => clientName(one),
       cell: (one) => [link(topicPath(one), topicLabel(one)), health(one)] },
     { title: "Messages/s", class: "num", by: grows, cell: (one) => rate(grows(one)) },
     { title: "Messages", class: "num wide", by: (one) => Number(one.messages),
@@ -34,7 +34,7 @@ export function topics(view) {
     const all = api.last.topics;
     if (!all) return title("Topics");
     const wanted = (view.query.find ?? "").toLowerCase();
-    const rows = all.filter((one) => fullName(one).toLowerCase().includes(wanted));
+    const rows = all.filter((one) => clientName(one).toLowerCase().includes(wanted));
     return [
       h("div", { class: "head" }, title("Topics ", h("small", null, count(all.length))),
         all.length > 0 && filter(view, "Filter topics"),

@@ -6,7 +6,7 @@ use super::check_writable;
 use super::compaction::topic_changes;
 use super::rights::Rights;
 use auth::Auth;
-use auth::topic_names::{TopicNames, is_part};
+use auth::topic_names::is_part;
 use auth::{AccessTarget, Action, parse_hash};
 use broker::Broker;
 use cluster::catalog::{
@@ -71,7 +71,7 @@ impl DeclarationGroup {
 
 impl Rights<'_> {
     /// The command of a declaration.
-    pub(super) fn declare(&self, declaration: Declaration, names: &TopicNames) -> Result<CatalogCommand, ErrorKind> {
+    pub(super) fn declare(&self, declaration: Declaration) -> Result<CatalogCommand, ErrorKind> {
         // The selected namespace, to declare a database in it.
         let namespace = |database: &str| {
             let namespace = self.selected_namespace()?;
@@ -128,7 +128,7 @@ impl Rights<'_> {
                 let (namespace, database) = self.database_of(&name)?;
                 self.may(Action::Declare, AccessTarget::Database(database), &name.plain())?;
                 // No Kafka client could reach it. It is probably a full name in one pair of backticks.
-                if names.plain_database().is_none() && !is_part(&name.name) {
+                if self.names.plain_database().is_none() && !is_part(&name.name) {
                     return Err(ErrorKind::InvalidValue(format!(
                         "`{}` has a dot or more than {} characters, which needs a node with --kafka-plain-names",
                         name.name,
@@ -231,6 +231,16 @@ impl Rights<'_> {
                 privileges: grant.privileges,
             },
         })
+    }
+
+    /// A change as written to the audit log: without secrets, and with full topic names.
+    pub(super) fn audit_line(&self, mut change: Administration) -> String {
+        if let Administration::Grant(grant) | Administration::Revoke(grant) = &mut change
+            && let Ok((namespace, database)) = self.database_of(&grant.topic)
+        {
+            grant.topic.database = Some((namespace.name.clone(), database.name.clone()));
+        }
+        change.to_string()
     }
 
     fn member(&self, command: MemberCommand) -> Result<CatalogCommand, ErrorKind> {

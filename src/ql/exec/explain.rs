@@ -36,6 +36,7 @@ impl ScriptRun<'_> {
             access: access_rights(&view, &self.caller.subject).ok()?,
             state: self.group.as_ref().map_or(&*view, |group| &group.pending),
             session: &self.session,
+            names: &self.engine.settings.kafka_names,
         };
         let (name, names) = match kind {
             ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &rights)),

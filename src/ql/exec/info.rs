@@ -34,10 +34,13 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
     } = engine;
     Ok(match info {
         Info::Store => {
+            let plain = rights.names.plain_database();
+            let plain = plain.map(|(namespace, database)| format!("{namespace}.{database}"));
             let namespaces = rights.state.namespaces();
             let seen = namespaces.filter(|one| rights.sees(AccessTarget::Namespace(one)));
             Value::object([
                 ("default_retain", duration(rights.state.default_retain_ms())),
+                ("kafka_plain_names", plain.into()),
                 ("namespaces", names(seen.map(|namespace| &namespace.name))),
                 ("node", settings.node.to_string().into()),
                 ("version", env!("CARGO_PKG_VERSION").into()),
@@ -76,7 +79,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         Info::Topics => info_topics(broker, rights).await?,
         Info::Node => {
             rights.may(Action::Describe, AccessTarget::Store, "the store")?;
-            members.info_node(rights.state, broker.routes(), &settings.kafka_names)
+            members.info_node(rights.state, broker.routes())
         }
         Info::Health => info_health(broker, members, groups, rights).await,
         Info::Quotas => {

@@ -1,7 +1,6 @@
 //! INFO FOR NODE: the members of the store, and their state.
 
 use super::super::value::Value;
-use auth::topic_names::TopicNames;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::ids::NodeId;
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
@@ -49,16 +48,13 @@ impl MemberDirectory {
         view.members().map(observe).collect()
     }
 
-    pub(super) fn info_node(&self, view: &CatalogState, routes: &Routes, kafka_names: &TopicNames) -> Value {
+    pub(super) fn info_node(&self, view: &CatalogState, routes: &Routes) -> Value {
         let members = self.observed_members(view);
         let no_majority = routes.members().no_majority.is_some();
         let members = members.iter().map(|member| describe(member, no_majority)).collect();
         let broker = view.member(self.node).map(|member| i64::from(member.broker.0));
-        let plain = kafka_names.plain_database();
-        let plain = plain.map(|(namespace, database)| format!("{namespace}.{database}"));
         Value::object([
             ("broker", broker.into()),
-            ("kafka_plain_names", plain.into()),
             ("members", Value::Array(members)),
             ("moves", moves(view, &routes.members())),
             ("node", self.node.to_string().into()),

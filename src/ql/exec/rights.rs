@@ -7,6 +7,7 @@
 use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
 use super::ScriptSession;
+use auth::topic_names::TopicNames;
 use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, ScopeName, Topic, User};
 use std::sync::Arc;
@@ -17,6 +18,8 @@ pub(super) struct Rights<'v> {
     /// The catalog with the declarations since BEGIN applied.
     pub(super) state: &'v CatalogState,
     pub(super) session: &'v ScriptSession,
+    /// With plain names, their database stands in for a missing selection. Lists still cover the whole store.
+    pub(super) names: &'v TopicNames,
 }
 
 impl<'v> Rights<'v> {
@@ -104,23 +107,50 @@ impl<'v> Rights<'v> {
 
     /// The namespace and database in a topic's name, or the selected ones.
     pub(super) fn database_of(&self, topic: &TopicName) -> Result<(&'v Namespace, &'v Database), ErrorKind> {
-        match &topic.database {
-            Some((namespace, database)) => {
-                let namespace = self.namespace(namespace)?;
-                Ok((namespace, self.database(namespace, database)?))
+        let has_plain_names = self.names.plain_database().is_some();
+        let Some((namespace, database)) = &topic.database else {
+            if !has_plain_names && self.session.database.is_none() && topic.name.contains('.') {
+                let why = format!("{} is not a full name: write namespace.database.topic", topic.name);
+                return Err(ErrorKind::InvalidValue(why));
             }
-            None => self.selected_database(),
+            return self.selected_database();
+        };
+        let found = self
+            .namespace(namespace)
+            .and_then(|namespace| Ok((namespace, self.database(namespace, database)?)));
+        match found {
+            Err(error @ ErrorKind::Unknown { .. }) if has_plain_names => Err(ErrorKind::InvalidValue(format!(
+                "{error}; a topic with two or more dots in its name needs backticks: `{}`",
+                topic.plain()
+            ))),
+            found => found,
         }
     }
 
     pub(super) fn selected_namespace(&self) -> Result<&'v Namespace, ErrorKind> {
-        let name = self.session.namespace.as_ref().ok_or(ErrorKind::NoNamespaceSelected)?;
+        let plain = self.names.plain_database().map(|(namespace, _)| namespace);
+        let name = self
+            .session
+            .namespace
+            .as_ref()
+            .or(plain)
+            .ok_or(ErrorKind::NoNamespaceSelected)?;
         self.namespace(name)
     }
 
     pub(super) fn selected_database(&self) -> Result<(&'v Namespace, &'v Database), ErrorKind> {
         let namespace = self.selected_namespace()?;
-        let name = self.session.database.as_ref().ok_or(ErrorKind::NoDatabaseSelected)?;
+        let plain = self
+            .names
+            .plain_database()
+            .filter(|(plain, _)| *plain == namespace.name);
+        let plain = plain.map(|(_, database)| database);
+        let name = self
+            .session
+            .database
+            .as_ref()
+            .or(plain)
+            .ok_or(ErrorKind::NoDatabaseSelected)?;
         Ok((namespace, self.database(namespace, name)?))
     }
 

@@ -36,6 +36,7 @@ impl ScriptRun<'_> {
                 access: access_rights(&view, &self.caller.subject)?,
                 state: &view,
                 session: &self.session,
+                names: &self.engine.settings.kafka_names,
             };
             if read.wait.is_none() {
                 return engine.reader.read(&read, &rights, &mut self.answer).await;

@@ -133,23 +133,26 @@ impl<'s> Parser<'s> {
         Ok(name.to_owned())
     }
 
-    /// A topic name, optionally with namespace and database.
+    /// A topic name. Three parts are namespace, database and topic. Two are a name with a dot, such as `orders.v1`.
     pub(super) fn topic(&mut self) -> Result<TopicName, Error> {
-        let first = self.name(ObjectKind::Topic)?;
-        if !self.eat_mark('.')? {
-            return Ok(TopicName {
-                database: None,
-                name: first,
-            });
+        let start = self.peek()?.1.start;
+        let mut name = self.name(ObjectKind::Topic)?;
+        let mut database = None;
+        if self.eat_mark('.')? {
+            let second = self.name(ObjectKind::Database)?;
+            if self.eat_mark('.')? {
+                database = Some((name, second));
+                name = self.name(ObjectKind::Topic)?;
+            } else {
+                name = format!("{name}.{second}");
+                check_name(ObjectKind::Topic, &name).map_err(|error| ErrorKind::from(error).at(self.since(start)))?;
+            }
         }
-        let database = self.name(ObjectKind::Database)?;
-        if !self.eat_mark('.')? {
-            return Err(self.unexpected("the third part of namespace.database.topic"));
+        if self.peek()?.0 == Token::Mark('.') {
+            let why = "a topic with two or more dots in its name needs backticks, as in `com.example.orders.v1`";
+            return Err(ErrorKind::InvalidValue(why.to_owned()).at(self.since(start)));
         }
-        Ok(TopicName {
-            database: Some((first, database)),
-            name: self.name(ObjectKind::Topic)?,
-        })
+        Ok(TopicName { database, name })
     }
 
     /// Items separated by commas.

@@ -227,8 +227,8 @@ fn refusals_say_what_and_where() {
         ("DROP TOPIC `a\n`", "the name has no closing backtick (at 11..13)"),
         ("DROP TOPIC 'a'", "expected a name, found a string (at 11..14)"),
         (
-            "READ FROM shop.orders LIMIT 1",
-            "expected the third part of namespace.database.topic, found `LIMIT` (at 22..27)",
+            "READ FROM a.b.c.d",
+            "a topic with two or more dots in its name needs backticks, as in `com.example.orders.v1` (at 10..15)",
         ),
         ("USE NAMESPACE é", "expected TessariQL, found 'é' (at 14..16)"),
         (

@@ -16,6 +16,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+const NO_NAMESPACES: &str = "namespaces: []";
+
 const PLAIN: &str = "--kafka-plain-names";
 const AUTO_CREATE: &str = "--kafka-auto-create";
 const PASSWORD: &str = "correct horse";
@@ -87,7 +89,7 @@ fn each_flag_allows_only_its_own_part() {
     assert_eq!(first_use(&mut wire, ["orders.v1"]), [UNKNOWN]);
     // A refused topic declares no database.
     assert_ne!(create(&mut wire, "orders.v1", 0).0, 0);
-    assert!(!node.script("INFO FOR STORE").contains("main"));
+    assert!(node.script("INFO FOR STORE").contains(NO_NAMESPACES));
     assert_eq!(create(&mut wire, "orders.v1", 1).0, 0);
 
     let node = Process::start(&[AUTO_CREATE]);
@@ -166,7 +168,7 @@ fn the_flags_add_no_rights() {
         }
     };
     creates_nothing();
-    assert!(!script("INFO FOR STORE").contains("main"));
+    assert!(script("INFO FOR STORE").contains(NO_NAMESPACES));
 
     assert_eq!(first_use(&mut wire("owner"), ["orders.v1", "orders.v2"]), [0, 0]);
     script("GRANT write ON main.main.`orders.v1` TO granted");
@@ -287,4 +289,21 @@ fn three_members_serve_a_pattern_and_health_names_one_with_other_flags() {
     cluster.wait_for("the member is named", &[0, 2], "INFO FOR HEALTH", |health| {
         health.contains("m0 runs with --kafka-plain-names for main.main, but m1 with")
     });
+}
+
+#[test]
+fn scripts_begin_in_the_database_of_plain_names_on_a_new_store() {
+    let node = Process::start(&["--kafka-plain-names"]);
+    assert!(node.script("USE main.main; INFO FOR DATABASE").contains("topics: []"));
+    assert!(node.try_script("READ FROM orders.v1").1.contains("orders.v1"));
+    assert!(
+        node.script("INFO FOR STORE").contains("namespaces: []"),
+        "reading declares nothing"
+    );
+    node.script("DEFINE TOPIC orders.v1; CREATE orders.v1 = { total: 7 }");
+    for name in ["orders.v1", "main.main.`orders.v1`"] {
+        assert!(node.script(&format!("READ FROM {name}")).contains("total: 7"));
+    }
+    let (_, error) = node.try_script("READ FROM eu.orders.v1");
+    assert!(error.contains("backticks: `eu.orders.v1`"), "{error}");
 }
