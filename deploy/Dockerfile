@@ -22,7 +22,6 @@ RUN groupadd --system --gid 10001 tessaridb && \
 COPY --from=build /usr/local/bin/tessaridb /usr/local/bin/tessaridb-connect /usr/local/bin/
 # The connector verifies hosted clusters, registries and runs with these.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --chmod=0755 deploy/form /usr/local/bin/form
 USER 10001:10001
 VOLUME /var/lib/tessaridb
 # TessariQL over HTTP, Kafka clients, the other members.
@@ -32,4 +31,4 @@ STOPSIGNAL SIGTERM
 # Under TLS: tessaridb ready localhost:9080 --tls-authority FILE.
 HEALTHCHECK --interval=5s --timeout=6s --start-period=60s --retries=3 CMD ["tessaridb", "ready", "127.0.0.1:9080"]
 ENTRYPOINT ["tessaridb"]
-CMD ["/var/lib/tessaridb", "--serve", "0.0.0.0:9080", "--kafka", "0.0.0.0:9092"]
+CMD ["/var/lib/tessaridb", "--serve", "0.0.0.0:9080", "--kafka", "0.0.0.0:9092", "--kafka-plain-names", "--kafka-auto-create"]

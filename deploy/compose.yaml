@@ -2,8 +2,10 @@
 #
 #   docker compose -f deploy/compose.yaml up --build --detach
 #
-# Kafka clients connect to localhost:9092, TessariQL to http://localhost:9080. Two services create certificates and form
-# the store. They change nothing when they run again. If clients run inside the compose network, set
+# Kafka clients connect to localhost:9092, and the console is at http://localhost:9080. compose.secure.yaml adds TLS and
+# users. Two services create certificates and form the store. They change nothing when they run again.
+#
+# If clients run inside the compose network, set
 # BALANCER=haproxy:9092 for `up`, because they can't reach the machine's localhost.
 name: tessaridb
 
@@ -37,7 +39,7 @@ services:
     command:
       - |
         cd /etc/tessaridb/authority
-        [ -e three.pem ] || tessaridb certs . --node one two three
+        [ -e three.pem ] || tessaridb certs . --node one two three --also haproxy
         cp -p ca.pem one.pem one.key two.pem two.key three.pem three.key ../pki
     network_mode: none
     volumes:
@@ -82,8 +84,7 @@ services:
 
   form:
     <<: [*image, *confined]
-    entrypoint: ["form"]
-    command: ["one:9080", "one=one:9180", "two=two:9180", "three=three:9180"]
+    command: ["form", "--at=one:9080", "one=one:9180", "two=two:9180", "three=three:9180"]
     healthcheck:
       disable: true
     # The others may not be ready before they are members.

@@ -4,6 +4,7 @@
 //! limits.
 
 mod environment;
+mod help;
 mod limits;
 mod tasks;
 #[cfg(test)]
@@ -12,7 +13,7 @@ mod tls;
 mod values;
 
 pub use limits::Limits;
-pub use tasks::{Check, Connect, GiveUp, Ready, Status, Task, UnsafeRecover};
+pub use tasks::{Check, Connect, Form, GiveUp, NodeAccess, Ready, Status, Task, UnsafeRecover};
 pub use tls::{Certs, Tls};
 
 use anyhow::{anyhow, bail, ensure};

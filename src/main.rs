@@ -6,7 +6,8 @@ use shell::{Remote, ScriptTarget, Shell};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
-use tessaridb::config::{self, Config, Connect, LogFormat, Status, Task};
+use std::time::Duration;
+use tessaridb::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Task};
 use tessaridb::node;
 use tls::issue;
 use tracing_subscriber::EnvFilter;
@@ -38,7 +39,8 @@ fn main() -> ExitCode {
 fn run(config: &Config) -> anyhow::Result<u8> {
     match &config.task {
         Some(Task::Certs(certs)) => {
-            let written = issue::issue(&certs.dir, &certs.nodes, certs.renew).map_err(anyhow::Error::msg)?;
+            let written =
+                issue::issue(&certs.dir, &certs.nodes, &certs.also, certs.renew).map_err(anyhow::Error::msg)?;
             written.iter().for_each(|path| println!("{}", path.display()));
         }
         Some(Task::Ready(ready)) => {
@@ -49,7 +51,8 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             }
             println!("ready");
         }
-        Some(Task::Status(status)) => return show_status(status),
+        Some(Task::Status(status)) => return Ok(shell_on(remote(&status.node)?).status()),
+        Some(Task::Form(form)) => return form_store(form),
         Some(Task::Check(what)) => {
             let faults = node::check(config, &what.path)?;
             faults.iter().for_each(|fault| println!("{fault}"));
@@ -67,13 +70,25 @@ fn run(config: &Config) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Prints the health of a store. Returns the exit status.
-fn show_status(status: &Status) -> anyhow::Result<u8> {
-    let user = status.user.as_deref();
+fn remote(node: &NodeAccess) -> anyhow::Result<Remote> {
+    let user = node.user.as_deref();
     let password = config::password(user, shell::can_ask())?;
     let user = user.map(|name| (name, password.as_deref().map(String::as_str)));
-    let node = Remote::new(&status.at, status.tls_authority.as_deref(), user)?;
-    Ok(Shell::new(ScriptTarget::Remote(Arc::new(node)), []).status())
+    Ok(Remote::new(&node.at, node.tls_authority.as_deref(), user)?)
+}
+
+fn shell_on(node: Remote) -> Shell {
+    Shell::new(ScriptTarget::Remote(Arc::new(node)), [])
+}
+
+/// Returns the exit status.
+fn form_store(form: &Form) -> anyhow::Result<u8> {
+    let node = remote(&form.node)?;
+    if let (None, Some(owner)) = (&form.node.user, Config::initial_user()?) {
+        node.sign_in(&owner.name, &owner.password);
+    }
+    let timeout = Duration::from_secs(form.timeout_seconds.into());
+    Ok(shell_on(node).form(&form.members, timeout) as u8)
 }
 
 /// Replaces this process with the connector. Returns only on failure, with the reason.

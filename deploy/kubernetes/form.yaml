@@ -24,16 +24,14 @@ spec:
       containers:
         - name: form
           image: tessaridb
-          command: ["form"]
           args:
-            - tessaridb-0.tessaridb-peers:9080
+            - form
+            # Creating volumes and pulling images may take minutes.
+            - --timeout-seconds=600
+            - --at=tessaridb-0.tessaridb-peers:9080
             - tessaridb_0=tessaridb-0.tessaridb-peers:9180
             - tessaridb_1=tessaridb-1.tessaridb-peers:9180
             - tessaridb_2=tessaridb-2.tessaridb-peers:9180
-          env:
-            # Creating volumes and pulling images may take minutes.
-            - name: FORM_SECONDS
-              value: "600"
           resources:
             requests: { cpu: 50m, memory: 32Mi }
             limits: { memory: 128Mi }

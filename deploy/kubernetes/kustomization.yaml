@@ -1,4 +1,4 @@
-# Three members of one store.
+# Three members of one store. ../kubernetes-secure adds TLS for clients, and users.
 #
 # 1. Create certificates for the connections between members, with an authority for this store only:
 #

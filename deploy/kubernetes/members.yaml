@@ -58,6 +58,8 @@ spec:
             - /var/lib/tessaridb/data
             - --serve=0.0.0.0:9080
             - --kafka=0.0.0.0:9092
+            - --kafka-plain-names
+            - --kafka-auto-create
             - --kafka-advertise=$(POD_NAME).tessaridb-peers.$(POD_NAMESPACE).svc:9092
             - --cluster-address=0.0.0.0:9180
             - --cluster-credential=/etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.pem

@@ -3,7 +3,7 @@
 //! A service's or container's variables apply to every process in it. A user who types PATH, --at or a script there
 //! means that, not the node's settings.
 
-use super::Config;
+use super::{Config, help};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
@@ -28,7 +28,11 @@ impl Config {
     /// # Errors
     /// See [`Self::read`].
     pub fn read_from(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
+        let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let mut command = Self::command();
+        if arguments.iter().any(|argument| argument == "-h") {
+            command = help::shorten(command);
+        }
         let matches = command.try_get_matches_from_mut(arguments)?;
         let config = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         if config.task.is_some() {

@@ -1,7 +1,7 @@
 //! The subcommands, and their flags.
 
 use super::Certs;
-use super::values::{bare_address, user};
+use super::values::{bare_address, member, user};
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ use std::path::PathBuf;
 #[allow(missing_docs)]
 pub enum Task {
     Certs(Certs),
+    Form(Form),
     Ready(Ready),
     Status(Status),
     Check(Check),
@@ -19,7 +20,9 @@ pub enum Task {
     Connect(Connect),
 }
 
-/// Deliver each record of Kafka topics to your code. Starts tessaridb-connect from this program's folder, or from PATH.
+/// Deliver each record of Kafka topics to your code.
+///
+/// Starts tessaridb-connect from this program's folder, or from PATH.
 #[derive(Clone, Debug, Args)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
 pub struct Connect {
@@ -28,7 +31,9 @@ pub struct Connect {
     pub arguments: Vec<OsString>,
 }
 
-/// Verify every file in the folder of a stopped node, and change nothing: status 0 if all are sound, 1 if not.
+/// Verify every file in the folder of a stopped node.
+///
+/// Changes nothing. Ends with status 0 if all are sound, 1 if not.
 #[derive(Clone, Debug, Args)]
 pub struct Check {
     /// Folder of the stopped node.
@@ -36,7 +41,7 @@ pub struct Check {
     pub path: PathBuf,
 }
 
-/// Give up damaged records of which no sound copy is left, so that consumers go on.
+/// Give up damaged records of which no sound copy is left.
 ///
 /// Only batches that can't be read are removed, for good. `check` prints their offsets. Copy the folder first.
 #[derive(Clone, Debug, Args)]
@@ -62,7 +67,7 @@ pub struct GiveUp {
     pub to: i64,
 }
 
-/// Continue a store from this stopped node alone, after a majority of its members was lost for good.
+/// Continue a store from a stopped node, after most members were lost for good.
 ///
 /// UNSAFE: data that only the lost members had is gone, even if it was acknowledged. Without a flag nothing is changed:
 /// the command prints what this node holds of each range, to compare it with other surviving nodes.
@@ -90,9 +95,10 @@ pub struct UnsafeRecover {
     pub incarnation: Option<uuid::Uuid>,
 }
 
-/// Check whether a node is ready: status 0 if it is, 1 if it is not or can't be reached.
+/// Check whether a node is ready.
 ///
-/// Needs no user. For health checks in environments without an HTTP client.
+/// Ends with status 0 if it is, 1 if it is not or can't be reached. Needs no user. For
+/// health checks in environments without an HTTP client.
 #[derive(Clone, Debug, Args)]
 pub struct Ready {
     /// HTTP address of the node.
@@ -109,6 +115,34 @@ pub struct Ready {
 /// Ends with status 0 if all is well, 1 if something needs attention, and 2 if the store is down or does not answer.
 #[derive(Clone, Debug, Args)]
 pub struct Status {
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
+}
+
+/// Make running nodes the members of one store.
+///
+/// The other nodes join the store of the node at --at. The command waits until all have their copies, and can run again:
+/// members that are declared already stay as they are. Without --user, it signs in as TESSARIDB_INITIAL_USER, if that is
+/// set.
+#[derive(Clone, Debug, Args)]
+pub struct Form {
+    /// All members, the one at --at included: a name, and where the others reach its --cluster-address.
+    #[arg(value_name = "NAME=HOST:PORT", required = true, value_parser = member)]
+    pub members: Vec<(String, String)>,
+
+    /// The node whose store the others join.
+    #[command(flatten)]
+    pub node: NodeAccess,
+
+    /// Seconds after which the command gives up, with status 1.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    pub timeout_seconds: u32,
+}
+
+/// How a command reaches a running node.
+#[derive(Clone, Debug, Args)]
+pub struct NodeAccess {
     /// HTTP address of any member.
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_AT", default_value = "127.0.0.1:9080",
           value_parser = bare_address)]

@@ -49,7 +49,7 @@ fn ready_uses_the_default_or_the_given_address() {
 #[test]
 fn status_is_a_subcommand_not_a_folder() {
     let status = |args: &[&str]| match parse(args).unwrap().task {
-        Some(Task::Status(status)) => status,
+        Some(Task::Status(status)) => status.node,
         task => panic!("{task:?}"),
     };
     assert_eq!(status(&["status"]).at, "127.0.0.1:9080");

@@ -36,6 +36,10 @@ pub struct Certs {
     #[arg(long = "node", value_name = "NAME", num_args = 1.., required = true)]
     pub nodes: Vec<String>,
 
+    /// Further names in each certificate, such as that of a load balancer. A name may begin with "*.".
+    #[arg(long, value_name = "NAME", num_args = 1..)]
+    pub also: Vec<String>,
+
     /// Replace existing keys and certificates of nodes. The authority stays.
     #[arg(long)]
     pub renew: bool,

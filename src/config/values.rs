@@ -72,3 +72,11 @@ pub(super) fn rack(text: &str) -> Result<String, String> {
     }
     Ok(text.to_owned())
 }
+
+/// A member as `NAME=HOST:PORT`.
+pub(super) fn member(text: &str) -> Result<(String, String), String> {
+    let (name, at) = text.split_once('=').ok_or("expected NAME=HOST:PORT")?;
+    check_name(ObjectKind::Replica, name).map_err(|error| error.to_string())?;
+    advertised(at)?;
+    Ok((name.to_owned(), at.to_owned()))
+}

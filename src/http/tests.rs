@@ -333,7 +333,7 @@ async fn stalled_bodies_are_closed_while_others_wait_for_memory() {
 #[tokio::test]
 async fn clients_that_never_end_their_handshake_are_closed() {
     let dir = tempfile::tempdir().unwrap();
-    issue::issue(dir.path(), &["n".to_owned()], false).unwrap();
+    issue::issue(dir.path(), &["n".to_owned()], &[], false).unwrap();
     let tls = NodeCertificate::open(&dir.path().join("n.pem"), &dir.path().join("n.key")).unwrap();
     let limits = PortLimits {
         sign_in: Duration::from_millis(500),

@@ -5,7 +5,7 @@ use super::folder::Folder;
 use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
 use super::{Node, advertise, check, descriptors, name_check, settings};
-use crate::config::{Config, Listen};
+use crate::config::{Config, Credentials, Listen};
 use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;
@@ -74,13 +74,9 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     };
     // Peers see that this node has ended once its server closes the last listener.
     drop(port);
-    // Only a new store gets the first owner from the environment, not one that the node joins.
-    if let Some(first) = first
-        && node.broker.catalog().view().members().nth(1).is_none()
-    {
-        // Declare the owner before any port opens, so that no client can do it first.
-        let declared = node.auth.declare_first(&first.name, first.password.as_bytes()).await;
-        declared.context("can't create the first owner")?;
+    if let Some(first) = first {
+        // Before any port opens, so that no client can do it first.
+        node.declare_first_owner(&first).await?;
     }
     let expiries = [
         ports.tls.as_ref().map(|tls| ("clients", tls.expiry())),
@@ -234,6 +230,19 @@ impl ClientPorts {
 }
 
 impl Node {
+    /// Only a store of one member gets its first owner from the settings. A new member must not lock out the clients
+    /// of a running store.
+    async fn declare_first_owner(&self, owner: &Credentials) -> anyhow::Result<()> {
+        let catalog = self.broker.catalog().view();
+        if catalog.members().nth(1).is_none() {
+            let declared = self.auth.declare_first(&owner.name, owner.password.as_bytes()).await;
+            declared.context("can't create the first owner")?;
+        } else if catalog.is_open() {
+            tracing::warn!("this store has no users, and a member ignores TESSARIDB_INITIAL_USER: run DEFINE USER");
+        }
+        Ok(())
+    }
+
     /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
     /// the other members can do without it: consumers can continue, and so can requests that free space.
     fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {

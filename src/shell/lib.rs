@@ -5,13 +5,14 @@
 //!              ^ completion, hints: editor, grammar, names
 //! ```
 //!
-//! The entry points are [`Shell::run`] and [`Shell::status`]. They block, and drive a local store through its runtime's
-//! handle.
+//! The entry points are [`Shell::run`], [`Shell::status`] and [`Shell::form`]. They block, and drive a local store
+//! through its runtime's handle.
 
 mod answer;
 mod command;
 mod editor;
 mod follow;
+mod form;
 mod grammar;
 mod interactive;
 mod interrupt;

@@ -105,7 +105,7 @@ impl Remote {
     }
 
     /// Sends this name and password from now on.
-    pub(super) fn sign_in(&self, name: &str, password: &str) {
+    pub fn sign_in(&self, name: &str, password: &str) {
         let pair = Zeroizing::new(format!("{name}:{password}"));
         *self.user.lock() = SignIn {
             name: Some(name.to_owned()),

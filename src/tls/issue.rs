@@ -57,14 +57,17 @@ pub enum IssueError {
 /// Creates an authority in `folder`, unless there is one, and issues a certificate to each node. Returns the files
 /// written. If a node has a key or certificate already and `renew` is false, it writes nothing.
 ///
-/// A certificate is valid for the node's name, `localhost`, 127.0.0.1 and ::1, as server and as
+/// A certificate is valid for the node's name, those in `also`, `localhost`, 127.0.0.1 and ::1, as server and as
 /// client. Keys are readable by their owner only.
 ///
 /// # Errors
 /// Files written before the error remain.
-pub fn issue(folder: &Path, nodes: &[String], renew: bool) -> Result<Vec<PathBuf>, IssueError> {
+pub fn issue(folder: &Path, nodes: &[String], also: &[String], renew: bool) -> Result<Vec<PathBuf>, IssueError> {
     for node in nodes {
         check_name(node)?;
+    }
+    for name in also {
+        check_name(name.strip_prefix("*.").unwrap_or(name))?;
     }
     let pair = |node: &String| [format!("{node}.key"), format!("{node}.pem")];
     let mut there = nodes.iter().flat_map(pair).map(|file| folder.join(file));
@@ -76,7 +79,7 @@ pub fn issue(folder: &Path, nodes: &[String], renew: bool) -> Result<Vec<PathBuf
     let authority = Authority::load_or_create(folder, &mut written)?;
     for node in nodes {
         let key = KeyPair::generate()?;
-        let certificate = node_params(node)?.signed_by(&key, &authority.issuer)?;
+        let certificate = node_params(node, also)?.signed_by(&key, &authority.issuer)?;
         authority.verify(certificate.der(), node)?;
         // The key first: a node that reads the files in between sees a mismatch and reads them again.
         written.push(write(&folder.join(format!("{node}.key")), &key.serialize_pem(), 0o600)?);
@@ -161,11 +164,12 @@ fn authority_params() -> CertificateParams {
     params
 }
 
-fn node_params(node: &str) -> Result<CertificateParams, IssueError> {
+fn node_params(node: &str, also: &[String]) -> Result<CertificateParams, IssueError> {
     let mut names: Vec<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();
     if !names.iter().any(|name| name == node) {
         names.insert(0, node.to_owned());
     }
+    names.extend_from_slice(also);
     let mut params = CertificateParams::new(names)?;
     set_validity(&mut params, NODE_YEARS);
     params.distinguished_name = rcgen::DistinguishedName::new();

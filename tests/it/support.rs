@@ -6,6 +6,7 @@ pub mod docs;
 pub mod group_member;
 pub mod install;
 pub mod load;
+pub mod machine;
 pub mod paths;
 pub mod postgres;
 pub mod process;

@@ -56,6 +56,8 @@ pub struct CatalogState {
     group_settings: OrdMap<(Option<NamespaceId>, String), GroupSettings>,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
+    /// See [`Self::has_changed_users`].
+    has_changed_users: bool,
     pub(super) quotas: OrdMap<QuotaEntity, QuotaRates>,
     pub(super) sign_ins: SignIns,
     pub(super) next: NextIds,
@@ -118,6 +120,7 @@ pub(super) struct Rows {
     group_settings: Vec<((Option<NamespaceId>, String), GroupSettings)>,
     dropped: Dropped,
     users: Vec<Arc<User>>,
+    has_changed_users: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     quotas: Vec<(QuotaEntity, QuotaRates)>,
     sign_ins: SignIns,
@@ -147,6 +150,7 @@ impl From<&CatalogState> for Rows {
             group_settings: s.group_settings.clone().into_iter().collect(),
             dropped: s.dropped.clone(),
             users: s.users.values().cloned().collect(),
+            has_changed_users: s.has_changed_users,
             quotas: s.quotas.clone().into_iter().collect(),
             sign_ins: s.sign_ins.clone(),
             next: s.next,
@@ -183,6 +187,7 @@ impl From<Rows> for CatalogState {
             group_settings: r.group_settings.into_iter().collect(),
             dropped: r.dropped,
             users: index(&r.users, |u| u.name.clone()),
+            has_changed_users: r.has_changed_users,
             quotas: r.quotas.into_iter().collect(),
             sign_ins: r.sign_ins,
             next: r.next,
@@ -328,6 +333,11 @@ impl CatalogState {
         self.ranges.values()
     }
 
+    /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.
+    pub fn has_changed_users(&self) -> bool {
+        self.has_changed_users
+    }
+
     /// The settings of moves.
     pub fn moves(&self) -> MoveSettings {
         self.moves
@@ -350,12 +360,14 @@ impl CatalogState {
         if let CatalogCommand::ReadBarrier = command {
             return Ok(CatalogReply::Done);
         }
+        let is_from_settings = matches!(command, CatalogCommand::DefineUser { only_first: true, .. });
         let mut next = self.clone();
         let reply = next.apply_command(command)?;
         next.check_owner_left(self)?;
         next.version += 1;
         if !next.has_users_of(self) && next.users != self.users {
             next.rights_version = next.version;
+            next.has_changed_users |= !is_from_settings;
         }
         *self = next;
         Ok(reply)

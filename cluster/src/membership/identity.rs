@@ -216,11 +216,12 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
         .collect()
 }
 
-/// Whether anything is declared in the store of `node`. If so, it must not leave it for another store.
+/// Whether anything is declared in the store of `node`. If so, it must not leave it for another store. The first
+/// owner from its settings does not count, so that all members can have the same settings.
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());
-    others || named || state.namespaces().next().is_some() || !state.is_open()
+    others || named || state.namespaces().next().is_some() || state.has_changed_users() && !state.is_open()
 }
 
 fn node_status(state: &CatalogState, node: NodeId, adopted: Option<Uuid>) -> NodeStatus {

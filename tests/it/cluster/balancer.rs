@@ -75,12 +75,12 @@ impl Members {
             .iter()
             .enumerate()
             .map(|(n, peer)| format!("m{n}=127.0.0.1:{peer}"));
-        let out = Command::new(paths::root().join("deploy/form"))
+        let out = Command::new(paths::broker())
+            .args(["form", "--at"])
             .arg(format!("127.0.0.1:{}", nodes[0].http))
             .args(rows)
-            .env("TESSARIDB", paths::broker())
             .output()
-            .expect("deploy/form runs");
+            .expect("tessaridb runs");
         assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
         Self {
             nodes,

@@ -22,7 +22,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use tessaridb::config::Config;
+use tessaridb::config::{Config, Form, Task};
 
 fn file(path: &str) -> PathBuf {
     paths::root().join(path)
@@ -77,6 +77,22 @@ fn parse_config(arguments: &[String], variables: &[(String, String)]) -> Config 
         }
     }
     Config::read_from(&all).unwrap_or_else(|error| panic!("{all:?}: {error}"))
+}
+
+/// Every way to run a node has plain names, auto-creation and the console.
+fn assert_works_like_kafka(config: &Config) {
+    assert!(config.kafka.kafka_plain_names && config.kafka.kafka_auto_create);
+    assert!(config.listen.serve.is_some() && config.listen.kafka.is_some());
+}
+
+/// Checks that the arguments of `tessaridb form` name the members of `config`, and the HTTP port of the first one.
+fn assert_forms(arguments: &Value, config: &Config) {
+    let Some(Task::Form(Form { members, node, .. })) = parse_config(&strings(arguments), &[]).task else {
+        panic!("{arguments}")
+    };
+    assert!(members.iter().map(|(_, at)| at).eq(&config.cluster.cluster_members));
+    let (host, _) = members[0].1.split_once(':').expect("a port");
+    assert_eq!(node.at, format!("{host}:{}", port(config.listen.serve.as_deref())));
 }
 
 fn strings(value: &Value) -> Vec<String> {

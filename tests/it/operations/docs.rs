@@ -1,6 +1,8 @@
-//! The links and the length of the pages.
+//! The links and the length of the pages, and the steps of those that begin from nothing.
 
 use crate::support::docs::{anchors, prose, read};
+use crate::support::install;
+use crate::support::machine::Machine;
 use crate::support::paths;
 use std::path::PathBuf;
 
@@ -38,4 +40,18 @@ fn pages_are_short() {
         let lines = read(&file).lines().count();
         assert!(lines <= most, "{}: {lines} lines", file.display());
     }
+}
+
+#[test]
+#[ignore = "needs kcat, user namespaces"]
+fn a_secured_cluster_forms_as_the_page_says() {
+    Machine::new().follow("", "secure-cluster.md", "The steps");
+}
+
+#[test]
+#[ignore = "needs Python, user namespaces"]
+fn the_defaults_of_the_program_work_as_the_page_says() {
+    let mut machine = Machine::new();
+    machine.programs.push(install::python().into());
+    machine.follow("", "full-names.md", "A walk-through");
 }

@@ -24,7 +24,7 @@ mod rust {
 /// what all of this prints, in this order.
 fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]) {
     match section {
-        "Create a topic" => ("quickstart_store", "", &["Created topic shop.orders.invoices", DONE]),
+        "Create a topic" => ("quickstart_store", "", &["Created topic invoices", DONE]),
         "Reset a consumer group" => (
             "quickstart_store",
             "",
@@ -44,14 +44,10 @@ fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]
         ),
         "Delete records" => ("quickstart_store", "", &["low_watermark: 1", DONE]),
         "Add a user who reads one topic" => ("quickstart_store", "", &["33.10", DONE]),
-        "Turn on TLS" => (
-            "quickstart_store",
-            "",
-            &["\"shop.orders.payments\" with 3 partitions", DONE],
-        ),
+        "Turn on TLS" => ("quickstart_store", "", &["\"payments\" with 3 partitions", DONE]),
         "Back up and restore" => (
             "quickstart_store",
-            "until_ready; tessaridb --at 127.0.0.1:9080 -e 'READ FROM shop.orders.payments WHERE key = \"c-42\"'",
+            "until_ready; tessaridb --at 127.0.0.1:9080 -e 'READ FROM payments WHERE key = \"c-42\"'",
             &["0x632d3432", DONE],
         ),
         "Replace a member's disk" => ("three_members", "", &["all is well", DONE]),

@@ -71,23 +71,12 @@ fn members_get_the_balancers_address_and_their_own_certificate() {
 fn the_store_is_formed_of_the_members_before_clients_reach_them() {
     let services = services();
     let form = &services["form"];
-    let arguments = strings(&form["command"]);
-    let serve = port(member(&services, "one").listen.serve.as_deref());
-    assert_eq!(arguments[0], format!("one:{serve}"));
-    let rows: Vec<String> = MEMBERS
-        .iter()
-        .map(|name| {
-            format!(
-                "{name}={name}:{}",
-                port(member(&services, name).cluster.cluster_address.as_deref())
-            )
-        })
-        .collect();
-    assert_eq!(arguments[1..], rows);
     assert_eq!(form["depends_on"]["one"]["condition"], "service_healthy");
-    let addresses: Vec<&str> = rows.iter().filter_map(|row| Some(row.split_once('=')?.1)).collect();
     for name in MEMBERS {
-        assert_eq!(member(&services, name).cluster.cluster_members, addresses);
+        let config = member(&services, name);
+        super::assert_forms(&form["command"], &config);
+        let own = format!("{name}:{}", port(config.cluster.cluster_address.as_deref()));
+        assert!(config.cluster.cluster_members.contains(&own));
         let first = &services[name]["depends_on"]["certificates"]["condition"];
         assert_eq!(first, "service_completed_successfully");
     }
@@ -158,4 +147,25 @@ fn certificates_are_made_once_and_the_authoritys_key_stays_behind() {
             "two.pem"
         ]
     );
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn the_secured_members_have_tls_and_the_owner_that_forms_the_store() {
+    let services = services();
+    let secure = checked("compose", &["deploy/compose.secure.yaml"])[0]["services"].take();
+    let owner_and_rest = |name: &str| -> (Vec<_>, Vec<_>) {
+        variables(&secure[name])
+            .into_iter()
+            .partition(|(name, _)| name.starts_with("TESSARIDB_INITIAL_"))
+    };
+    for name in MEMBERS {
+        let (owner, tls) = owner_and_rest(name);
+        assert_eq!(owner.len(), 2);
+        assert_eq!(owner, owner_and_rest("form").0);
+        let config = parse_config(&image::arguments(), &[variables(&services[name]), tls].concat());
+        assert_eq!(config.tls.tls_cert, config.cluster.cluster_credential);
+        assert_eq!(config.tls.tls_key, config.cluster.cluster_key);
+        parse_config(&strings(&secure[name]["healthcheck"]["test"])[2..], &[]);
+    }
 }

@@ -41,6 +41,7 @@ fn the_linter_has_nothing_to_say() {
 #[test]
 fn the_image_runs_a_node_and_checks_its_http_port() {
     let config: Config = parse_config(&arguments(), &[]);
+    super::assert_works_like_kafka(&config);
     let ports = [config.listen.serve.as_deref(), config.listen.kafka.as_deref()].map(super::port);
     assert_eq!(instruction("EXPOSE"), format!("{} {} 9180", ports[0], ports[1]));
     assert_eq!(
@@ -109,7 +110,7 @@ fn what_the_build_reads_is_let_in_and_nothing_of_the_machine() {
     let manifest = text("Cargo.toml");
     let members = manifest.split_once("\nmembers = [").expect("members").1;
     let members = members.split(']').next().expect("an end").split('"').skip(1).step_by(2);
-    for needed in members.chain(["Cargo.toml", "Cargo.lock", "src", "proto", "deploy/form"]) {
+    for needed in members.chain(["Cargo.toml", "Cargo.lock", "src", "proto"]) {
         assert!(let_in.iter().any(|path| needed.starts_with(path)), "{needed}");
     }
     for copied in instructions().into_iter().filter(|(n, _)| n == "COPY").map(|(_, c)| c) {

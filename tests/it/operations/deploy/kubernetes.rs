@@ -131,17 +131,12 @@ fn the_job_forms_the_store_of_all_members() {
     let members = members(&manifests);
     let count = members["replicas"].as_u64().expect("replicas");
     let job = &manifests["Job tessaridb-form"]["spec"]["template"]["spec"]["containers"][0];
-    assert_eq!(strings(&job["command"]), ["form"]);
     let config = member(members, 0);
-    let (serve, peers) = (
-        port(config.listen.serve.as_deref()),
-        port(config.cluster.cluster_address.as_deref()),
-    );
-    let mut expected = vec![format!("tessaridb-0.tessaridb-peers:{serve}")];
-    expected.extend((0..count).map(|n| format!("tessaridb_{n}=tessaridb-{n}.tessaridb-peers:{peers}")));
-    assert_eq!(strings(&job["args"]), expected);
-    let addresses = expected[1..].iter().filter_map(|row| Some(row.split_once('=')?.1));
-    assert!(addresses.eq(&config.cluster.cluster_members));
+    super::assert_works_like_kafka(&config);
+    super::assert_forms(&job["args"], &config);
+    let peers = port(config.cluster.cluster_address.as_deref());
+    let addresses = (0..count).map(|n| format!("tessaridb-{n}.tessaridb-peers:{peers}"));
+    assert!(addresses.eq(config.cluster.cluster_members));
     assert_eq!(job["image"], container(members)["image"]);
     assert_eq!(
         manifests["Service tessaridb-peers"]["spec"]["publishNotReadyAddresses"],
@@ -206,5 +201,39 @@ fn containers_run_without_root_and_write_only_to_their_volume() {
         assert_eq!(container["readOnlyRootFilesystem"], true);
         assert_eq!(container["allowPrivilegeEscalation"], false);
         assert_eq!(strings(&container["capabilities"]["drop"]), ["ALL"]);
+    }
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn the_secured_members_have_tls_and_the_owner_that_forms_the_store() {
+    let patches = checked(
+        "plain",
+        &[
+            "deploy/kubernetes-secure/members.yaml",
+            "deploy/kubernetes-secure/form.yaml",
+        ],
+    );
+    let [secured, job] = [0, 1].map(|patch| container(&patches[patch]["spec"]));
+    let variable = |container: &Value, name: &str| {
+        let all = container["env"].as_array().expect("variables");
+        all.iter()
+            .find(|variable| variable["name"] == name)
+            .expect(name)
+            .clone()
+    };
+    for name in ["TESSARIDB_INITIAL_USER", "TESSARIDB_INITIAL_PASSWORD"] {
+        assert_eq!(variable(secured, name), variable(job, name));
+    }
+    let arguments = strings(&container(members(&manifests()))["args"]);
+    for (flag, file) in [
+        ("--cluster-credential", variable(secured, "TESSARIDB_TLS_CERT")),
+        ("--cluster-key", variable(secured, "TESSARIDB_TLS_KEY")),
+        ("--cluster-authority", variable(job, "TESSARIDB_TLS_AUTHORITY")),
+    ] {
+        assert!(arguments.contains(&format!("{flag}={}", file["value"].as_str().expect("a path"))));
+    }
+    for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
+        assert_eq!(secured[probe]["httpGet"]["scheme"], "HTTPS");
     }
 }

@@ -30,6 +30,7 @@ fn the_quickstart_runs_from_the_archive() {
         "LICENSE",
         "NOTICES",
         "docs/jobs.md",
+        "examples/fraud-check/fraud.toml",
         "bin/tessaridb-connect",
         "deploy/systemd/tessaridb.service",
     ] {

@@ -49,7 +49,7 @@ fn a_node_accepts_the_settings_of_the_unit() {
     let arguments: Vec<String> = command.split(' ').skip(1).map(str::to_owned).collect();
     let variables = settings("deploy/systemd/tessaridb.env");
     let config = parse_config(&arguments, &variables);
-    assert!(config.listen.serve.is_some() && config.listen.kafka.is_some());
+    super::assert_works_like_kafka(&config);
     assert_eq!(
         config.path.as_deref().and_then(|p| p.to_str()),
         Some("/var/lib/tessaridb"),
@@ -65,7 +65,7 @@ fn a_node_accepts_the_settings_of_the_unit() {
         .filter(|(name, _)| !name.starts_with("INITIAL_"))
         .map(|(name, value)| (format!("TESSARIDB_{name}"), value.to_owned()))
         .collect();
-    assert_eq!(more.len(), 12, "{more:?}");
+    assert_eq!(more.len(), 9, "{more:?}");
     let both: Vec<_> = variables.into_iter().chain(more).collect();
     assert!(parse_config(&arguments, &both).cluster.cluster_address.is_some());
 }

@@ -1,0 +1,25 @@
+# Three members of one store, with TLS on all ports and the owner `root`. These steps are for the namespace `shop`.
+#
+# 1. Create the certificates and the password. Clients need pki/ca.pem:
+#
+#   tessaridb certs pki --node tessaridb-0.tessaridb-peers tessaridb-1.tessaridb-peers tessaridb-2.tessaridb-peers \
+#       --also tessaridb tessaridb.shop.svc '*.tessaridb-peers.shop.svc'
+#   mv pki/ca.key SOMEWHERE-SAFE
+#   kubectl create secret generic tessaridb-peers --from-file=pki
+#   kubectl create secret generic tessaridb-owner --from-literal=password='a long password'
+#
+# 2. Start the members, and wait for the job that forms the store:
+#
+#   kubectl apply -k deploy/kubernetes-secure
+#   kubectl wait --for=condition=complete --timeout=10m job/tessaridb-form
+#
+# 3. Create the address for clients:
+#
+#   kubectl apply -f deploy/kubernetes/clients/service.yaml
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../kubernetes
+patches:
+  - path: members.yaml
+  - path: form.yaml

@@ -1,0 +1,124 @@
+//! `tessaridb form`: declares the members of a store, and waits until all have joined.
+
+use super::store::{StoreError, TEXT};
+use super::text::harmless;
+use super::{Shell, ShellOutcome};
+use cluster::catalog::identifier::Identifier;
+use ql::Value;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Pause between two looks at the members.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why the store is not formed.
+#[derive(Debug, PartialEq, Eq)]
+enum NotFormed {
+    /// This may pass.
+    Waiting(String),
+    /// The operator must change the command.
+    Refused(String),
+}
+
+impl From<StoreError> for NotFormed {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::NotSignedIn(why) => Self::Refused(why),
+            // The node may be starting, and a declaration with an unknown outcome is safe to repeat.
+            other => Self::Waiting(other.to_string()),
+        }
+    }
+}
+
+impl Shell {
+    /// Makes the nodes at these peer addresses members, each under its name. Prints what it waits for, until all have
+    /// joined or `timeout` has passed.
+    pub fn form(self, members: &[(String, String)], timeout: Duration) -> ShellOutcome {
+        let deadline = Instant::now() + timeout;
+        let mut printed = String::new();
+        loop {
+            match self.try_to_form(members) {
+                Ok(()) => {
+                    println!("the store is formed: all members have joined");
+                    return ShellOutcome::Done;
+                }
+                Err(NotFormed::Waiting(why)) if Instant::now() < deadline => {
+                    if why != printed {
+                        eprintln!("waiting: {}", harmless(&why));
+                        printed = why;
+                    }
+                }
+                Err(NotFormed::Waiting(why) | NotFormed::Refused(why)) => {
+                    eprintln!("the store is not formed: {}", harmless(&why));
+                    return ShellOutcome::Failed;
+                }
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn try_to_form(&self, members: &[(String, String)]) -> Result<(), NotFormed> {
+        self.contact()?;
+        let node = self.info("INFO FOR NODE")?;
+        let rows = node.field("members").items();
+        for (name, at) in members.iter().filter(|(name, _)| row(rows, name).is_none()) {
+            let at = Value::from(at.as_str());
+            self.ask(
+                TEXT,
+                &format!("DEFINE REPLICA IF NOT EXISTS {} AT {at}", Identifier(name)),
+            )?;
+        }
+        check_joined(members, rows)
+    }
+}
+
+fn row<'r>(rows: &'r [Value], name: &str) -> Option<&'r Value> {
+    rows.iter().find(|row| row.field("name").as_str() == Some(name))
+}
+
+/// Compares the wanted members with the rows of `INFO FOR NODE`.
+fn check_joined(members: &[(String, String)], rows: &[Value]) -> Result<(), NotFormed> {
+    let mut pending = Vec::new();
+    for (name, at) in members {
+        let row = row(rows, name).ok_or_else(|| NotFormed::Waiting("the members are being declared".to_owned()))?;
+        let text = |field| row.field(field).as_str().unwrap_or_default();
+        if text("at") != at {
+            return Err(NotFormed::Refused(format!(
+                "{name} is declared at {}; to change that, run ALTER REPLICA {} AT '{at}'",
+                text("at"),
+                Identifier(name)
+            )));
+        }
+        match (text("state"), text("why")) {
+            ("voting" | "following", _) => {}
+            (state, "") => pending.push(format!("{name} is {state}")),
+            (state, why) => pending.push(format!("{name} is {state} ({why})")),
+        }
+    }
+    if rows.iter().any(|row| row.field("name").as_str().is_none()) {
+        pending.push("the node at --at is not among the members yet".to_owned());
+    }
+    if pending.is_empty() {
+        Ok(())
+    } else {
+        Err(NotFormed::Waiting(pending.join(", ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_is_formed_when_all_members_have_joined_at_their_addresses() {
+        let check = |rows| check_joined(&[("a".into(), "a:1".into())], ql::parse_literal(rows).unwrap().items());
+        assert_eq!(check("[{ name: 'a', at: 'a:1', state: 'voting' }]"), Ok(()));
+        assert_eq!(
+            check("[{ name: 'a', at: 'a:1', state: 'joining', why: 'no answer' }]"),
+            Err(NotFormed::Waiting("a is joining (no answer)".into()))
+        );
+        let elsewhere = check("[{ name: 'a', at: 'b:1', state: 'voting' }]");
+        assert!(matches!(elsewhere, Err(NotFormed::Refused(_))));
+        assert!(check("[{ state: 'voting' }, { name: 'a', at: 'a:1', state: 'voting' }]").is_err());
+    }
+}
