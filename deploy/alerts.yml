@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/operations.md says how to load them and what to do about each alert.
+# Alert rules for Prometheus. docs/operate/operations.md says how to load them and what to do about each alert.
 # They expect the job to be called "tessaridb".
 groups:
   - name: tessaridb-cluster
@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus."
           description: Look at its process and its log, then start it again.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbMemberRestarts
         expr: resets(tessaridb_uptime_seconds[1h]) > 2
@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} restarted {{ $value }} times within an hour."
           description: Read the last lines of its log before each start. Check its memory limit.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbNoMajority
         expr: tessaridb_no_majority == 1
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches no majority, so it can't store anything."
           description: Ask /ready on this member for the missing members. Start them, or repair the network between them.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbLeaderlessPartitions
         expr: max by (job) (tessaridb_leaderless_partitions) > 0
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have no leader. Clients can't use them."
           description: Start the members that hold them. INFO FOR NODE shows which ones are unreachable.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbMemberUnreachable
         expr: max by (job) (tessaridb_unreachable_members) > 0
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "{{ $value }} members are unreachable for the others."
           description: Find them with INFO FOR NODE. If they run, check the network and the certificates between members.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbUnderReplicatedPartitions
         expr: sum by (job) (tessaridb_under_replicated_partitions) > 0
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have a replica that is unreachable or behind."
           description: Don't stop another member. Wait if INFO FOR NODE says "catching up" and bytes_left falls.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbReplicationLagGrows
         expr: deriv(tessaridb_replication_lag_bytes[10m]) > 0 and tessaridb_replication_lag_bytes > 64 * 1024 * 1024
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: "A follower of {{ $labels.instance }} falls further and further behind."
           description: Find it with INFO FOR NODE. Check its free disk space, its disk's speed and its network.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbCertificateExpires
         expr: tessaridb_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
@@ -73,7 +73,7 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} for {{ $labels.for }} expires within 14 days."
           description: Replace its files. The node reads them again by itself.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
   - name: tessaridb-disk
     rules:
@@ -84,7 +84,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses records because its disk is full."
           description: Lower a topic's retention, delete records, drop a topic or enlarge the disk.
-          runbook: docs/operations.md#when-the-disk-is-full
+          runbook: docs/operate/operations.md#when-the-disk-is-full
 
       - alert: TessaridbDamagedSegments
         expr: tessaridb_damaged_segments > 0
@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged segments that it could not repair."
           description: Its log names the files and the reason. Check its disk, and that the other copies are up.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDamagedFolder
         expr: tessaridb_damaged_folder == 1 or tessaridb_diverged_ranges > 0
@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} can't trust its write-ahead log or its checkpoint."
           description: INFO FOR HEALTH says why. Do not stop a node that has the last copy.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDiskHangs
         expr: tessaridb_disk_slow == 1
@@ -111,7 +111,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} hangs, or is very slow."
           description: Check the disk, and what else uses it.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDiskAlmostFull
         expr: tessaridb_disk_free_bytes < 10 * tessaridb_disk_headroom_bytes
@@ -120,7 +120,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space left."
           description: Enlarge the disk or lower the retention of large topics.
-          runbook: docs/operations.md#plan-disk-space
+          runbook: docs/operate/operations.md#plan-disk-space
 
       - alert: TessaridbDiskFillsWithinADay
         # The last condition avoids a forecast from the first minutes of a new member.
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day at the present rate."
           description: Enlarge the disk or lower the retention of large topics.
-          runbook: docs/operations.md#plan-disk-space
+          runbook: docs/operate/operations.md#plan-disk-space
 
       - alert: TessaridbDiskSyncSlow
         expr: |
@@ -143,7 +143,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a sync."
           description: Find other programs that write to this disk, or move the store to a disk with faster syncs.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
   - name: tessaridb-clients
     rules:
@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: "The group {{ $labels.group }} falls further and further behind in {{ $labels.topic }}."
           description: Look at its consumers. INFO FOR GROUP shows its members and the lag of each partition.
-          runbook: docs/operations.md#find-out-why-a-consumer-is-slow
+          runbook: docs/operate/operations.md#find-out-why-a-consumer-is-slow
 
       - alert: TessaridbProduceSlow
         expr: |
@@ -167,7 +167,7 @@ groups:
         annotations:
           summary: "More than 1 % of the produce requests to {{ $labels.instance }} take over half a second."
           description: Check the speed of the members' disks, then the CPU and the network between members.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbConnectionsRefused
         expr: |
@@ -179,7 +179,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses connections because it has too many."
           description: Find clients that open too many connections, or raise the limit.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbSignInsFail
         expr: sum by (job, instance, outcome) (rate(tessaridb_sign_ins_total{outcome!="good"}[5m])) > 0.2
@@ -188,4 +188,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} turns down {{ $value | humanize }} sign-ins a second ({{ $labels.outcome }})."
           description: Find the client in the audit log. It has an old password, or someone guesses passwords.
-          runbook: docs/operations.md#respond-to-an-alert
+          runbook: docs/operate/operations.md#respond-to-an-alert

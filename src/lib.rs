@@ -12,7 +12,7 @@
 //!       log      cluster         partition logs | ranges, write-ahead log, catalog, file-system seam
 //! ```
 //!
-//! Each of these is a crate in a folder of `src`. Only [`node`] connects them. docs/architecture.md has an overview.
+//! Each of these is a crate in a folder of `src`. Only [`node`] connects them. docs/internals/architecture.md has an overview.
 
 pub mod config;
 pub mod node;

@@ -1,4 +1,4 @@
-//! Names and layout of segment and index files. docs/formats.md has the drawings.
+//! Names and layout of segment and index files. docs/internals/formats.md has the drawings.
 
 use super::Offset;
 use bytes::Buf;

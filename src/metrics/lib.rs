@@ -417,7 +417,7 @@ mod tests {
 
     #[test]
     fn every_metric_has_a_help_text_and_is_documented() {
-        let (text, docs) = (all(), include_str!("../../docs/operations.md"));
+        let (text, docs) = (all(), include_str!("../../docs/operate/operations.md"));
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let mut count = 0;
         for (name, kind) in types.filter_map(|line| line.split_once(' ')) {

@@ -1,7 +1,7 @@
 //! Bounded decompression in chunks. The total output is limited, and memory is allocated only for real output, never
 //! for a claimed length.
 //!
-//! Accepts what every known client can read (docs/compatibility.md): one gzip member, one lz4 frame with independent
+//! Accepts what every known client can read (docs/reference/compatibility.md): one gzip member, one lz4 frame with independent
 //! blocks, raw or xerial snappy, or any number of zstd frames. Nothing may follow.
 
 use super::fault::RecordFault;

@@ -8,7 +8,7 @@
 //!     +----------- connection <---- reply <-+
 //! ```
 //!
-//! A key is a topic name, a partition is a stream, and an entry's id is its position. docs/redis.md is the user
+//! A key is a topic name, a partition is a stream, and an entry's id is its position. docs/use/redis.md is the user
 //! documentation.
 
 mod call;

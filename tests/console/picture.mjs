@@ -1,4 +1,4 @@
-// Takes docs/console.png from a real store: three members, with the clients of traffic.py. It takes about two minutes.
+// Takes docs/use/console.png from a real store: three members, with the clients of traffic.py. It takes about two minutes.
 //
 //   node tests/console/picture.mjs target/release/tessaridb
 //
@@ -45,7 +45,7 @@ try {
   await page.goto(`http://127.0.0.1:${one.http}/#/overview`);
   await page.getByRole("row").filter({ hasText: "billing" }).first().waitFor();
   await sleep(WATCH_SECONDS * 1000);
-  await page.screenshot({ path: inRepository("docs/console.png"), fullPage: true });
+  await page.screenshot({ path: inRepository("docs/use/console.png"), fullPage: true });
 } finally {
   traffic?.kill();
   await browser?.close();

@@ -1,4 +1,4 @@
-//! The on-disk format of the write-ahead log. docs/formats.md has the drawings, and says what each field is for.
+//! The on-disk format of the write-ahead log. docs/internals/formats.md has the drawings, and says what each field is for.
 //!
 //! Numbers are little-endian, and records begin at multiples of 8.
 

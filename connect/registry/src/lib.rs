@@ -1,5 +1,5 @@
 //! Converts between records and typed JSON, by the schemas of a Confluent-compatible Schema Registry. The connector and
-//! the console share it. `docs/connect-types.md` describes the JSON.
+//! the console share it. `docs/connect/types.md` describes the JSON.
 //!
 //! ```text
 //!   bytes, headers -> frame: which schema, where the payload begins

@@ -1,4 +1,4 @@
-//! Whose fault a failed delivery is. Everything else follows from that: see `docs/connect.md`.
+//! Whose fault a failed delivery is. Everything else follows from that: see `docs/connect/connect.md`.
 
 use reqwest::StatusCode;
 use serde::{Deserialize, Deserializer};

@@ -1,6 +1,6 @@
 //! Decoding and encoding by a Schema Registry.
 //!
-//! * [`clients`]: what Confluent's serializers write, against the JSON that `docs/connect-types.md` promises;
+//! * [`clients`]: what Confluent's serializers write, against the JSON that `docs/connect/types.md` promises;
 //! * [`encoding`]: what publishing refuses, and what it fills in;
 //! * [`faults`]: whose fault it is when the registry or a schema fails;
 //! * [`poison`]: records that are made to do harm; [`properties`]: what holds for any bytes;

@@ -42,6 +42,6 @@ export function connectors(view) {
     found?.length === 0 && empty("There are no connectors yet",
       h("p", null, "A connector hands each record of a topic to your own code: a command, or an HTTP endpoint."),
       h("pre", { class: "statement" }, "tessaridb connect run connector.toml"),
-      h("p", { class: "dim" }, "docs/connect.md begins with an example.")),
+      h("p", { class: "dim" }, "docs/connect/connect.md begins with an example.")),
   ];
 }

@@ -1,4 +1,4 @@
-// What the person signed in may do, as docs/security.md has it. The store decides; this only keeps the page from
+// What the person signed in may do, as docs/operate/security.md has it. The store decides; this only keeps the page from
 // offering what it would refuse.
 
 import { name, topicName } from "./tessariql.js";

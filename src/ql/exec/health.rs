@@ -1,4 +1,4 @@
-//! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operations.md explains more.
+//! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operate/operations.md explains more.
 
 mod placement;
 mod stuck;

@@ -1,4 +1,4 @@
-//! The accepted differences, each with its reason. `docs/compatibility.md` is generated from them.
+//! The accepted differences, each with its reason. `docs/reference/compatibility.md` is generated from them.
 
 use crate::compare::Difference;
 use anyhow::{Context, Result, ensure};
@@ -151,7 +151,7 @@ pub fn judge(rows: &[Row], differences: &[Difference]) -> Judgement {
 
 /// Path of the generated document.
 pub fn document_path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/compatibility.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compatibility.md")
 }
 
 /// Generates the document for `rows`.
@@ -168,7 +168,7 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          | transactions, share groups, streams groups | no |\n\
          | topics that are created by their first use | with `--kafka-auto-create` |\n\
          | topic names with dots | with `--kafka-plain-names` |\n\
-         | [log compaction](compaction.md) | yes |\n\n\
+         | [log compaction](../use/compaction.md) | yes |\n\n\
          The list is complete for {exchanges} requests in {scenarios} scenarios. They cover each served request in each version, with good,\n\
          unusual and broken bodies. Both servers get the same bytes, and their answers are compared field by field. Not compared are\n\
          generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\

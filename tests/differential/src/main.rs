@@ -3,7 +3,7 @@
 //! - `record` runs Apache Kafka and writes its responses to `recorded/`.
 //! - `check` runs Apache Kafka and compares its responses with the recording. They must be equal.
 //! - `compare` runs both servers; `replay` runs tessaridb and uses the recorded responses of Kafka.
-//! - `document` generates `docs/compatibility.md`.
+//! - `document` generates `docs/reference/compatibility.md`.
 //!
 //! Kafka's jars are expected in `$KAFKA_HOME` (default `target/kafka`), and downloaded with Maven if missing. The
 //! tessaridb program is `$TESSARIDB` (default `target/debug/tessaridb`).

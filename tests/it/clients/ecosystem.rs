@@ -1,4 +1,4 @@
-//! Unmodified tools on a store with plain names and auto-creation, with the settings of docs/ecosystem.md.
+//! Unmodified tools on a store with plain names and auto-creation, with the settings of docs/use/ecosystem.md.
 //!
 //! * [`kafka_connect`], [`kafka_streams`], [`mirror_maker`], [`schema_registry`]: one scenario for each tool, with kills;
 //! * [`quickstart`], [`debezium`], [`with_kafka`]: tools with their own sample settings;

@@ -1,11 +1,11 @@
-//! Follows the steps in docs/connect.md and docs/connect-examples.md.
+//! Follows the steps in docs/connect/connect.md and docs/connect/examples.md.
 
 use super::registry::RegistryServer;
 use crate::support::docs::{code, page, read};
 use crate::support::machine::{Machine, documented};
 use crate::support::paths;
 
-const EXAMPLES: &str = "connect-examples.md";
+const EXAMPLES: &str = "connect/examples.md";
 
 /// Lets port 8081 lead to the Unix socket `registry`.
 const REGISTRY_PORT: &str = r#"python3 - <<'END'
@@ -32,7 +32,7 @@ fn follow_example(machine: &Machine, before: &str, title: &str) {
 #[test]
 #[ignore = "needs Python, user namespaces"]
 fn the_first_event_is_handled_as_the_page_says() {
-    Machine::new().follow("", "connect.md", "Your first event");
+    Machine::new().follow("", "connect/connect.md", "Your first event");
 }
 
 #[test]

@@ -6,12 +6,29 @@ use crate::support::machine::Machine;
 use crate::support::paths;
 use std::path::PathBuf;
 
-/// The README, and all pages in docs/.
+/// The README, the index, and all pages in the folders of docs/.
 fn pages() -> Vec<PathBuf> {
-    let files = std::fs::read_dir(paths::root().join("docs")).expect("docs/");
-    let files = files.map(|file| file.expect("a file").path());
-    let pages = files.filter(|file| file.extension().is_some_and(|extension| extension == "md"));
-    pages.chain([paths::root().join("README.md")]).collect()
+    let entries = |folder: PathBuf| {
+        folder
+            .read_dir()
+            .expect("a folder")
+            .map(|entry| entry.expect("an entry").path())
+    };
+    let (folders, mut files): (Vec<_>, Vec<_>) = entries(paths::root().join("docs")).partition(|path| path.is_dir());
+    files.extend(folders.into_iter().flat_map(entries));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "md"));
+    files.push(paths::root().join("README.md"));
+    files
+}
+
+#[test]
+fn the_index_names_every_page() {
+    let docs = paths::root().join("docs");
+    let index = read(&docs.join("README.md"));
+    for page in pages().iter().filter(|page| !page.ends_with("README.md")) {
+        let link = format!("]({})", page.strip_prefix(&docs).expect("a page").display());
+        assert!(index.contains(&link), "{link}");
+    }
 }
 
 #[test]
@@ -20,7 +37,7 @@ fn links_lead_to_a_file_and_a_heading() {
     for file in pages().into_iter().chain(others) {
         let page = prose(&read(&file));
         let links = page.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.starts_with("http")) {
+        for link in links.filter(|link| !link.contains("://")) {
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = match path {
                 "" => file.clone(),
@@ -45,7 +62,7 @@ fn pages_are_short() {
 #[test]
 #[ignore = "needs kcat, user namespaces"]
 fn a_secured_cluster_forms_as_the_page_says() {
-    Machine::new().follow("", "secure-cluster.md", "The steps");
+    Machine::new().follow("", "operate/secure-cluster.md", "The steps");
 }
 
 #[test]
@@ -53,5 +70,5 @@ fn a_secured_cluster_forms_as_the_page_says() {
 fn the_defaults_of_the_program_work_as_the_page_says() {
     let mut machine = Machine::new();
     machine.programs.push(install::python().into());
-    machine.follow("", "full-names.md", "A walk-through");
+    machine.follow("", "use/full-names.md", "A walk-through");
 }

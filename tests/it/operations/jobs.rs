@@ -1,4 +1,4 @@
-//! Executes docs/jobs.md as it stands, on a node from the Debian package in a [`Sandbox`].
+//! Executes docs/use/jobs.md as it stands, on a node from the Debian package in a [`Sandbox`].
 
 mod programs;
 
@@ -76,7 +76,7 @@ fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]
 fn every_recipe_works_as_it_stands() {
     let tools = programs::kafka_tools();
     let python = install::python().parent().expect("a folder");
-    let page = page("jobs.md");
+    let page = page("use/jobs.md");
     let recipes = sections(&page).map(|(title, text)| (title, code(text, "sh")));
     let recipes: Vec<_> = recipes.filter(|(_, commands)| !commands.is_empty()).collect();
     assert!(recipes.len() >= 10, "{recipes:#?}");
@@ -94,7 +94,7 @@ fn every_recipe_works_as_it_stands() {
 #[test]
 #[ignore = "needs Python, Java, Go, Node.js, root"]
 fn each_program_reads_what_it_wrote() {
-    let page = page("jobs.md");
+    let page = page("use/jobs.md");
     let (_, section) = sections(&page)
         .find(|(title, _)| *title == "Produce and consume")
         .expect("the section");

@@ -14,7 +14,7 @@ const ARGUMENTS: [&str; 3] = [
     "--scrub-pause-seconds=100000",
 ];
 
-/// The sizes and the value of docs/formats.md.
+/// The sizes and the value of docs/internals/formats.md.
 const HEADER_LEN: usize = 64;
 const ENTRY_LEN: usize = 40;
 const UNKNOWN: i64 = i64::MAX;

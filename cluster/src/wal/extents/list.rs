@@ -1,4 +1,4 @@
-//! The list of a segment's extents. docs/formats.md has the drawing.
+//! The list of a segment's extents. docs/internals/formats.md has the drawing.
 //!
 //! Whatever a list leaves out is freed, so a list counts only if it matches a [`ListSum`] that is kept elsewhere.
 

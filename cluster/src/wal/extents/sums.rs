@@ -1,5 +1,5 @@
 //! Where the [`ListSum`] of each list is kept: in the file `sums` while the segment is in the log's folder and its list
-//! may grow, and afterwards in the name of the segment's file. docs/formats.md has the drawing.
+//! may grow, and afterwards in the name of the segment's file. docs/internals/formats.md has the drawing.
 
 use super::ExtentError;
 use super::list::ListSum;

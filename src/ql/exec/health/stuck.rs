@@ -1,4 +1,4 @@
-//! Operations that make no progress. docs/replication.md lists what each waits for.
+//! Operations that make no progress. docs/internals/replication.md lists what each waits for.
 
 use super::{Problem, WARNING};
 use cluster::routes::{MemberStatus, Operation};

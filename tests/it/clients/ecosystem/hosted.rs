@@ -1,4 +1,4 @@
-//! The settings of docs/connect-hosted.md, against Apache Kafka with the same mechanisms.
+//! The settings of docs/connect/hosted.md, against Apache Kafka with the same mechanisms.
 
 use super::{run, until};
 use crate::connect::Run;
@@ -101,7 +101,7 @@ impl HostedCluster {
     /// A connector with the `[kafka]` of a section, and this cluster's addresses. It finds the authority in the system's
     /// store.
     fn connector(&self, title: &str, password: &str, more: &str) -> ConnectorFile {
-        let page = page("connect-hosted.md");
+        let page = page("connect/hosted.md");
         let (_, section) = sections(&page).find(|(found, _)| *found == title).expect(title);
         let kafka = code(section, "toml").replace("https://login.example/oauth2/token", &self.token_url);
         let port = if kafka.contains("SASL_SSL") {

@@ -1,4 +1,4 @@
-//! Runs a Java tool with its settings from docs/ecosystem.md.
+//! Runs a Java tool with its settings from docs/use/ecosystem.md.
 
 use crate::support::docs::{code, page, sections};
 use crate::support::install;
@@ -29,7 +29,7 @@ pub fn java() -> Command {
 
 /// The code of one language in a section of the page.
 pub fn documented(title: &str, language: &str) -> String {
-    let page = page("ecosystem.md");
+    let page = page("use/ecosystem.md");
     let (_, section) = sections(&page).find(|(found, _)| *found == title).expect("the section");
     code(section, language)
 }

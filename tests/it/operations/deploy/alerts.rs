@@ -15,13 +15,13 @@ fn each_alert_fires_when_it_should() {
 
 #[test]
 fn each_alert_links_to_a_section_that_explains_it() {
-    let (alerts, docs) = (text("deploy/alerts.yml"), text("docs/operations.md"));
+    let (alerts, docs) = (text("deploy/alerts.yml"), text("docs/operate/operations.md"));
     let anchors = anchors(&docs);
     let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();
     assert!(rules.len() > 10, "{}", rules.len());
     for rule in rules {
         let name = rule.lines().next().unwrap_or_default();
-        let link = rule.split("runbook: docs/operations.md#").nth(1);
+        let link = rule.split("runbook: docs/operate/operations.md#").nth(1);
         let link = link.and_then(|rest| rest.lines().next());
         assert!(
             link.is_some_and(|link| anchors.iter().any(|anchor| anchor == link)),

@@ -29,7 +29,7 @@ fn the_quickstart_runs_from_the_archive() {
     for file in [
         "LICENSE",
         "NOTICES",
-        "docs/jobs.md",
+        "docs/use/jobs.md",
         "examples/fraud-check/fraud.toml",
         "bin/tessaridb-connect",
         "deploy/systemd/tessaridb.service",

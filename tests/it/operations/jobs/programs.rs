@@ -1,4 +1,4 @@
-//! Installs what the commands and programs of docs/jobs.md need, in pinned versions, into target/.
+//! Installs what the commands and programs of docs/use/jobs.md need, in pinned versions, into target/.
 
 use crate::support::install;
 use crate::support::program::piped;

@@ -98,7 +98,7 @@ def value_of(schema, named, depth=0):
 
 
 def typed(schema, named, written, read):
-    """The JSON of docs/connect-types.md for `read`. Python's values do not name a union's branch, but `written` does."""
+    """The JSON of docs/connect/types.md for `read`. Python's values do not name a union's branch, but `written` does."""
     if isinstance(schema, list):
         name, written = written
         value = typed(next(branch for branch in schema if name_of(branch) == name), named, written, read)
