@@ -26,11 +26,11 @@ pub(super) const MAX_READ_AHEADS: usize = 4;
 
 /// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
 /// read. The last pass then waits for the disk on its worker.
-pub const MAX_WARM_PASSES: usize = 4;
+const MAX_WARM_PASSES: usize = 4;
 
 /// A read that was skipped because it would block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ColdRead {
+struct ColdRead {
     /// The partition to read.
     pub partition: PartitionId,
     /// The first offset.
@@ -73,6 +73,53 @@ impl Fetched {
         } else {
             self.slice.bytes
         }
+    }
+}
+
+/// One pass over the partitions of a fetch. They share a limit, which only the first batch may exceed.
+pub struct ReadPass {
+    left: ReadLimit,
+    disk: DiskAccess,
+    cold: Vec<ColdRead>,
+}
+
+impl ReadPass {
+    fn new(left: ReadLimit, disk: DiskAccess) -> Self {
+        Self {
+            left,
+            disk,
+            cold: Vec::new(),
+        }
+    }
+
+    /// Reads one partition with `fetch`, within what is left of the limit. `None`: its data is on the disk, and the pass
+    /// will run again.
+    ///
+    /// # Errors
+    /// Those of `fetch`.
+    pub fn read(
+        &mut self,
+        partition: PartitionId,
+        from: &FetchFrom,
+        fetch: impl FnOnce(ReadLimit, DiskAccess) -> Result<Option<Fetched>, AccessError>,
+    ) -> Result<Option<Fetched>, AccessError> {
+        let fetched = fetch(self.left, self.disk)?;
+        let bytes = match &fetched {
+            Some(fetched) => fetched.slice.bytes,
+            // A skipped read counts, so that no more is loaded than fits into the response.
+            None => {
+                let max_bytes = from.max_bytes.min(self.left.max_bytes);
+                self.cold.push(ColdRead {
+                    partition,
+                    offset: from.offset,
+                    max_bytes,
+                });
+                max_bytes
+            }
+        };
+        self.left.max_bytes = self.left.max_bytes.saturating_sub(bytes);
+        self.left.first_whole &= bytes == 0;
+        Ok(fetched)
     }
 }
 
@@ -127,8 +174,22 @@ impl LocalReader {
         }
     }
 
+    /// Reads several partitions within one limit. `pass` reads each with [`ReadPass::read`]. It runs again if data had
+    /// to be loaded from the disk, and its last result counts.
+    pub async fn read_pass<T>(&self, limit: ReadLimit, mut pass: impl FnMut(&mut ReadPass) -> T) -> T {
+        for _ in 0..MAX_WARM_PASSES {
+            let mut reads = ReadPass::new(limit, DiskAccess::Avoid);
+            let result = pass(&mut reads);
+            if reads.cold.is_empty() {
+                return result;
+            }
+            self.warm(reads.cold).await;
+        }
+        pass(&mut ReadPass::new(limit, DiskAccess::Wait))
+    }
+
     /// Loads the data of these reads into the page cache, on a blocking thread.
-    pub async fn warm(&self, reads: Vec<ColdRead>) {
+    async fn warm(&self, reads: Vec<ColdRead>) {
         // The semaphore is never closed.
         let Ok(_turn) = self.cold_reads.acquire().await else {
             return;

@@ -53,17 +53,6 @@ impl CatalogWatch {
 /// Watches all changes of the catalog. Returns when the catalog is closed.
 pub(crate) async fn watch_catalog(shared: Arc<KafkaContext>) {
     let catalog = shared.broker.catalog();
-    let mut versions = catalog.changed();
-    let mut before = catalog.view();
-    while versions.changed().await.is_ok() {
-        let now = catalog.view();
-        let users = !now.has_users_of(&before);
-        if users {
-            shared.watch.sweep(&now);
-        }
-        if users || !now.has_topics_of(&before) {
-            shared.watch.changes.send_replace(());
-        }
-        before = now;
-    }
+    let on_any = || shared.watch.changes.send_replace(());
+    catalog.watch_access(|state| shared.watch.sweep(state), on_any).await;
 }

@@ -16,17 +16,8 @@ pub(crate) struct CatalogChanges {
 /// Watches all changes of the catalog, as long as it exists.
 pub(crate) async fn watch_catalog(shared: Arc<RespContext>) {
     let catalog = shared.broker.catalog();
-    let mut versions = catalog.changed();
-    let mut before = catalog.view();
-    while versions.changed().await.is_ok() {
-        let now = catalog.view();
-        let users = !now.has_users_of(&before);
-        if users {
-            shared.changes.users.send_replace(());
-        }
-        if users || !now.has_topics_of(&before) {
-            shared.changes.any.send_replace(());
-        }
-        before = now;
-    }
+    let on_any = || shared.changes.any.send_replace(());
+    catalog
+        .watch_access(|_| shared.changes.users.send_replace(()), on_any)
+        .await;
 }

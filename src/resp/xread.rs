@@ -18,11 +18,10 @@ use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader
 use auth::Action;
 use cluster::ids::PartitionId;
 use connections::ResponsePermit;
-use futures::future::OptionFuture;
 use partition_log::Offset;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// Maximum number of keys of an XREAD.
 pub(crate) const MAX_KEYS: usize = 1000;
@@ -125,15 +124,13 @@ pub(crate) async fn xread(
     let mut first = true;
     loop {
         changes.mark_unchanged();
-        let mut routes = shared.broker.routes().changed();
         for cursor in &mut cursors {
             cursor.look_up(call, first).await?;
         }
         first = false;
         let streams = || cursors.iter().filter_map(|cursor| cursor.at.as_ref());
         let partitions: Vec<PartitionId> = streams().map(|(stream, _)| stream.partition()).collect();
-        // Subscribe before reading, so that no append is missed in between.
-        let mut subscription = shared.broker.local.subscribe(&partitions);
+        let watch = shared.broker.watch_records(&partitions);
         let found = read(call, requested.count, &mut cursors, permit).await?;
         if !found.is_empty() {
             return Ok(written(&found, protocol));
@@ -150,14 +147,10 @@ pub(crate) async fn xread(
         }
         let ends = cursors.iter().filter_map(|cursor| cursor.at.as_ref());
         let ends = ends.map(|(stream, next)| (stream.topic.clone(), stream.index, *next));
-        let remote = shared.broker.remote.wait_for_records(ends.collect(), left);
         tokio::select! {
-            () = subscription.changed() => {}
-            () = remote => {}
+            () = watch.wait(ends.collect(), left) => {}
             // Topics or rights may have changed.
             _ = changes.changed() => {}
-            _ = routes.changed() => {}
-            Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
             () = shared.stopping.cancelled() => {}
         }
     }

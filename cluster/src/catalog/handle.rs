@@ -57,6 +57,24 @@ impl Catalog {
         self.shared.view.load_full()
     }
 
+    /// Calls `on_users` when users or their rights change, and then `on_any` when those or topics do. Other changes
+    /// don't concern connections. Returns when the catalog is closed.
+    pub async fn watch_access(&self, on_users: impl Fn(&CatalogState), on_any: impl Fn()) {
+        let mut versions = self.changed();
+        let mut before = self.view();
+        while versions.changed().await.is_ok() {
+            let now = self.view();
+            let has_new_users = !now.has_users_of(&before);
+            if has_new_users {
+                on_users(&now);
+            }
+            if has_new_users || !now.has_topics_of(&before) {
+                on_any();
+            }
+            before = now;
+        }
+    }
+
     /// A channel with the catalog's version.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.shared.version.subscribe()

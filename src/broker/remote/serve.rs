@@ -8,7 +8,7 @@ use crate::compaction::compacted_end;
 use crate::declare::DeclarationTarget;
 use crate::fetch::Fetched;
 use crate::offset_query::PartitionQuery;
-use crate::{AccessError, ColdRead, Declarations, DiskAccess, LocalReader, MAX_WARM_PASSES, PositionStore, read_chunk};
+use crate::{AccessError, Declarations, LocalReader, PositionStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
@@ -154,7 +154,7 @@ impl MemberServer {
         // Subscribe before the first read, so that no append between them is missed.
         let partitions: Vec<_> = requested.parts.iter().map(|(partition, _)| *partition).collect();
         let mut subscription = self.local.subscribe(&partitions);
-        let is_enough = |pass: &ReadPass| pass.failed || pass.seen.available >= requested.min_bytes;
+        let is_enough = |pass: &PassAnswers| pass.failed || pass.seen.available >= requested.min_bytes;
         let first = self.read_pass(&requested).await;
         let mut over = is_enough(&first);
         let mut reported = first.seen;
@@ -180,7 +180,7 @@ impl MemberServer {
 
     async fn send(
         &self,
-        pass: ReadPass,
+        pass: PassAnswers,
         requested: &RemoteFetchRequest,
         answer: &AnswerSender,
     ) -> Result<(), HandlerError> {
@@ -195,48 +195,30 @@ impl MemberServer {
     }
 
     /// Reads all parts; cold data is first loaded on a blocking thread.
-    async fn read_pass(&self, requested: &RemoteFetchRequest) -> ReadPass {
-        for _ in 0..MAX_WARM_PASSES {
-            let pass = self.pass(requested, DiskAccess::Avoid);
-            if pass.cold.is_empty() {
-                return pass;
-            }
-            self.local.warm(pass.cold).await;
-        }
-        self.pass(requested, DiskAccess::Wait)
+    async fn read_pass(&self, requested: &RemoteFetchRequest) -> PassAnswers {
+        let limit = ReadLimit {
+            max_bytes: requested.max_bytes,
+            first_whole: requested.first_whole,
+        };
+        self.local.read_pass(limit, |reads| self.pass(requested, reads)).await
     }
 
-    fn pass(&self, requested: &RemoteFetchRequest, disk: DiskAccess) -> ReadPass {
-        let mut pass = ReadPass::default();
-        let mut bytes = 0;
+    fn pass(&self, requested: &RemoteFetchRequest, reads: &mut ReadPass) -> PassAnswers {
+        let mut pass = PassAnswers::default();
         for (partition, from) in &requested.parts {
-            let left = requested.max_bytes.saturating_sub(bytes);
-            let limit = ReadLimit {
-                max_bytes: left,
-                first_whole: requested.first_whole && bytes == 0,
-            };
-            let read = self
-                .topic(*partition)
-                .and_then(|topic| self.local.fetch(&topic, partition.index, from, limit, disk));
+            let read = reads.read(*partition, from, |limit, disk| {
+                let topic = self.topic(*partition)?;
+                self.local.fetch(&topic, partition.index, from, limit, disk)
+            });
             let reported = match read {
                 Ok(Some(fetched)) => {
                     pass.failed |= fetched.diverging.is_some();
-                    bytes += fetched.slice.bytes;
                     pass.seen.available += fetched.available(from.max_bytes);
                     pass.seen.marks.0 += i128::from(fetched.marks.high_watermark.0);
                     pass.seen.marks.1 += i128::from(fetched.marks.log_start.0);
                     Ok(fetched)
                 }
-                Ok(None) => {
-                    let max_bytes = from.max_bytes.min(left);
-                    pass.cold.push(ColdRead {
-                        partition: *partition,
-                        offset: from.offset,
-                        max_bytes,
-                    });
-                    bytes += max_bytes;
-                    continue;
-                }
+                Ok(None) => continue,
                 Err(error) => {
                     pass.failed = true;
                     Err(error)
@@ -258,12 +240,10 @@ struct FetchProgress {
 }
 
 #[derive(Default)]
-struct ReadPass {
+struct PassAnswers {
     answers: Vec<Result<Fetched, AccessError>>,
     failed: bool,
     seen: FetchProgress,
-    /// Reads that were skipped because they would block on the disk.
-    cold: Vec<ColdRead>,
 }
 
 async fn send_records(partition: u32, pieces: Vec<Piece>, answer: &AnswerSender) -> Result<(), HandlerError> {

@@ -17,7 +17,7 @@ const UNREACHABLE_DELAY: Duration = Duration::from_millis(200);
 impl RemoteReader {
     /// Resolves when one of these partitions may have records from its offset on, and after `wait`. Each leader gets
     /// one request. Partitions led here don't count: without others, this never resolves.
-    pub async fn wait_for_records(&self, partitions: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
+    pub(crate) async fn wait_for_records(&self, partitions: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
         let mut leaders: BTreeMap<NodeId, Vec<(PartitionId, FetchFrom)>> = BTreeMap::new();
         for (topic, index, offset) in partitions {
             if let Some(node) = self.ranges.remote_leader(&topic, index) {

@@ -20,7 +20,7 @@ use crate::partitions::{self, LeaderLookup};
 use crate::response::{KafkaResponse, RequestError};
 use crate::throttle;
 use auth::Action;
-use broker::{AccessError, ColdRead, DiskAccess, Fetched, MAX_WARM_PASSES, ReadLimit};
+use broker::{AccessError, Fetched, ReadLimit, ReadPass};
 use cluster::catalog::Topic;
 use cluster::ids::PartitionId;
 use connections::BytePermit;
@@ -55,8 +55,6 @@ struct FetchPass {
     needs_reaction: bool,
     /// Other members lead some of the partitions, so these were not read.
     has_remote: bool,
-    /// Reads that were skipped because they would wait for the disk.
-    disk_reads: Vec<ColdRead>,
 }
 
 impl FetchPass {
@@ -219,14 +217,12 @@ impl Fetcher<'_> {
     /// Reads the places selected by `which` and leaves the others empty. The first batch is returned whatever its size;
     /// the rest stays within the limits. Waits for the disk on another thread.
     async fn read(&mut self, bounds: &FetchLimits, which: impl Fn(usize) -> bool) -> FetchPass {
-        for _ in 0..MAX_WARM_PASSES {
-            let pass = self.pass(bounds, &which, DiskAccess::Avoid);
-            if pass.disk_reads.is_empty() {
-                return pass;
-            }
-            self.call.broker().local.warm(pass.disk_reads).await;
-        }
-        self.pass(bounds, &which, DiskAccess::Wait)
+        let limit = ReadLimit {
+            max_bytes: bounds.max_bytes,
+            first_whole: bounds.first_whole,
+        };
+        let local = &self.call.broker().local;
+        local.read_pass(limit, |reads| self.pass(&which, reads)).await
     }
 
     /// Reserves response memory for a pass that [`Self::read`] returned for the same arguments. If too little is free,
@@ -253,16 +249,12 @@ impl Fetcher<'_> {
         (pass, held)
     }
 
-    fn pass(&mut self, bounds: &FetchLimits, which: &impl Fn(usize) -> bool, disk: DiskAccess) -> FetchPass {
+    fn pass(&mut self, which: &impl Fn(usize) -> bool, reads: &mut ReadPass) -> FetchPass {
         self.look_up();
         let mut pass = FetchPass::default();
         pass.answers.reserve_exact(self.wants.partitions.len());
         for (place, wanted) in in_turn(&self.wants).enumerate() {
-            let limit = ReadLimit {
-                max_bytes: bounds.max_bytes.saturating_sub(pass.bytes),
-                first_whole: bounds.first_whole && pass.bytes == 0,
-            };
-            let answer = which(place).then(|| self.read_partition(wanted, limit, disk, &mut pass));
+            let answer = which(place).then(|| self.read_partition(wanted, reads, &mut pass));
             pass.add(answer.unwrap_or_default());
         }
         pass
@@ -271,35 +263,26 @@ impl Fetcher<'_> {
     fn read_partition(
         &self,
         wanted: &RequestedPartition,
-        limit: ReadLimit,
-        disk: DiskAccess,
+        reads: &mut ReadPass,
         pass: &mut FetchPass,
     ) -> PartitionAnswer {
         let (topic, index) = match self.find(wanted) {
             Ok(found) => found,
             Err(error) => return refusal(wanted, error),
         };
-        match self.rack.fetch(self.call, (topic, index), &wanted.from, limit, disk) {
+        let partition = PartitionId { topic: topic.id, index };
+        let fetch = |limit, disk| self.rack.fetch(self.call, (topic, index), &wanted.from, limit, disk);
+        match reads.read(partition, &wanted.from, fetch) {
             Ok(Some(fetched)) => {
                 pass.available += fetched.available(wanted.from.max_bytes);
                 let preferred_replica = self.rack.preferred_replica(topic, index);
                 PartitionAnswer {
                     preferred_replica: preferred_replica.filter(|_| fetched.diverging.is_none()),
-                    local: Some(PartitionId { topic: topic.id, index }),
+                    local: Some(partition),
                     ..answer(wanted, fetched)
                 }
             }
-            Ok(None) => {
-                let max_bytes = wanted.from.max_bytes.min(limit.max_bytes);
-                pass.disk_reads.push(ColdRead {
-                    partition: PartitionId { topic: topic.id, index },
-                    offset: wanted.from.offset,
-                    max_bytes,
-                });
-                // The skipped read counts, so that no more is loaded from disk than fits into the response.
-                pass.bytes += max_bytes;
-                PartitionAnswer::default()
-            }
+            Ok(None) => PartitionAnswer::default(),
             Err(error) => {
                 let is_not_leader = matches!(error, AccessError::NotLeader);
                 pass.has_remote |= is_not_leader && self.call.remote_leader(topic, index).is_some();

@@ -18,7 +18,7 @@ use super::start::partitions;
 use auth::{Action, access_rights};
 use cluster::ids::PartitionId;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 /// Pause between two searches of a statement, so that a busy topic is not searched at each append.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
@@ -48,9 +48,7 @@ impl ScriptRun<'_> {
                 room = Some(engine.waits.try_acquire_many(indexes.len() as u32).map_err(full)?);
             }
             let ids = indexes.clone().map(|index| PartitionId { topic: topic.id, index });
-            // Before the read, so that no append is missed.
-            let mut routes = broker.routes().changed();
-            let mut subscription = broker.local.subscribe(&ids.collect::<Vec<_>>());
+            let watch = broker.watch_records(&ids.collect::<Vec<_>>());
             let outcome = engine.reader.read(&read, &rights, &mut self.answer).await?;
             let left = until.saturating_duration_since(Instant::now());
             let next = match &outcome {
@@ -61,12 +59,9 @@ impl ScriptRun<'_> {
             if left.is_zero() || read.max_messages() == Some(0) || engine.stopping.is_cancelled() {
                 return Ok(outcome);
             }
-            let remote = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
+            let ends = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
             tokio::select! {
-                () = subscription.changed() => {}
-                () = broker.remote.wait_for_records(remote.collect(), left) => {}
-                _ = routes.changed() => {}
-                () = sleep_until(until) => {}
+                () = watch.wait(ends.collect(), left) => {}
                 () = engine.stopping.cancelled() => {}
                 () = self.caller.disconnected.cancelled() => {}
             }
