@@ -32,7 +32,7 @@ use crate::ids::{NodeId, RangeId};
 use crate::machine::Payload;
 use crate::peer::proto::OpenForwardStream;
 use crate::peer::{PeerServer, Peers};
-use crate::raft::{Applied, ProposeError, Range, RangeHost};
+use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
 use crate::routes::Routes;
 use bytes::Bytes;
 use forward_stream::ForwardStream;
@@ -51,7 +51,7 @@ use uuid::Uuid;
 // In tests, more than the operating system buffers for a receiver that does not read.
 pub const STREAM_BYTES: usize = if cfg!(test) { 16 << 20 } else { 8 << 20 };
 /// The longest message: the longest command plus its envelope.
-const MAX_MESSAGE: usize = crate::raft::MAX_COMMAND + (2 << 20);
+const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
 /// Pause before a refused command is tried again, unless the leaders change earlier.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -169,6 +169,9 @@ impl Forward {
         command: Payload,
         deadline: Instant,
     ) -> Result<PendingOutcome, ProposeError> {
+        if command.size() > MAX_COMMAND {
+            return Err(ProposeError::TooLarge(command.size()));
+        }
         let mut command = command;
         let mut changed = self.inner.parts.leaders.changed();
         loop {

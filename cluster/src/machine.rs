@@ -84,6 +84,11 @@ impl Payload {
         }
     }
 
+    /// Whether the command appends records. Only those have parts.
+    pub fn has_records(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
     /// Bytes of head and parts together.
     pub fn size(&self) -> usize {
         self.head.len() + self.parts.iter().map(Bytes::len).sum::<usize>()

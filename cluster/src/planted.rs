@@ -86,7 +86,7 @@ pub fn has(bug: Bug) -> bool {
 
 /// The command of an entry, with the bugs that change what a state machine gets. `None`: the entry is skipped.
 pub fn tamper(range: RangeId, mut at: EntryPosition, command: Payload) -> Option<(EntryPosition, Payload)> {
-    let (is_declaration, is_append) = (range == SYSTEM_RANGE, !command.parts.is_empty());
+    let (is_declaration, is_append) = (range == SYSTEM_RANGE, command.has_records());
     if has(Bug::UnevenStamp) && is_append {
         at.term += rand::random_range(0..2);
     }

@@ -90,7 +90,7 @@ pub use deleter::Deleter;
 pub use fetch::{FetchFrom, Fetched, ReadPass};
 pub use hosting::Hosting;
 pub use machine::PartitionMachine;
-pub use offset_query::{OffsetQuery, OffsetQueryResult, PartitionQuery};
+pub use offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult, PartitionQuery};
 pub use partition_log::{DiskAccess, ReadLimit};
 pub use position_store::PositionStore;
 pub use positions::{MemberRows, Reader, StoredPosition};

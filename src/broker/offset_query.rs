@@ -43,8 +43,37 @@ impl OffsetQuery {
 pub struct OffsetQueryResult {
     /// The partition's own offsets, taken before the search.
     pub marks: PartitionOffsets,
-    /// (offset, timestamp or -1, leader epoch), if found.
-    pub found: Option<(Offset, i64, i32)>,
+    /// What the search has found.
+    pub found: Option<OffsetMatch>,
+}
+
+/// An offset that a search has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetMatch {
+    /// The offset.
+    pub offset: Offset,
+    /// Milliseconds since the epoch. Only searches by time have it.
+    pub timestamp: Option<i64>,
+    /// Searches by append time don't have it.
+    pub leader_epoch: Option<i32>,
+}
+
+impl OffsetMatch {
+    fn in_epoch(offset: Offset, epoch: i32) -> Self {
+        Self {
+            offset,
+            timestamp: None,
+            leader_epoch: Some(epoch),
+        }
+    }
+
+    fn at_time(offset: Offset, timestamp: i64) -> Self {
+        Self {
+            offset,
+            timestamp: Some(timestamp),
+            leader_epoch: None,
+        }
+    }
 }
 
 /// An [`OffsetQuery`] for one partition.
@@ -75,11 +104,14 @@ impl LocalReader {
         let found = match (*query, &led.log) {
             (OffsetQuery::Earliest, log) => {
                 let epoch = log.as_ref().and_then(|log| log.first_epoch());
-                Some((marks.log_start, -1, epoch.unwrap_or(marks.leader_epoch)))
+                Some(OffsetMatch::in_epoch(
+                    marks.log_start,
+                    epoch.unwrap_or(marks.leader_epoch),
+                ))
             }
             (OffsetQuery::EpochEnd(epoch), _) => {
                 let end = self.epoch_end(topic, *index, epoch)?;
-                end.map(|(epoch, offset)| (offset, -1, epoch))
+                end.map(|(epoch, offset)| OffsetMatch::in_epoch(offset, epoch))
             }
             (OffsetQuery::Marks, _) | (_, None) => None,
             (OffsetQuery::ByTimestamp(timestamp), Some(log)) => match log.batch_by_timestamp(timestamp)? {
@@ -98,22 +130,28 @@ impl LocalReader {
             (OffsetQuery::AppendTime(offset), Some(_)) => {
                 let offset = offset.min(marks.high_watermark - 1).max(marks.log_start);
                 let append_ms = self.append_ms(topic, *index, offset)?;
-                append_ms.map(|append_ms| (offset, append_ms, -1))
+                append_ms.map(|append_ms| OffsetMatch::at_time(offset, append_ms))
             }
-            (OffsetQuery::Since(append_ms), Some(log)) => log.offset_since(append_ms)?.map(|at| (at, append_ms, -1)),
+            (OffsetQuery::Since(append_ms), Some(log)) => log
+                .offset_since(append_ms)?
+                .map(|at| OffsetMatch::at_time(at, append_ms)),
         };
         Ok(OffsetQueryResult { marks, found })
     }
 }
 
 /// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses up to a limit.
-fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<(Offset, i64, i32)>, ReadError> {
+fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<OffsetMatch>, ReadError> {
     let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
     // A second batch is needed only if the matching records of the first lie below the log start.
     while let Some((header, batch)) = read_batch(log, offset)? {
         let found = find_by_timestamp(&batch, log.log_start(), timestamp, limit);
         if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {
-            return Ok(Some((offset, timestamp, header.leader_epoch)));
+            return Ok(Some(OffsetMatch {
+                offset,
+                timestamp: Some(timestamp),
+                leader_epoch: Some(header.leader_epoch),
+            }));
         }
         offset = header.base_offset + header.offset_count();
     }

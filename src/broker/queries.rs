@@ -4,7 +4,8 @@ use super::{
     AccessError, BatchQuery, BatchRun, LocalReader, OffsetQuery, OffsetQueryResult, PartitionQuery, RemoteReader,
 };
 use cluster::catalog::Topic;
-use partition_log::Offset;
+use partition_log::{Offset, ReadError};
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// Reads offsets and batches, whichever member leads their partitions. Cheap to clone.
@@ -27,8 +28,7 @@ impl Queries {
             let read = move || all.iter().map(|partition| local.query_offset(partition)).collect();
             match cluster::threads::blocking(read).await {
                 Ok(answers) => answers,
-                // The task panicked; the panic hook has logged it.
-                Err(_) => return queries.iter().map(|_| Err(AccessError::NotLeader)).collect(),
+                Err(error) => return all_failed(queries.len(), &error),
             }
         } else {
             queries
@@ -56,8 +56,7 @@ impl Queries {
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
         let (local, all) = (self.local.clone(), queries.iter().cloned().map(Ok).collect());
         let answers = cluster::threads::blocking(move || local.read_batch_runs(all)).await;
-        // If the task panicked, the panic hook has logged it.
-        let answers = answers.unwrap_or_else(|_| queries.iter().map(|_| Err(AccessError::NotLeader)).collect());
+        let answers = answers.unwrap_or_else(|error| all_failed(queries.len(), &error));
         self.remote.read_batch_runs(&queries, answers).await
     }
 
@@ -79,4 +78,14 @@ impl Queries {
         let run = self.read_batch_runs(vec![query]).await.pop();
         run.unwrap_or(Err(AccessError::NotLeader))
     }
+}
+
+/// The answers to reads whose thread has panicked.
+fn all_failed<T>(count: usize, error: &impl Display) -> Vec<Result<T, AccessError>> {
+    let failed = || ReadError::Storage {
+        file: "the partition's log".to_owned(),
+        position: 0,
+        why: error.to_string(),
+    };
+    (0..count).map(|_| Err(failed().into())).collect()
 }

@@ -312,7 +312,7 @@ pub fn command_check(logs: &Logs) -> CommandCheck {
             return Err(not_leader(range, None));
         }
         match &*health.borrow() {
-            _ if command.parts.is_empty() => Ok(()),
+            _ if !command.has_records() => Ok(()),
             LogHealth::Good => Ok(()),
             LogHealth::Full => Err(ProposeError::NoSpace),
             LogHealth::Failed(why) => Err(ProposeError::Fatal(why.clone())),

@@ -92,6 +92,7 @@ impl From<ProposeError> for GroupError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader { .. } | ProposeError::Fatal(_) => Self::NotCoordinator,
+            ProposeError::TooLarge(_) => Self::MemberTooLarge,
             ProposeError::NoSpace | ProposeError::Stalled(_) | ProposeError::Unknown(_) => {
                 Self::CoordinatorNotAvailable
             }

@@ -1,7 +1,7 @@
 //! The group coordinator: finds a group, runs a step on it, and carries out the step's effects.
 //!
 //! ```text
-//!   Coordinator { Mutex<LiveGroups> }      locked for a step, never across an await
+//!   Coordinator { GroupsLock }      locked for a step, never across an await
 //!     (namespace, group) -> LiveGroup { Group, waiting requests, writer, next timer }
 //! ```
 //!
@@ -10,6 +10,7 @@
 //! memory. A coordinator writes only to the log of its own term, so a replaced coordinator can't change anything.
 
 mod load;
+mod lock;
 
 use super::answer::{GroupEffect, GroupError, GroupState, GroupType};
 use super::commits::PendingCommits;
@@ -26,7 +27,8 @@ use super::writer::{Durable, GroupWriter};
 use crate::consumer::SlowAnswers;
 use broker::{Broker, GroupMetadata};
 use cluster::ids::NamespaceId;
-use parking_lot::{Mutex, MutexGuard};
+use lock::GroupsLock;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -46,7 +48,7 @@ pub struct Coordinator {
     pub(super) clock: MonotonicClock,
     /// The catalog, as of the last step that needed it.
     topics: Mutex<TopicView>,
-    pub(super) groups: Mutex<LiveGroups>,
+    pub(super) groups: GroupsLock,
     pub(super) commits: PendingCommits,
     pub(super) slow_answers: Mutex<SlowAnswers>,
     timers: Arc<Timers<GroupKey>>,
@@ -70,7 +72,7 @@ pub(super) struct LiveGroups {
     pub(super) members: usize,
     pub(super) confirmed: HashMap<NamespaceId, Confirmation>,
     closed: bool,
-    /// Members that steps have removed, with their groups. [`log_removed`] takes them.
+    /// Members that steps have removed, with their groups. The guard of [`GroupsLock`] logs them.
     removed: Vec<(Arc<str>, RemovedMember)>,
 }
 
@@ -145,16 +147,6 @@ pub(super) enum GroupLookup<R> {
     Stored(Option<GroupMetadata>),
 }
 
-/// Unlocks the groups, then logs the members that were removed. A log line can block, and all groups share the lock.
-pub(super) fn log_removed(mut groups: MutexGuard<'_, LiveGroups>) {
-    let removed = std::mem::take(&mut groups.removed);
-    drop(groups);
-    for (group, member) in removed {
-        let (id, host, reason) = (&member.id, &member.client_host, member.reason);
-        tracing::info!(%group, member = %id, %host, reason, "a member was removed from its group");
-    }
-}
-
 fn millis(duration: Duration) -> Millis {
     u64::try_from(duration.as_millis()).unwrap_or(NEVER / 4)
 }
@@ -180,7 +172,7 @@ impl Coordinator {
             config,
             limits,
             clock: MonotonicClock::start(),
-            groups: Mutex::default(),
+            groups: GroupsLock::default(),
             commits: PendingCommits::default(),
             slow_answers: Mutex::default(),
             timers: Arc::default(),
@@ -250,9 +242,7 @@ impl Coordinator {
         let stepped = {
             let mut groups = self.groups.lock();
             let key = self.find(&mut groups, address, namespace)?;
-            let stepped = self.run(&mut groups, &key, step);
-            log_removed(groups);
-            stepped
+            self.run(&mut groups, &key, step)
         };
         if let Some((result, durable)) = stepped {
             durable.wait().await?;
@@ -286,8 +276,7 @@ impl Coordinator {
         self.groups.lock().bytes.saturating_add(bytes) <= self.config.max_bytes
     }
 
-    /// Runs a step on a group in memory and carries out its effects. The result may be revealed once it is durable. The
-    /// caller must pass its lock to [`log_removed`].
+    /// Runs a step on a group in memory and carries out its effects. The result may be revealed once it is durable.
     pub(super) fn run<R>(
         &self,
         groups: &mut LiveGroups,
@@ -358,7 +347,6 @@ impl Coordinator {
                     group.subscriptions.finish(topics);
                 }
             });
-            log_removed(groups);
         });
     }
 
@@ -382,7 +370,6 @@ impl Coordinator {
             self.forget(key, term);
         } else {
             self.run(&mut groups, key, |_, _| ());
-            log_removed(groups);
         }
     }
 

@@ -7,7 +7,7 @@
 
 use super::answer::{GroupError, GroupType};
 use super::consumer_protocol;
-use super::coordinator::{Coordinator, log_removed};
+use super::coordinator::Coordinator;
 use super::offsets::ListedGroup;
 use super::placement::reader_name;
 use super::remote::ANSWER_TIMEOUT;
@@ -125,9 +125,7 @@ impl Coordinator {
         let snapshot = {
             let (view, mut groups) = (self.topics(), self.groups.lock());
             let key = (row.namespace, row.group.clone());
-            let taken = self.run(&mut groups, &key, |live, _| live.group.snapshot(&view));
-            log_removed(groups);
-            taken
+            self.run(&mut groups, &key, |live, _| live.group.snapshot(&view))
         };
         let described = snapshot.map(|(snapshot, _)| snapshot.into_description());
         let (members, subscribed) = described

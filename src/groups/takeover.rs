@@ -4,7 +4,7 @@
 //! coordinator has removed them from. So it confirms its lead with a majority before it answers, once in a while.
 
 use super::answer::GroupError;
-use super::coordinator::{Coordinator, log_removed};
+use super::coordinator::Coordinator;
 use super::member::Millis;
 use super::placement::group_of_reader;
 use cluster::ids::NamespaceId;
@@ -62,7 +62,6 @@ impl Coordinator {
             if let Some(group) = group_of_reader(&reader) {
                 let mut groups = self.groups.lock();
                 self.load(&mut groups, &(Some(namespace), group.into()))?;
-                log_removed(groups);
             }
             tokio::task::consume_budget().await;
         }

@@ -67,6 +67,7 @@ pub(crate) fn propose(error: &ProposeError) -> ResponseError {
         ProposeError::NotLeader { .. } => ResponseError::NotLeaderOrFollower,
         ProposeError::NoSpace => ResponseError::KafkaStorageError,
         ProposeError::Stalled(_) => ResponseError::NotEnoughReplicas,
+        ProposeError::TooLarge(_) => ResponseError::RecordListTooLarge,
         ProposeError::Unknown(_) => ResponseError::RequestTimedOut,
         ProposeError::Fatal(_) => ResponseError::NotLeaderOrFollower,
     }
@@ -105,6 +106,7 @@ pub(crate) fn catalog(error: &CatalogFailure) -> ResponseError {
     match error {
         CatalogFailure::Refused(e) => refused(e),
         CatalogFailure::Range(ProposeError::NotLeader { .. } | ProposeError::Fatal(_)) => ResponseError::NotController,
+        CatalogFailure::Range(ProposeError::TooLarge(_)) => ResponseError::InvalidRequest,
         CatalogFailure::Range(ProposeError::NoSpace) => ResponseError::KafkaStorageError,
         CatalogFailure::Range(ProposeError::Stalled(_) | ProposeError::Unknown(_)) => ResponseError::RequestTimedOut,
     }
@@ -152,6 +154,7 @@ mod tests {
 
     #[test]
     fn proposals_to_partitions() {
+        assert!(!propose(&ProposeError::TooLarge(usize::MAX)).is_retriable());
         for (error, code) in proposals() {
             assert_eq!(propose(&error).code(), code, "{error}");
             assert_eq!(append(&error.clone().into()).code(), code, "{error}");

@@ -174,7 +174,8 @@ fn encode_outcome(outcome: Result<Applied, ProposeError>) -> ResponseMessage {
     match outcome {
         Ok(Applied { index, answer }) => ResponseMessage::Applied(proto::Applied { answer, index: index.0 }),
         Err(ProposeError::NoSpace) => ResponseMessage::NoSpace(proto::NoSpace {}),
-        Err(ProposeError::Unknown(_)) => ResponseMessage::Unknown(proto::OutcomeUnknown {}),
+        // The sender checks the size itself.
+        Err(ProposeError::Unknown(_) | ProposeError::TooLarge(_)) => ResponseMessage::Unknown(proto::OutcomeUnknown {}),
         // The last two are returned before anything was proposed. This node can't write, but another may lead.
         Err(ProposeError::NotLeader { .. } | ProposeError::Stalled(_) | ProposeError::Fatal(_)) => {
             ResponseMessage::NotLeader(proto::NotLeader {})

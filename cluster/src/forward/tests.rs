@@ -43,6 +43,7 @@ fn fate(outcome: Result<Applied, ProposeError>) -> Fate {
         Ok(_) => Fate::Applied,
         Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace | ProposeError::Stalled(_)) => Fate::Rejected,
         Err(ProposeError::Unknown(_)) => Fate::Unknown,
+        Err(error @ ProposeError::TooLarge(_)) => panic!("{error}"),
         Err(ProposeError::Fatal(why)) => panic!("{why}"),
     }
 }

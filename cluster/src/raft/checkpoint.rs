@@ -26,11 +26,10 @@ pub(super) struct ReplicaState {
     /// The index after the last applied entry. Raft's metrics show it only after a whole run of entries, which may be
     /// long.
     pub next: AtomicU64,
-    /// Bytes of commands applied since the last checkpoint. Receivers are woken when it leaves zero and when it reaches
-    /// `limit`.
-    pub unsaved: watch::Sender<u64>,
-    /// Value of `unsaved` at which a checkpoint is due.
-    pub limit: u64,
+    /// Receivers are woken when it leaves [`Unsaved::Nothing`], and when it becomes [`Unsaved::Due`].
+    pub unsaved: watch::Sender<Unsaved>,
+    /// Bytes of commands after which a checkpoint is due.
+    limit: u64,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](crate::machine::Machine::split_index).
@@ -53,6 +52,17 @@ pub(super) struct ReplicaState {
     pub stop: CancellationToken,
     /// Why this node no longer writes.
     pub fatal: watch::Sender<Option<Arc<str>>>,
+}
+
+/// What a range has applied since its last checkpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Unsaved {
+    #[default]
+    Nothing,
+    /// Entries with so many bytes of commands.
+    Bytes(u64),
+    /// The next checkpoint should begin now.
+    Due,
 }
 
 impl ReplicaState {
@@ -81,19 +91,28 @@ impl ReplicaState {
         }
     }
 
-    /// Counts a run of applied commands. `next`: the index after them.
-    pub fn applied(&self, next: u64, bytes: u64) {
+    /// Counts a run of applied commands. `next`: the index after them. `is_due`: the machine asks for a checkpoint.
+    pub fn applied(&self, next: u64, bytes: u64, is_due: bool) {
         self.next.store(next, Ordering::Relaxed);
         self.unsaved.send_if_modified(|unsaved| {
             let before = *unsaved;
-            *unsaved += bytes.max(1);
-            before == 0 || (before < self.limit && *unsaved >= self.limit)
+            let bytes = match before {
+                Unsaved::Nothing => bytes,
+                Unsaved::Bytes(earlier) => earlier + bytes,
+                Unsaved::Due => return false,
+            };
+            *unsaved = if is_due || bytes >= self.limit {
+                Unsaved::Due
+            } else {
+                Unsaved::Bytes(bytes)
+            };
+            before == Unsaved::Nothing || *unsaved == Unsaved::Due
         });
     }
 
-    async fn unsaved_reaches(&self, bytes: u64) {
+    async fn unsaved_reaches(&self, level: Unsaved) {
         // The sender lives as long as `self`.
-        let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= bytes).await;
+        let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= level).await;
     }
 
     /// Cancels `stop`, and waits until the machine's data is no longer written.
@@ -172,9 +191,9 @@ pub(super) async fn run(raft: Raft, group: GroupLog, state: Arc<ReplicaState>, l
 async fn next(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     let mut requested = false;
     tokio::select! {
-        () = state.unsaved_reaches(1) => {
+        () = state.unsaved_reaches(Unsaved::Bytes(0)) => {
             tokio::select! {
-                () = state.unsaved_reaches(state.limit) => {}
+                () = state.unsaved_reaches(Unsaved::Due) => {}
                 () = sleep(log.config.checkpoint_interval) => {}
                 () = log.wal.filled() => {}
                 () = log.too_long.notified() => requested = true,
@@ -231,7 +250,7 @@ pub(super) async fn purge_damaged(
         });
         written.await.ok()?;
         if let Some(last) = group.last_up_to_segment(newest) {
-            if *state.unsaved.borrow() > 0 {
+            if *state.unsaved.borrow() != Unsaved::Nothing {
                 checkpoint(&raft, &state, DAMAGE_RETRY).await?;
             }
             let covered = raft.data_metrics().borrow_watched().snapshot;
@@ -305,7 +324,7 @@ mod tests {
         let range = host.start(RangeId(1), machine, Start::Bootstrap).await.unwrap();
         let shown = range.raft().data_metrics().borrow_watched().last_applied;
         let state = ReplicaState::new(None, 1, CancellationToken::new(), watch::Sender::default());
-        state.applied(shown.unwrap().index + 2, 1);
+        state.applied(shown.unwrap().index + 2, 1, false);
         let wait = Duration::from_millis(20);
         let mut taken = std::pin::pin!(checkpoint(range.raft(), &state, wait));
         assert!(timeout(5 * wait, &mut taken).await.is_err());

@@ -45,6 +45,9 @@ pub enum ProposeError {
     /// majority.
     #[error("range {0} is stalled: a majority of its members is unreachable or can't write; try again later")]
     Stalled(RangeId),
+    /// Invalid: the command has this many bytes, which no entry of the log can hold.
+    #[error("a command of {0} bytes is too large; the limit is {MAX_COMMAND}")]
+    TooLarge(usize),
     /// Unknown: the command may still be applied. Only the client may retry.
     #[error("the outcome is unknown: {0}")]
     Unknown(&'static str),
@@ -190,7 +193,7 @@ impl Range {
     }
 
     pub(super) fn space_need(&self, command: &Payload) -> SpaceNeed {
-        if command.parts.is_empty() {
+        if !command.has_records() {
             (self.inner.estimator)(command)
         } else {
             SpaceNeed::of(command, SpaceUse::Records)
@@ -227,7 +230,7 @@ impl Range {
         let inner = &self.inner;
         let size = command.size();
         if size > MAX_COMMAND {
-            return Err(ProposeError::Unknown("the command is too long"));
+            return Err(ProposeError::TooLarge(size));
         }
         inner.check_leads()?;
         if !inner.log.admit_as_leader(self, &command) {

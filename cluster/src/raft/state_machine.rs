@@ -1,6 +1,6 @@
 //! openraft's state machine on top of a range's [`Machine`].
 
-use super::checkpoint::ReplicaState;
+use super::checkpoint::{ReplicaState, Unsaved};
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
 use crate::ids::NodeId;
@@ -203,8 +203,7 @@ impl StateMachine {
             self.group.applied(applied.index + 1);
             self.note_split();
             let is_due = self.machine.get_mut().needs_checkpoint();
-            let bytes = if is_due { bytes.max(self.state.limit) } else { bytes };
-            self.state.applied(applied.index + 1, bytes);
+            self.state.applied(applied.index + 1, bytes, is_due);
         }
         for (responder, answer) in answers.drain(..) {
             responder.send(answer);
@@ -271,7 +270,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let marker = encode_marker(&self.position);
         let job = self.catch_panic(|machine| machine.checkpoint(marker));
         // A checkpoint that many bytes have caused is at an index of its own.
-        if self.state.unsaved.send_replace(0) < self.state.limit {
+        if self.state.unsaved.send_replace(Unsaved::Nothing) != Unsaved::Due {
             self.take_digest();
         }
         Checkpointer {
@@ -297,7 +296,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.set_position(meta.clone());
         self.note_split();
         self.take_digest();
-        state.unsaved.send_replace(0);
+        state.unsaved.send_replace(Unsaved::Nothing);
         tracing::info!(applied = ?meta.last_log_id, bytes = size, "a snapshot from another member was installed");
         self.catch_panic(|machine| machine.applied())
     }

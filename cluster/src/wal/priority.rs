@@ -31,7 +31,7 @@ fn record_bytes(job: &Job) -> Option<usize> {
         return None;
     };
     let sizes = entries.iter().map(|entry| match &entry.body {
-        Body::Normal(command) if !command.parts.is_empty() => Some(entry.len as usize),
+        Body::Normal(command) if command.has_records() => Some(entry.len as usize),
         _ => None,
     });
     sizes.sum()

@@ -81,7 +81,7 @@ impl WriteWindow {
 
     /// Reports a command that is appended, by a leader or a follower. Returns its share: drop it once that is durable.
     pub fn note_append(&self, command: &mut Payload) -> WindowShare {
-        if !command.parts.is_empty() && command.size() < LARGE_BYTES {
+        if command.has_records() && command.size() < LARGE_BYTES {
             *self.last_small.lock() = Some(Instant::now());
         }
         std::mem::take(&mut command.share)

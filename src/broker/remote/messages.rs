@@ -3,7 +3,7 @@
 use super::RemoteFetchRequest;
 use crate::batch_run::BatchRun;
 use crate::fetch::{FetchFrom, Fetched};
-use crate::offset_query::{OffsetQuery, OffsetQueryResult};
+use crate::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult};
 use crate::{AccessError, PartitionOffsets};
 use cluster::ids::PartitionId;
 use cluster::peer::proto::offset_query::Find;
@@ -143,8 +143,8 @@ impl PartitionResult for Fetched {
     fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
         let diverging = self.diverging.map(|(leader_epoch, offset)| FoundOffset {
             offset: offset.0,
-            timestamp: -1,
-            leader_epoch,
+            timestamp: None,
+            leader_epoch: Some(leader_epoch),
         });
         let answer = PartitionAnswer {
             found: diverging,
@@ -158,7 +158,9 @@ impl PartitionResult for Fetched {
     fn decode(marks: PartitionOffsets, answer: PartitionAnswer) -> Self {
         Self {
             marks,
-            diverging: answer.found.map(|found| (found.leader_epoch, Offset(found.offset))),
+            diverging: answer
+                .found
+                .and_then(|found| Some((found.leader_epoch?, Offset(found.offset)))),
             slice: Slice {
                 pieces: Vec::new(),
                 bytes: size(answer.bytes),
@@ -171,10 +173,10 @@ impl PartitionResult for Fetched {
 
 impl PartitionResult for OffsetQueryResult {
     fn encode(&self) -> (&PartitionOffsets, PartitionAnswer) {
-        let found = self.found.map(|(offset, timestamp, leader_epoch)| FoundOffset {
-            offset: offset.0,
-            timestamp,
-            leader_epoch,
+        let found = self.found.map(|found| FoundOffset {
+            offset: found.offset.0,
+            timestamp: found.timestamp,
+            leader_epoch: found.leader_epoch,
         });
         let answer = PartitionAnswer {
             found,
@@ -187,7 +189,11 @@ impl PartitionResult for OffsetQueryResult {
         let found = answer.found;
         Self {
             marks,
-            found: found.map(|found| (Offset(found.offset), found.timestamp, found.leader_epoch)),
+            found: found.map(|found| OffsetMatch {
+                offset: Offset(found.offset),
+                timestamp: found.timestamp,
+                leader_epoch: found.leader_epoch,
+            }),
         }
     }
 }

@@ -464,8 +464,9 @@ proptest! {
     }
 
     #[test]
-    fn offset_query_results_round_trip(answered in answered((marks(), any::<Option<(i64, i64, i32)>>()))) {
-        round_trip(answered.map(|(marks, found)| OffsetQueryResult { marks, found: found.map(|(at, time, epoch)| (Offset(at), time, epoch)) }), PartialEq::eq)?;
+    fn offset_query_results_round_trip(answered in answered((marks(), any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
+        let to_match = |(at, timestamp, leader_epoch)| crate::OffsetMatch { offset: Offset(at), timestamp, leader_epoch };
+        round_trip(answered.map(|(marks, found)| OffsetQueryResult { marks, found: found.map(to_match) }), PartialEq::eq)?;
     }
 
     #[test]

@@ -21,7 +21,12 @@ use std::time::Duration;
 /// What a query finds in the first partition.
 fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {
     let query = PartitionQuery::new(topic, 0, query);
-    store.broker.local.query_offset(&query).unwrap().found
+    let found = store.broker.local.query_offset(&query).unwrap().found?;
+    Some((
+        found.offset,
+        found.timestamp.unwrap_or(-1),
+        found.leader_epoch.unwrap_or(-1),
+    ))
 }
 
 #[tokio::test(flavor = "multi_thread")]

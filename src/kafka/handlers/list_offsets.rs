@@ -155,9 +155,13 @@ fn found(
     match requested.timestamp {
         LATEST => Ok((marks.high_watermark.0, -1, marks.leader_epoch)),
         LATEST_TIERED => Ok(NOTHING),
-        _ => Ok(result
-            .found
-            .map_or(NOTHING, |(offset, time, epoch)| (offset.0, time, epoch))),
+        _ => Ok(result.found.map_or(NOTHING, |found| {
+            (
+                found.offset.0,
+                found.timestamp.unwrap_or(-1),
+                found.leader_epoch.unwrap_or(NO_EPOCH),
+            )
+        })),
     }
 }
 
@@ -207,7 +211,7 @@ fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -
     if epoch == NO_EPOCH || epoch > marks.leader_epoch {
         return (NO_EPOCH, -1);
     }
-    let end = result.found.map(|(end, _, epoch)| (epoch, end.0));
+    let end = result.found.and_then(|end| Some((end.leader_epoch?, end.offset.0)));
     end.unwrap_or((epoch, marks.log_start.0))
 }
 

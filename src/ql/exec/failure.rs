@@ -50,6 +50,7 @@ impl From<ProposeError> for ErrorKind {
             ProposeError::NotLeader { .. } => Self::NoLeader(error.to_string()),
             ProposeError::Stalled(_) => Self::Retry(error.to_string()),
             ProposeError::NoSpace | ProposeError::Fatal(_) => Self::Unavailable(error.to_string()),
+            ProposeError::TooLarge(_) => Self::InvalidValue(error.to_string()),
             ProposeError::Unknown(why) => Self::OutcomeUnknown(why.to_owned()),
         }
     }

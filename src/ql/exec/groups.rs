@@ -291,7 +291,11 @@ impl GroupDirectory {
             if let Ok(OffsetQueryResult { marks, found }) = result {
                 let lag = marks.unread(part.position);
                 part.lag = Some(lag);
-                part.behind_since = found.filter(|_| lag > 0).map(|(_, append_ms, _)| append_ms);
+                part.behind_since = if lag > 0 {
+                    found.and_then(|found| found.timestamp)
+                } else {
+                    None
+                };
             }
         }
     }

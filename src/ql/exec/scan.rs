@@ -160,7 +160,9 @@ impl Scan {
         for (place, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { marks, found } = edge?;
             let (first, end) = (marks.log_start, marks.high_watermark);
-            let edge = found.map_or(i64::MIN, |(_, append_ms, _)| self.ranked(append_ms));
+            let edge = found
+                .and_then(|found| found.timestamp)
+                .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
             let part = &mut self.partitions[place];
             part.removed = (first - part.start).max(0).unsigned_abs();
             (part.end, part.edge) = (end, edge);

@@ -66,7 +66,7 @@ pub(super) async fn offsets_since(
     let offsets = results.into_iter().map(|result| {
         let result = result?;
         let end = result.marks.high_watermark;
-        Ok::<_, ErrorKind>(result.found.map_or(end, |(offset, ..)| offset))
+        Ok::<_, ErrorKind>(result.found.map_or(end, |found| found.offset))
     });
     offsets.collect()
 }

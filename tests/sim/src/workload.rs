@@ -137,5 +137,6 @@ fn is_retriable(error: &ProposeError) -> bool {
         | ProposeError::Stalled(_)
         | ProposeError::Unknown(_)
         | ProposeError::Fatal(_) => true,
+        ProposeError::TooLarge(_) => false,
     }
 }

@@ -25,7 +25,7 @@ impl Writer {
             let entries: Vec<StoredEntry> = {
                 let log = log.lock();
                 let is_same = (log.state.first, log.state.last) == (on_disk.first, on_disk.last);
-                if !is_same || log.records_from(0).any(|record| record.seq == 0) {
+                if !is_same || log.records_from(0).any(|record| !record.is_written()) {
                     // Jobs are queued. Until they are written, the disk may need entries that the memory has dropped.
                     continue;
                 }
