@@ -14,11 +14,11 @@ mod handle;
 pub mod identifier;
 mod lag;
 mod machine;
+mod member;
 mod model;
 mod moves;
 mod names;
 mod quotas;
-mod replica;
 mod sign_ins;
 mod space_use;
 mod state;
@@ -31,6 +31,9 @@ pub use error::{CatalogError, CatalogFailure, ObjectKind};
 pub use handle::{Catalog, CatalogSource};
 pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
+pub use member::{
+    KafkaAddress, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses, Roles, check_rack,
+};
 pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Split, Topic,
     User, WrongPasswords,
@@ -38,9 +41,6 @@ pub use model::{
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
-pub use replica::{
-    KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles, check_rack,
-};
 pub use sign_ins::{KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES};
 pub use state::{CatalogState, GroupSetting, GroupSettings, MAX_PARTITIONS, MAX_REPLICAS};
 

@@ -29,7 +29,7 @@ pub struct BatchQuery {
 #[derive(Clone, Debug)]
 pub struct BatchRun {
     /// The partition's offsets, taken before the read.
-    pub marks: PartitionOffsets,
+    pub offsets: PartitionOffsets,
     /// The first offset read: the requested one, or the log start if that is higher. Backwards, that of the first
     /// batch.
     pub from: Offset,
@@ -48,7 +48,7 @@ impl LocalReader {
         let mut read = |query: BatchQuery| -> Result<BatchRun, AccessError> {
             if left == 0 {
                 return Ok(BatchRun {
-                    marks: self.marks(&query.topic, query.index)?,
+                    offsets: self.offsets(&query.topic, query.index)?,
                     from: query.offset,
                     batches: Vec::new(),
                 });
@@ -69,28 +69,30 @@ impl LocalReader {
     fn read_batches(&self, query: &BatchQuery) -> Result<BatchRun, AccessError> {
         let (topic, index) = (&query.topic, query.index);
         loop {
-            let marks = self.marks(topic, index)?;
+            let offsets = self.offsets(topic, index)?;
             let (start, end) = if query.backwards {
-                (marks.log_start, query.offset.min(marks.high_watermark))
+                (offsets.log_start, query.offset.min(offsets.high_watermark))
             } else {
-                (query.offset.max(marks.log_start), marks.high_watermark)
+                (query.offset.max(offsets.log_start), offsets.high_watermark)
             };
             if start >= end {
                 return Ok(BatchRun {
-                    marks,
+                    offsets,
                     from: start,
                     batches: Vec::new(),
                 });
             }
             let bytes = if query.backwards {
-                self.read_up_to(query, start..end, &marks)
+                self.read_up_to(query, start..end, &offsets)
             } else {
                 self.read(topic, index, start, query.max_bytes)
                     .and_then(|(_, slice)| Ok(slice.load().map_err(|why| storage(start, why))?))
             };
             let bytes = match bytes {
                 // Retention moved the log start during the read. Try again from there.
-                Err(AccessError::Read(ReadError::OutOfRange { .. })) if self.marks(topic, index)?.log_start > start => {
+                Err(AccessError::Read(ReadError::OutOfRange { .. }))
+                    if self.offsets(topic, index)?.log_start > start =>
+                {
                     continue;
                 }
                 bytes => bytes?,
@@ -110,7 +112,7 @@ impl LocalReader {
                 };
                 batches.push((append_ms.unwrap_or(header.max_timestamp), batch));
             }
-            return Ok(BatchRun { marks, from, batches });
+            return Ok(BatchRun { offsets, from, batches });
         }
     }
 
@@ -119,11 +121,11 @@ impl LocalReader {
         &self,
         query: &BatchQuery,
         mut range: Range<Offset>,
-        marks: &PartitionOffsets,
+        offsets: &PartitionOffsets,
     ) -> Result<Bytes, AccessError> {
-        let stored = (marks.high_watermark - marks.log_start) as u64;
+        let stored = (offsets.high_watermark - offsets.log_start) as u64;
         // The number of records that have the wanted size on average. If those at the end are larger, fewer fit.
-        let mut count = (query.max_bytes as u64).saturating_mul(stored) / marks.size.max(1);
+        let mut count = (query.max_bytes as u64).saturating_mul(stored) / offsets.size.max(1);
         loop {
             count = count.clamp(1, stored);
             let from = (range.end - count as i64).max(range.start);

@@ -16,7 +16,7 @@
 //! has not changed since the write before. Keys are big-endian, and the values are messages of `ranges.proto`.
 
 use super::command::RangeCommand;
-use super::positions::{Positions, Reader};
+use super::positions::{Positions, StoredReader};
 use super::producers::ProducerTable;
 use bytes::{Buf, Bytes};
 use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
@@ -78,7 +78,7 @@ impl RangeState {
             POSITIONS => {
                 let namespace = NamespaceId(row.try_get_u32()?);
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
-                self.positions.restore(namespace, name, Reader::decode(value)?);
+                self.positions.restore(namespace, name, StoredReader::decode(value)?);
             }
             SPLITS => self.splits = SplitRow::decode(value)?,
             _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
@@ -267,7 +267,7 @@ impl CheckpointRows {
     }
 
     /// `reader`: `None` to delete it.
-    pub(super) fn reader(&mut self, namespace: NamespaceId, name: &str, reader: Option<&Reader>) {
+    pub(super) fn reader(&mut self, namespace: NamespaceId, name: &str, reader: Option<&StoredReader>) {
         let key = self.key(&[&namespace.0.to_be_bytes(), name.as_bytes()]);
         self.changes.push(match reader {
             Some(reader) => Change::put(POSITIONS, key, reader.encode()),

@@ -1,12 +1,12 @@
 //! A data range's commands and their answers. `proto/tessaridb/peer/v1/ranges.proto` has their encoding.
 
-use super::PositionChange;
+use super::ReaderChange;
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
 use cluster::peer::proto::batch_verdict::Outcome;
-use cluster::peer::proto::position_change::Kind as ChangeKind;
 use cluster::peer::proto::range_command::Kind;
-use cluster::peer::proto::{self, PartitionOffset, PositionChanges, RangeCommandHead, Trims, node_bytes, node_id};
+use cluster::peer::proto::reader_change::Kind as ChangeKind;
+use cluster::peer::proto::{self, PartitionOffset, RangeCommandHead, ReaderChanges, Trims, node_bytes, node_id};
 use partition_log::Offset;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub(super) enum RangeCommand {
     ChangePositions {
         namespace: NamespaceId,
         reader: String,
-        changes: Vec<PositionChange>,
+        changes: Vec<ReaderChange>,
         /// The limit on the memory of the range's positions. Part of the command so that all replicas agree.
         max_bytes: u64,
         /// The only term in which the command applies.
@@ -79,7 +79,7 @@ impl RangeCommand {
                 changes,
                 max_bytes,
                 term,
-            } => Kind::ChangePositions(PositionChanges {
+            } => Kind::ChangePositions(ReaderChanges {
                 namespace: namespace.0,
                 reader,
                 changes: changes.into_iter().map(encode_change).collect(),
@@ -150,21 +150,21 @@ impl RangeCommand {
     }
 }
 
-fn encode_change(change: PositionChange) -> proto::PositionChange {
+fn encode_change(change: ReaderChange) -> proto::ReaderChange {
     let (id, seen, kind) = match change {
-        PositionChange::Set(id, position) => (Some(id), None, ChangeKind::Set(position)),
-        PositionChange::SetIf(id, seen, position) => (Some(id), Some(or_absent(seen)), ChangeKind::Set(position)),
-        PositionChange::Delete(id) => (Some(id), None, ChangeKind::Delete(true)),
-        PositionChange::SetGroup(group) => (None, None, ChangeKind::SetGroup(group)),
-        PositionChange::SetGroupIf(seen, group) => (None, Some(seen.into()), ChangeKind::SetGroup(group)),
-        PositionChange::SetMember(id, row) => (None, None, ChangeKind::Member(proto::MemberChange { id, row })),
-        PositionChange::DeleteMembers => (None, None, ChangeKind::DeleteMembers(true)),
-        PositionChange::DeleteGroup => (None, None, ChangeKind::DeleteGroup(true)),
-        PositionChange::DeleteAll => (None, None, ChangeKind::DeleteAll(true)),
-        PositionChange::ChargeTo(account) => (None, None, ChangeKind::ChargeTo(account.into())),
+        ReaderChange::Set(id, position) => (Some(id), None, ChangeKind::Set(position)),
+        ReaderChange::SetIf(id, seen, position) => (Some(id), Some(or_absent(seen)), ChangeKind::Set(position)),
+        ReaderChange::Delete(id) => (Some(id), None, ChangeKind::Delete(true)),
+        ReaderChange::SetGroup(group) => (None, None, ChangeKind::SetGroup(group)),
+        ReaderChange::SetGroupIf(seen, group) => (None, Some(seen.into()), ChangeKind::SetGroup(group)),
+        ReaderChange::SetMember(id, row) => (None, None, ChangeKind::Member(proto::MemberChange { id, row })),
+        ReaderChange::DeleteMembers => (None, None, ChangeKind::DeleteMembers(true)),
+        ReaderChange::DeleteGroup => (None, None, ChangeKind::DeleteGroup(true)),
+        ReaderChange::DeleteAll => (None, None, ChangeKind::DeleteAll(true)),
+        ReaderChange::ChargeTo(account) => (None, None, ChangeKind::ChargeTo(account.into())),
     };
     let ((topic, index), kind) = (id.map_or((0, 0), |id| (id.topic.0, id.index)), Some(kind));
-    proto::PositionChange {
+    proto::ReaderChange {
         topic,
         index,
         seen,
@@ -172,19 +172,19 @@ fn encode_change(change: PositionChange) -> proto::PositionChange {
     }
 }
 
-fn decode_change(change: proto::PositionChange) -> Option<PositionChange> {
+fn decode_change(change: proto::ReaderChange) -> Option<ReaderChange> {
     let id = PartitionId::new(change.topic, change.index);
     Some(match (change.kind?, change.seen) {
-        (ChangeKind::Set(position), None) => PositionChange::Set(id, position),
-        (ChangeKind::Set(position), Some(seen)) => PositionChange::SetIf(id, present(seen), position),
-        (ChangeKind::Delete(_), _) => PositionChange::Delete(id),
-        (ChangeKind::SetGroup(group), None) => PositionChange::SetGroup(group),
-        (ChangeKind::SetGroup(group), Some(seen)) => PositionChange::SetGroupIf(seen.try_into().ok()?, group),
-        (ChangeKind::Member(member), _) => PositionChange::SetMember(member.id, member.row),
-        (ChangeKind::DeleteMembers(_), _) => PositionChange::DeleteMembers,
-        (ChangeKind::DeleteGroup(_), _) => PositionChange::DeleteGroup,
-        (ChangeKind::DeleteAll(_), _) => PositionChange::DeleteAll,
-        (ChangeKind::ChargeTo(account), _) => PositionChange::ChargeTo(account.into()),
+        (ChangeKind::Set(position), None) => ReaderChange::Set(id, position),
+        (ChangeKind::Set(position), Some(seen)) => ReaderChange::SetIf(id, present(seen), position),
+        (ChangeKind::Delete(_), _) => ReaderChange::Delete(id),
+        (ChangeKind::SetGroup(group), None) => ReaderChange::SetGroup(group),
+        (ChangeKind::SetGroup(group), Some(seen)) => ReaderChange::SetGroupIf(seen.try_into().ok()?, group),
+        (ChangeKind::Member(member), _) => ReaderChange::SetMember(member.id, member.row),
+        (ChangeKind::DeleteMembers(_), _) => ReaderChange::DeleteMembers,
+        (ChangeKind::DeleteGroup(_), _) => ReaderChange::DeleteGroup,
+        (ChangeKind::DeleteAll(_), _) => ReaderChange::DeleteAll,
+        (ChangeKind::ChargeTo(account), _) => ReaderChange::ChargeTo(account.into()),
     })
 }
 

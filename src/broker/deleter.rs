@@ -27,10 +27,14 @@ impl Deleter {
         index: u32,
         to: Option<Offset>,
     ) -> Result<Offset, DeleteError> {
-        let marks = self.queries.query_offset(topic, index, OffsetQuery::Marks).await?.marks;
-        let to = to.unwrap_or(marks.high_watermark);
-        if to < Offset(0) || to > marks.high_watermark {
-            return Err(marks.out_of_range(to).into());
+        let offsets = self
+            .queries
+            .query_offset(topic, index, OffsetQuery::Offsets)
+            .await?
+            .offsets;
+        let to = to.unwrap_or(offsets.high_watermark);
+        if to < Offset(0) || to > offsets.high_watermark {
+            return Err(offsets.out_of_range(to).into());
         }
         let partition = PartitionId { topic: topic.id, index };
         let range = self.ranges.current(partition).ok_or(AccessError::NotLeader)?;

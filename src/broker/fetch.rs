@@ -56,7 +56,7 @@ pub struct FetchFrom {
 #[derive(Clone)]
 pub struct Fetched {
     /// The high watermark is never below `slice.next`. It is above it only if a size limit ended the read.
-    pub marks: PartitionOffsets,
+    pub offsets: PartitionOffsets,
     /// The largest common epoch and its end offset, if the client's log diverges. Nothing is read then.
     pub diverging: Option<(i32, Offset)>,
     /// Whole stored batches.
@@ -68,7 +68,7 @@ impl Fetched {
     /// read stopped before the high watermark, `max_bytes` count in full, as in Kafka: whole batches may fill them only
     /// in part.
     pub fn available(&self, max_bytes: usize) -> usize {
-        if self.slice.next < self.marks.high_watermark {
+        if self.slice.next < self.offsets.high_watermark {
             self.slice.bytes.max(max_bytes)
         } else {
             self.slice.bytes
@@ -157,8 +157,8 @@ impl LocalReader {
         if let (Some(offset), Some(log)) = (first_cold, &partition.log) {
             self.read_ahead(log.clone(), offset, limit.max_bytes);
         }
-        Ok(read.map(|(marks, slice)| Fetched {
-            marks,
+        Ok(read.map(|(offsets, slice)| Fetched {
+            offsets,
             diverging: None,
             slice,
         }))
@@ -213,15 +213,15 @@ pub(super) fn check_epochs(partition: &ServedPartition, from: &FetchFrom) -> Res
     if from.leader_epoch < 0 && from.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let marks = partition.marks();
-    marks.check_epoch(from.leader_epoch)?;
+    let offsets = partition.offsets();
+    offsets.check_epoch(from.leader_epoch)?;
     if from.last_fetched_epoch < 0 {
         return Ok(None);
     }
     let end = partition.epoch_end(from.last_fetched_epoch);
-    let (epoch, end) = end.ok_or_else(|| marks.out_of_range(from.offset))?;
+    let (epoch, end) = end.ok_or_else(|| offsets.out_of_range(from.offset))?;
     Ok((epoch < from.last_fetched_epoch || end < from.offset).then(|| Fetched {
-        marks,
+        offsets,
         diverging: Some((epoch, end)),
         slice: Slice::default(),
     }))

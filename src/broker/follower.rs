@@ -12,8 +12,8 @@ impl LocalReader {
     fn followed(&self, id: PartitionId, from: &FetchFrom) -> Option<ServedPartition> {
         let held = self.ranges.followed(id).filter(|_| !self.logs.is_damaged(id))?;
         let partition = ServedPartition::new(self.logs.get(id), held.leadership().term);
-        let marks = partition.marks();
-        let has_offset = (marks.log_start..=marks.log_end).contains(&from.offset);
+        let offsets = partition.offsets();
+        let has_offset = (offsets.log_start..=offsets.log_end).contains(&from.offset);
         (has_offset && matches!(check_epochs(&partition, from), Ok(None))).then_some(partition)
     }
 

@@ -93,11 +93,11 @@ pub use machine::PartitionMachine;
 pub use offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult, PartitionQuery};
 pub use partition_log::{DiskAccess, ReadLimit};
 pub use position_store::PositionStore;
-pub use positions::{MemberRows, Reader, StoredPosition};
+pub use positions::{MemberRows, StoredPosition, StoredReader};
 pub use producer_ids::ProducerIds;
 pub use queries::Queries;
 pub use quota::Account;
-pub use ranges::{Ranges, command_check};
+pub use ranges::{LeaderLocation, Ranges, command_check};
 pub use read::LocalReader;
 pub use record_watch::RecordWatch;
 pub use recovery::recover_child;
@@ -172,7 +172,7 @@ pub enum AppendError {
 
 /// A change of what is stored about a reader, applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PositionChange {
+pub enum ReaderChange {
     /// Sets a position.
     Set(PartitionId, Position),
     /// Sets a position if its offset is still the given one (`None`: there was no position). Otherwise the whole change

@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
     /// Only the partition's own offsets.
-    Marks,
+    Offsets,
     /// The log start, and the epoch of its record.
     Earliest,
     /// The first record at or after a timestamp.
@@ -32,7 +32,7 @@ impl OffsetQuery {
     /// Whether it may read from disk and decompress a batch.
     pub(super) fn is_slow(self) -> bool {
         match self {
-            Self::Marks | Self::Earliest | Self::EpochEnd(_) => false,
+            Self::Offsets | Self::Earliest | Self::EpochEnd(_) => false,
             Self::ByTimestamp(_) | Self::MaxTimestamp | Self::AppendTime(_) | Self::Since(_) => true,
         }
     }
@@ -42,7 +42,7 @@ impl OffsetQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetQueryResult {
     /// The partition's own offsets, taken before the search.
-    pub marks: PartitionOffsets,
+    pub offsets: PartitionOffsets,
     /// What the search has found.
     pub found: Option<OffsetMatch>,
 }
@@ -100,20 +100,20 @@ impl LocalReader {
     pub(super) fn query_offset(&self, partition: &PartitionQuery) -> Result<OffsetQueryResult, AccessError> {
         let PartitionQuery { topic, index, query } = partition;
         let led = self.led_partition(topic, *index)?;
-        let marks = led.marks();
+        let offsets = led.offsets();
         let found = match (*query, &led.log) {
             (OffsetQuery::Earliest, log) => {
                 let epoch = log.as_ref().and_then(|log| log.first_epoch());
                 Some(OffsetMatch::in_epoch(
-                    marks.log_start,
-                    epoch.unwrap_or(marks.leader_epoch),
+                    offsets.log_start,
+                    epoch.unwrap_or(offsets.leader_epoch),
                 ))
             }
             (OffsetQuery::EpochEnd(epoch), _) => {
                 let end = self.epoch_end(topic, *index, epoch)?;
                 end.map(|(epoch, offset)| OffsetMatch::in_epoch(offset, epoch))
             }
-            (OffsetQuery::Marks, _) | (_, None) => None,
+            (OffsetQuery::Offsets, _) | (_, None) => None,
             (OffsetQuery::ByTimestamp(timestamp), Some(log)) => match log.batch_by_timestamp(timestamp)? {
                 Some(offset) => find(log, offset, timestamp)?,
                 None => None,
@@ -128,7 +128,7 @@ impl LocalReader {
                 }
             }
             (OffsetQuery::AppendTime(offset), Some(_)) => {
-                let offset = offset.min(marks.high_watermark - 1).max(marks.log_start);
+                let offset = offset.min(offsets.high_watermark - 1).max(offsets.log_start);
                 let append_ms = self.append_ms(topic, *index, offset)?;
                 append_ms.map(|append_ms| OffsetMatch::at_time(offset, append_ms))
             }
@@ -136,7 +136,7 @@ impl LocalReader {
                 .offset_since(append_ms)?
                 .map(|at| OffsetMatch::at_time(at, append_ms)),
         };
-        Ok(OffsetQueryResult { marks, found })
+        Ok(OffsetQueryResult { offsets, found })
     }
 }
 

@@ -1,9 +1,10 @@
-//! Reader positions: the interface for protocol servers and group coordinators.
+//! StoredReader positions: the interface for protocol servers and group coordinators.
 
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
-use super::positions::{MemberRows, Positions, Reader};
+use super::positions::{MemberRows, Positions, StoredReader};
 use super::ranges::Ranges;
-use super::{BrokerParts, GroupMetadata, Position, PositionChange, PositionError, RemoteReader, StoredPosition};
+use super::{BrokerParts, GroupMetadata, Position, PositionError, ReaderChange, RemoteReader, StoredPosition};
+use crate::LeaderLocation;
 use cluster::catalog::{Catalog, Topic};
 use cluster::ids::{NamespaceId, PartitionId, RangeId, TopicId};
 use cluster::machine::Payload;
@@ -40,7 +41,7 @@ impl PositionStore {
         &self,
         namespace: NamespaceId,
         reader: &str,
-        changes: Vec<PositionChange>,
+        changes: Vec<ReaderChange>,
     ) -> Result<(), PositionError> {
         if changes.is_empty() {
             return Ok(());
@@ -60,7 +61,7 @@ impl PositionStore {
         term: u64,
         namespace: NamespaceId,
         reader: &str,
-        changes: Vec<PositionChange>,
+        changes: Vec<ReaderChange>,
     ) -> Result<(), PositionError> {
         if changes.is_empty() {
             return Ok(());
@@ -80,7 +81,7 @@ impl PositionStore {
         &self,
         namespace: NamespaceId,
         reader: &str,
-        changes: Vec<PositionChange>,
+        changes: Vec<ReaderChange>,
         term: Option<u64>,
     ) -> RangeCommand {
         RangeCommand::ChangePositions {
@@ -109,7 +110,7 @@ impl PositionStore {
 
     /// Everything that is stored about a reader. Only for the node that leads the namespace's coordinator range; others
     /// get [`ProposeError::NotLeader`].
-    pub async fn reader(&self, namespace: NamespaceId, name: &str) -> Result<Reader, PositionError> {
+    pub async fn reader(&self, namespace: NamespaceId, name: &str) -> Result<StoredReader, PositionError> {
         let find = |positions: &Positions| positions.reader(namespace, name).cloned();
         Ok(self.read_namespace(namespace, find).await?.unwrap_or_default())
     }
@@ -158,7 +159,7 @@ impl PositionStore {
     }
 
     /// The names of a namespace's readers that match, in this node's copy of the coordinator range.
-    pub fn local_readers(&self, namespace: NamespaceId, matches: impl Fn(&Reader) -> bool) -> Vec<String> {
+    pub fn local_readers(&self, namespace: NamespaceId, matches: impl Fn(&StoredReader) -> bool) -> Vec<String> {
         let names = self.read_local(namespace, |positions| {
             let readers = positions.readers(namespace).filter(|(_, reader)| matches(reader));
             Some(readers.map(|(name, _)| name.clone()).collect())
@@ -262,9 +263,9 @@ impl PositionStore {
     /// Runs a query on the leader of the coordinator range. The result contains everything acknowledged before this
     /// call. Waits briefly if there is no leader.
     async fn list_positions(&self, query: PositionQuery) -> Result<Vec<PositionRow>, PositionError> {
-        match self.ranges.led(RangeId(query.range)).await? {
-            None => self.list_local(&query).await,
-            Some(node) => self.remote.list_positions(node, query).await,
+        match self.ranges.leader(RangeId(query.range)).await? {
+            LeaderLocation::Here => self.list_local(&query).await,
+            LeaderLocation::At(node) => self.remote.list_positions(node, query).await,
         }
     }
 

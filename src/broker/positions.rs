@@ -4,7 +4,7 @@
 
 use super::command::PositionVerdict;
 use super::quota::{Account, Charges};
-use super::{GroupMetadata, Position, PositionChange};
+use super::{GroupMetadata, Position, ReaderChange};
 use bytes::Bytes;
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use cluster::peer::proto::{PositionRow, ReaderRow};
@@ -21,7 +21,7 @@ pub type MemberRows = BTreeMap<String, Bytes>;
 
 /// What is stored about a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reader {
+pub struct StoredReader {
     /// Its committed offsets.
     pub positions: BTreeMap<PartitionId, Position>,
     /// Only consumer groups with members, now or earlier, have it.
@@ -32,7 +32,7 @@ pub struct Reader {
     pub account: Account,
 }
 
-impl Reader {
+impl StoredReader {
     pub(super) fn encode(&self) -> Vec<u8> {
         let position = |(id, position): (&PartitionId, &Position)| PositionRow {
             topic: id.topic.0,
@@ -100,7 +100,7 @@ fn position_bytes(position: &Position) -> usize {
 }
 
 /// The account of a reader, and the memory charged to it.
-fn charge(name: &str, reader: &Reader) -> (Account, u64) {
+fn charge(name: &str, reader: &StoredReader) -> (Account, u64) {
     if reader.is_empty() {
         return (reader.account, 0);
     }
@@ -114,17 +114,17 @@ fn charge(name: &str, reader: &Reader) -> (Account, u64) {
 
 /// The reader's account after the changes, and how much more memory its positions need then. A group's metadata is
 /// always stored: the number of groups without positions has a limit of its own.
-fn growth(name: &str, reader: Option<&Reader>, changes: &[PositionChange]) -> (Account, u64) {
+fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -> (Account, u64) {
     let mut account = reader.map(|reader| reader.account).unwrap_or_default();
     // The memory charged for each changed partition afterwards.
     let mut after: BTreeMap<PartitionId, usize> = BTreeMap::new();
     for change in changes {
         match change {
-            PositionChange::Set(partition, position) | PositionChange::SetIf(partition, _, position) => {
+            ReaderChange::Set(partition, position) | ReaderChange::SetIf(partition, _, position) => {
                 after.insert(*partition, position_bytes(position));
             }
-            PositionChange::Delete(partition) => drop(after.insert(*partition, 0)),
-            PositionChange::ChargeTo(new) if reader.is_none_or(|reader| reader.positions.is_empty()) => account = *new,
+            ReaderChange::Delete(partition) => drop(after.insert(*partition, 0)),
+            ReaderChange::ChargeTo(new) if reader.is_none_or(|reader| reader.positions.is_empty()) => account = *new,
             _ => {}
         }
     }
@@ -139,7 +139,7 @@ fn growth(name: &str, reader: Option<&Reader>, changes: &[PositionChange]) -> (A
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Positions {
-    namespaces: BTreeMap<NamespaceId, BTreeMap<String, Reader>>,
+    namespaces: BTreeMap<NamespaceId, BTreeMap<String, StoredReader>>,
     /// The sum of [`charge`] over all readers.
     charges: Charges,
     /// Readers changed since the last [`Self::take_changed`].
@@ -153,23 +153,23 @@ impl Positions {
         &mut self,
         namespace: NamespaceId,
         name: &str,
-        changes: Vec<PositionChange>,
+        changes: Vec<ReaderChange>,
         max_bytes: u64,
         dropped: impl Fn(TopicId) -> bool,
     ) -> PositionVerdict {
         let reader = self.reader(namespace, name);
-        let holds = |change: &PositionChange| match change {
-            PositionChange::SetIf(partition, seen, _) => {
+        let holds = |change: &ReaderChange| match change {
+            ReaderChange::SetIf(partition, seen, _) => {
                 reader
                     .and_then(|r| r.positions.get(partition))
                     .map(|p| Offset(p.offset))
                     == *seen
             }
-            PositionChange::SetGroupIf(seen, _) => {
+            ReaderChange::SetGroupIf(seen, _) => {
                 let group = reader.and_then(|r| r.group.as_ref());
                 group.is_some_and(|group| group.generation == *seen)
             }
-            PositionChange::DeleteGroup | PositionChange::DeleteAll => reader.is_none_or(|r| r.members.is_empty()),
+            ReaderChange::DeleteGroup | ReaderChange::DeleteAll => reader.is_none_or(|r| r.members.is_empty()),
             _ => true,
         };
         if !changes.iter().all(holds) {
@@ -185,19 +185,19 @@ impl Positions {
         reader.account = account;
         for change in changes {
             match change {
-                PositionChange::Set(partition, position) | PositionChange::SetIf(partition, _, position) => {
+                ReaderChange::Set(partition, position) | ReaderChange::SetIf(partition, _, position) => {
                     if !dropped(partition.topic) {
                         reader.set(partition, position);
                     }
                 }
-                PositionChange::Delete(partition) => drop(reader.positions.remove(&partition)),
-                PositionChange::SetGroup(group) | PositionChange::SetGroupIf(_, group) => reader.group = Some(group),
-                PositionChange::SetMember(id, Some(row)) => drop(reader.members.insert(id, row)),
-                PositionChange::SetMember(id, None) => drop(reader.members.remove(&id)),
-                PositionChange::DeleteMembers => reader.members.clear(),
-                PositionChange::DeleteGroup => reader.group = None,
-                PositionChange::DeleteAll => reader = Reader::default(),
-                PositionChange::ChargeTo(_) => {}
+                ReaderChange::Delete(partition) => drop(reader.positions.remove(&partition)),
+                ReaderChange::SetGroup(group) | ReaderChange::SetGroupIf(_, group) => reader.group = Some(group),
+                ReaderChange::SetMember(id, Some(row)) => drop(reader.members.insert(id, row)),
+                ReaderChange::SetMember(id, None) => drop(reader.members.remove(&id)),
+                ReaderChange::DeleteMembers => reader.members.clear(),
+                ReaderChange::DeleteGroup => reader.group = None,
+                ReaderChange::DeleteAll => reader = StoredReader::default(),
+                ReaderChange::ChargeTo(_) => {}
             }
         }
         self.charges.add(charge(name, &reader));
@@ -211,7 +211,7 @@ impl Positions {
     }
 
     /// Whether the changes add a reader, or memory to its positions. Members do not count, so that groups can rebalance.
-    pub(super) fn would_grow(&self, namespace: NamespaceId, name: &str, changes: &[PositionChange]) -> bool {
+    pub(super) fn would_grow(&self, namespace: NamespaceId, name: &str, changes: &[ReaderChange]) -> bool {
         let reader = self.reader(namespace, name);
         reader.is_none() || growth(name, reader, changes).1 > 0
     }
@@ -243,7 +243,7 @@ impl Positions {
         self.namespaces.retain(|_, readers| !readers.is_empty());
     }
 
-    pub(super) fn reader(&self, namespace: NamespaceId, name: &str) -> Option<&Reader> {
+    pub(super) fn reader(&self, namespace: NamespaceId, name: &str) -> Option<&StoredReader> {
         self.namespaces.get(&namespace)?.get(name)
     }
 
@@ -253,7 +253,7 @@ impl Positions {
     }
 
     /// The readers of a namespace, by name.
-    pub(super) fn readers(&self, namespace: NamespaceId) -> impl Iterator<Item = (&String, &Reader)> {
+    pub(super) fn readers(&self, namespace: NamespaceId) -> impl Iterator<Item = (&String, &StoredReader)> {
         self.namespaces.get(&namespace).into_iter().flatten()
     }
 
@@ -312,7 +312,7 @@ impl Positions {
     }
 
     /// Adds a reader of a checkpoint.
-    pub(super) fn restore(&mut self, namespace: NamespaceId, name: String, reader: Reader) {
+    pub(super) fn restore(&mut self, namespace: NamespaceId, name: String, reader: StoredReader) {
         self.charges.add(charge(&name, &reader));
         self.namespaces.entry(namespace).or_default().insert(name, reader);
     }
@@ -331,7 +331,7 @@ mod tests {
         }
     }
 
-    fn set(topic: u64, index: u32, metadata: &str) -> PositionChange {
+    fn set(topic: u64, index: u32, metadata: &str) -> ReaderChange {
         let position = Position {
             offset: 5,
             leader_epoch: 3,
@@ -339,13 +339,13 @@ mod tests {
             commit_ms: 1,
             has_short_name: None,
         };
-        PositionChange::Set(partition(topic, index), position)
+        ReaderChange::Set(partition(topic, index), position)
     }
 
     #[test]
     fn memory_count_equals_stored_positions_after_any_change() {
         let mut positions = Positions::default();
-        let mut change = |name: &str, changes: Vec<PositionChange>| {
+        let mut change = |name: &str, changes: Vec<ReaderChange>| {
             let verdict = positions.change(NAMESPACE, name, changes, u64::MAX, |topic| topic == TopicId(9));
             assert_eq!(verdict, PositionVerdict::Changed);
         };
@@ -353,9 +353,9 @@ mod tests {
         change("a", vec![set(1, 0, "longer than the first")]);
         change(
             "b",
-            vec![set(1, 0, ""), set(1, 1, "y"), PositionChange::Delete(partition(1, 1))],
+            vec![set(1, 0, ""), set(1, 1, "y"), ReaderChange::Delete(partition(1, 1))],
         );
-        change("c", vec![set(1, 3, "z"), PositionChange::DeleteAll]);
+        change("c", vec![set(1, 3, "z"), ReaderChange::DeleteAll]);
         change("d", vec![set(9, 0, "dropped")]);
         let text = "longer than the first".len() + "x".len();
         assert_eq!(
@@ -368,7 +368,7 @@ mod tests {
         let mut restored = Positions::default();
         restored.restore(NAMESPACE, "a".into(), reader);
         assert_eq!(restored.charges, positions.charges);
-        positions.change(NAMESPACE, "a", vec![PositionChange::DeleteAll], 0, |_| false);
+        positions.change(NAMESPACE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
         assert_eq!(positions.charges, Charges::default());
     }
 
@@ -388,7 +388,7 @@ mod tests {
             false
         });
         let full = positions.charges.total() as usize;
-        let fit = |name: &str, changes: &[PositionChange], share: usize| {
+        let fit = |name: &str, changes: &[ReaderChange], share: usize| {
             let verdict = positions
                 .clone()
                 .change(NAMESPACE, name, changes.to_vec(), 2 * share as u64, |_| false);
@@ -404,7 +404,7 @@ mod tests {
         assert!(!fit("b", &[set(1, 0, "")], full + more - 1));
         assert!(fit("b", &[set(1, 0, "")], full + more));
         assert!(
-            fit("b", &[PositionChange::Delete(partition(1, 0))], full),
+            fit("b", &[ReaderChange::Delete(partition(1, 0))], full),
             "nothing comes of it"
         );
     }

@@ -36,6 +36,15 @@ impl LocalRange {
     }
 }
 
+/// Which member leads a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderLocation {
+    /// This one.
+    Here,
+    /// Another one.
+    At(NodeId),
+}
+
 /// Knows which ranges this node holds and who leads each range, and sends commands to the leaders.
 pub struct Ranges {
     node: NodeId,
@@ -146,24 +155,24 @@ impl Ranges {
 
     /// Resolves once this node leads the range. Waits briefly while the range starts or elects a leader.
     pub async fn wait_for_local_lead(&self, range: RangeId) -> Result<(), ProposeError> {
-        match self.led(range).await? {
-            None => Ok(()),
-            leader => Err(not_leader(range, leader)),
+        match self.leader(range).await? {
+            LeaderLocation::Here => Ok(()),
+            LeaderLocation::At(leader) => Err(not_leader(range, Some(leader))),
         }
     }
 
-    /// The range's leader: `None` for this node, else the other member. Waits briefly until there is one.
-    pub async fn led(&self, range: RangeId) -> Result<Option<NodeId>, ProposeError> {
+    /// The range's leader. Waits briefly until there is one.
+    pub async fn leader(&self, range: RangeId) -> Result<LeaderLocation, ProposeError> {
         let (mut added, mut changed) = (self.added.subscribe(), self.routes.changed());
         let settled = async {
             loop {
                 added.borrow_and_update();
                 changed.borrow_and_update();
                 if self.leads(range) {
-                    return None;
+                    return LeaderLocation::Here;
                 }
                 if let Some(node) = self.remote_range_leader(range) {
-                    return Some(node);
+                    return LeaderLocation::At(node);
                 }
                 tokio::select! {
                     _ = added.changed() => {}

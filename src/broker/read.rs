@@ -28,7 +28,7 @@ impl ServedPartition {
 
     /// See [`LocalReader::epoch_end`].
     pub fn epoch_end(&self, epoch: i32) -> Option<(i32, Offset)> {
-        let log_end = self.marks().log_end;
+        let log_end = self.offsets().log_end;
         if epoch >= self.leader_epoch {
             // The current epoch may have no record yet. Later epochs are unknown.
             return (epoch == self.leader_epoch).then_some((epoch, log_end));
@@ -40,7 +40,7 @@ impl ServedPartition {
         }
     }
 
-    pub fn marks(&self) -> PartitionOffsets {
+    pub fn offsets(&self) -> PartitionOffsets {
         // Only committed entries are appended, so the high watermark is the log end.
         let (log_start, log_end) = self.log.as_ref().map(|log| log.bounds()).unwrap_or_default();
         PartitionOffsets {
@@ -110,9 +110,9 @@ impl LocalReader {
         let led = self.led_partition(topic, index)?;
         let read = self.read_within(&led, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         // `DiskAccess::Wait` always gives a result.
-        let (marks, slice) = read.ok_or(AccessError::NotLeader)?;
+        let (offsets, slice) = read.ok_or(AccessError::NotLeader)?;
         self.count_sent(PartitionId { topic: topic.id, index }, slice.bytes);
-        Ok((marks, slice))
+        Ok((offsets, slice))
     }
 
     /// Adds bytes of a fetch to the metrics and to the range's load. Call it when they are sent: a fetch that waits reads
@@ -134,24 +134,24 @@ impl LocalReader {
         limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<(PartitionOffsets, Slice)>, AccessError> {
-        // Take the marks first. A read that ends below their high watermark was then ended by its size limit.
-        let mut marks = led.marks();
+        // Take the offsets first. A read that ends below their high watermark was then ended by its size limit.
+        let mut offsets = led.offsets();
         let slice = match &led.log {
             Some(log) => log.read_within(from, limit, disk)?,
             None if from == Offset(0) => Some(Slice::default()),
-            None => return Err(marks.out_of_range(from)),
+            None => return Err(offsets.out_of_range(from)),
         };
         let Some(slice) = slice else { return Ok(None) };
         if slice.bytes > 0 {
-            marks.high_watermark = marks.high_watermark.max(slice.next);
-            marks.log_end = marks.log_end.max(slice.next);
+            offsets.high_watermark = offsets.high_watermark.max(slice.next);
+            offsets.log_end = offsets.log_end.max(slice.next);
         }
-        Ok(Some((marks, slice)))
+        Ok(Some((offsets, slice)))
     }
 
     /// The partition's offsets and size.
-    pub fn marks(&self, topic: &Topic, index: u32) -> Result<PartitionOffsets, AccessError> {
-        Ok(self.led_partition(topic, index)?.marks())
+    pub fn offsets(&self, topic: &Topic, index: u32) -> Result<PartitionOffsets, AccessError> {
+        Ok(self.led_partition(topic, index)?.offsets())
     }
 
     /// Bytes of a partition on this node, whether it leads it or not. `None` if it does not hold the partition's range.

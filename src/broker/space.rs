@@ -51,7 +51,7 @@ impl SpaceWatch {
         for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
             let id = log.id();
             match catalog.topic_by_id(id.topic) {
-                Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Marks))),
+                Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Offsets))),
                 None if catalog.was_dropped(id.topic) => log.trim(Offset::MAX),
                 None => {}
             }
@@ -64,7 +64,7 @@ impl SpaceWatch {
             for ((log, _), answer) in partitions.iter().zip(answers) {
                 // A partition without a leader waits for the next look.
                 if let Ok(answer) = answer {
-                    log.trim(answer.marks.log_start);
+                    log.trim(answer.offsets.log_start);
                 }
             }
         }

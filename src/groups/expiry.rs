@@ -10,7 +10,7 @@
 
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
-use broker::{PositionChange, PositionError, Reader};
+use broker::{PositionError, ReaderChange, StoredReader};
 use cluster::catalog::CatalogCommand;
 use cluster::ids::NamespaceId;
 use partition_log::Offset;
@@ -38,7 +38,7 @@ pub(super) async fn run(groups: Weak<Coordinator>, retention: Duration) {
 impl Coordinator {
     /// Deletes the groups of a namespace that have no members and no activity since `before_ms`.
     pub(super) async fn expire(&self, namespace: NamespaceId, term: u64, before_ms: i64) {
-        let is_old = |stored: &Reader| stored.members.is_empty() && stored.active_ms() < before_ms;
+        let is_old = |stored: &StoredReader| stored.members.is_empty() && stored.active_ms() < before_ms;
         for reader in self.broker.positions.local_readers(namespace, is_old) {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
                 continue;
@@ -63,7 +63,7 @@ impl Coordinator {
             return;
         };
         tokio::spawn(async move {
-            let has_no_offsets = |stored: &Reader| stored.positions.is_empty();
+            let has_no_offsets = |stored: &StoredReader| stored.positions.is_empty();
             if let Err(error) = me.delete_stored(&group, namespace, term, has_no_offsets).await {
                 tracing::info!(%group, %error, "can't delete the state of an empty group");
             }
@@ -77,7 +77,7 @@ impl Coordinator {
         group: &Arc<str>,
         namespace: NamespaceId,
         term: u64,
-        may: impl Fn(&Reader) -> bool,
+        may: impl Fn(&StoredReader) -> bool,
     ) -> Result<bool, PositionError> {
         let name = reader_name(group);
         let stored = self.broker.positions.reader(namespace, &name).await?;
@@ -86,12 +86,12 @@ impl Coordinator {
         }
         let mut changes = Vec::with_capacity(2 * stored.positions.len() + 2);
         for (id, position) in stored.positions {
-            changes.push(PositionChange::SetIf(id, Some(Offset(position.offset)), position));
-            changes.push(PositionChange::Delete(id));
+            changes.push(ReaderChange::SetIf(id, Some(Offset(position.offset)), position));
+            changes.push(ReaderChange::Delete(id));
         }
         if let Some(metadata) = stored.group {
-            changes.push(PositionChange::SetGroupIf(metadata.generation, metadata));
-            changes.push(PositionChange::DeleteGroup);
+            changes.push(ReaderChange::SetGroupIf(metadata.generation, metadata));
+            changes.push(ReaderChange::DeleteGroup);
         }
         match self.broker.positions.change_in(term, namespace, &name, changes).await {
             Err(PositionError::Moved) => return Ok(false),

@@ -9,7 +9,7 @@ use super::coordinator::{Coordinator, GroupLookup, LiveGroups};
 use super::group::GroupSnapshot;
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, group_of_reader, reader_name};
-use broker::{Account, MemberRows, Position, PositionChange};
+use broker::{Account, MemberRows, Position, ReaderChange};
 use cluster::ids::{NamespaceId, PartitionId};
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,8 +92,8 @@ impl Coordinator {
         let Some(namespace) = namespace else { return Ok(()) };
         let now = self.broker.now_ms();
         let changes = commits.into_iter().map(|c| match c.offset {
-            Offset(..0) => PositionChange::Delete(c.partition),
-            offset => PositionChange::Set(
+            Offset(..0) => ReaderChange::Delete(c.partition),
+            offset => ReaderChange::Set(
                 c.partition,
                 Position {
                     offset: offset.0,
@@ -104,9 +104,9 @@ impl Coordinator {
                 },
             ),
         });
-        let mut changes: Vec<PositionChange> = changes.collect();
+        let mut changes: Vec<ReaderChange> = changes.collect();
         if !changes.is_empty() {
-            changes.push(PositionChange::ChargeTo(Account::for_groups(address.user)));
+            changes.push(ReaderChange::ChargeTo(Account::for_groups(address.user)));
         }
         let reader = reader_name(&address.group);
         // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
@@ -208,7 +208,7 @@ impl Coordinator {
         self.groups.lock().unload(&(namespace, address.group.clone()))?;
         if let Some(namespace) = namespace {
             if !is_unknown {
-                let (name, changes) = (reader_name(&address.group), vec![PositionChange::DeleteAll]);
+                let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
                 self.broker.positions.change_in(term, namespace, &name, changes).await?;
             }
             self.forget_namespace(&address.group, namespace).await;
@@ -236,7 +236,7 @@ impl Coordinator {
             return Ok(());
         };
         let term = self.coordinated(Some(namespace)).await?;
-        let changes = partitions.into_iter().map(PositionChange::Delete).collect();
+        let changes = partitions.into_iter().map(ReaderChange::Delete).collect();
         let (positions, reader) = (&self.broker.positions, reader_name(&address.group));
         Ok(positions.change_in(term, namespace, &reader, changes).await?)
     }

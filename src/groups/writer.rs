@@ -6,7 +6,7 @@
 
 use super::answer::GroupError;
 use super::placement::reader_name;
-use broker::{Broker, GroupMetadata, PositionChange};
+use broker::{Broker, GroupMetadata, ReaderChange};
 use bytes::Bytes;
 use cluster::ids::NamespaceId;
 use cluster::peer::proto::MemberRow;
@@ -65,24 +65,24 @@ impl GroupWrite {
         }
     }
 
-    fn changes(&self, broker: &Broker) -> Vec<PositionChange> {
+    fn changes(&self, broker: &Broker) -> Vec<ReaderChange> {
         let metadata = GroupMetadata {
             active_ms: broker.now_ms(),
             ..self.metadata.clone()
         };
         let omits_members = planted::has(Bug::UnsavedGroup) && metadata.assignment_epoch.is_none();
         if omits_members {
-            return vec![PositionChange::SetGroup(GroupMetadata {
+            return vec![ReaderChange::SetGroup(GroupMetadata {
                 generation: metadata.generation,
                 active_ms: metadata.active_ms,
                 protocol_type: metadata.protocol_type,
                 ..GroupMetadata::default()
             })];
         }
-        let mut changes = vec![PositionChange::SetGroup(metadata)];
-        changes.extend(self.is_whole.then_some(PositionChange::DeleteMembers));
+        let mut changes = vec![ReaderChange::SetGroup(metadata)];
+        changes.extend(self.is_whole.then_some(ReaderChange::DeleteMembers));
         let members = self.members.iter();
-        changes.extend(members.map(|(id, row)| PositionChange::SetMember(id.to_string(), row.clone())));
+        changes.extend(members.map(|(id, row)| ReaderChange::SetMember(id.to_string(), row.clone())));
         changes
     }
 }

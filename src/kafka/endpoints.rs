@@ -168,7 +168,7 @@ fn advertised(configured: Option<&(String, u16)>, reached: SocketAddr) -> (Strin
 mod tests {
     use super::*;
 
-    use cluster::catalog::{CatalogCommand, MemberCommand, ReplicaChange, ReplicaSpec, ReportedAddresses};
+    use cluster::catalog::{CatalogCommand, MemberChange, MemberCommand, MemberSpec, ReportedAddresses};
     use cluster::routes::NoMajority;
 
     fn reached() -> SocketAddr {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     fn alter(state: &mut CatalogState, name: &str, kafka: Option<&str>) {
-        let change = ReplicaChange::KafkaAt(kafka.map(str::to_owned));
+        let change = MemberChange::KafkaAt(kafka.map(str::to_owned));
         let name = name.to_owned();
         state
             .apply(CatalogCommand::Member(MemberCommand::Alter { name, change }))
@@ -192,12 +192,12 @@ mod tests {
         let mut state = CatalogState::default();
         state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
         for (node, name) in (1..=count).zip(["a", "b", "c"]) {
-            let spec = ReplicaSpec {
+            let spec = MemberSpec {
                 name: name.into(),
                 at: format!("{name}:1"),
                 kafka_at: kafka_at(name),
                 node: Some(NodeId(node)),
-                ..ReplicaSpec::default()
+                ..MemberSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,

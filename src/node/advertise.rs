@@ -28,7 +28,7 @@ fn lacks_kafka_address(state: &CatalogState, node: NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::catalog::{CatalogCommand, MemberCommand, ReplicaSpec, ReportedAddresses};
+    use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec, ReportedAddresses};
 
     #[test]
     fn a_member_without_a_kafka_address_is_reported() {
@@ -54,13 +54,13 @@ mod tests {
         };
         assert!(!with(MemberCommand::ReportAddresses { node, addresses }));
         let row = |kafka_at: Option<&str>, hidden| MemberCommand::Define {
-            spec: ReplicaSpec {
+            spec: MemberSpec {
                 name: "a".to_owned(),
                 at: "a:1".to_owned(),
                 kafka_at: kafka_at.map(str::to_owned),
                 hidden,
                 node: Some(node),
-                ..ReplicaSpec::default()
+                ..MemberSpec::default()
             },
             if_not_exists: false,
         };

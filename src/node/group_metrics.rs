@@ -159,12 +159,12 @@ async fn ends(
     let partitions: BTreeSet<PartitionId> = committed.map(|(id, _)| *id).collect();
     let query = |id: PartitionId| {
         let topic = catalog.topic_by_id(id.topic)?;
-        Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Marks)))
+        Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Offsets)))
     };
     let (ids, queries): (Vec<PartitionId>, Vec<PartitionQuery>) = partitions.into_iter().filter_map(query).unzip();
     let answers = ids.into_iter().zip(broker.queries.query_offsets(queries).await);
     answers
-        .filter_map(|(id, answer)| Some((id, answer.ok()?.marks)))
+        .filter_map(|(id, answer)| Some((id, answer.ok()?.offsets)))
         .collect()
 }
 
@@ -174,7 +174,7 @@ mod tests {
     use broker::testing::member::until;
     use broker::testing::spread::SpreadCluster;
     use broker::testing::store::{Store, partitions};
-    use broker::{Position, PositionChange};
+    use broker::{Position, ReaderChange};
     use metrics::Names;
 
     /// The series of the metrics: names and lag.
@@ -204,7 +204,7 @@ mod tests {
                 offset,
                 ..Position::default()
             };
-            PositionChange::Set(partition, position)
+            ReaderChange::Set(partition, position)
         };
         let broker = &cluster.get(1).broker;
         let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
@@ -244,7 +244,7 @@ mod tests {
             }
             broker
                 .positions
-                .change(topic.namespace, "kafka:billing", vec![PositionChange::DeleteAll])
+                .change(topic.namespace, "kafka:billing", vec![ReaderChange::DeleteAll])
                 .await
                 .unwrap();
             assert_eq!(lags(broker, false).await, [""; 0]);
@@ -259,7 +259,7 @@ mod tests {
             topic: topic.id,
             index: 0,
         };
-        let change = vec![PositionChange::Set(partition, Position::default())];
+        let change = vec![ReaderChange::Set(partition, Position::default())];
         let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
         changed.await.unwrap();
         let monitor = LagMonitor::start(store.broker.clone(), false);

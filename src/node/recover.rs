@@ -112,7 +112,7 @@ impl Recovery<'_> {
     fn lost(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
         let mut lost = BTreeSet::new();
         for member in members {
-            let id = match self.catalog.state().replica(member) {
+            let id = match self.catalog.state().member_named(member) {
                 Some(row) => row
                     .node
                     .with_context(|| format!("{member} is declared, but has no node"))?,

@@ -88,7 +88,7 @@ mod tests {
                 .all(Result::is_ok)
         );
         let (_, slice) = store.broker.local.read(&topic, 1, Offset(0), 1 << 20).unwrap();
-        let size = |index| store.broker.local.marks(&topic, index).unwrap().size;
+        let size = |index| store.broker.local.offsets(&topic, index).unwrap().size;
         let (sent, read) = (batch.len(), slice.bytes);
         assert_eq!(
             lines(&store, false),

@@ -4,7 +4,7 @@ use super::error::Span;
 use super::value::{Object, Value};
 use crate::MessagePosition;
 use cluster::catalog::{
-    Acknowledge, MoveChange, Privileges, QuotaEntity, QuotaKind, ReplicaChange, ReplicaSpec, Role, Roles, ScopeName,
+    Acknowledge, MemberChange, MemberSpec, MoveChange, Privileges, QuotaEntity, QuotaKind, Role, Roles, ScopeName,
     TopicChange, TopicSpec,
 };
 use jiff::Timestamp;
@@ -240,11 +240,11 @@ pub struct NamespaceSettings {
 pub enum Administration {
     DefineReplica {
         if_not_exists: bool,
-        spec: ReplicaSpec,
+        spec: MemberSpec,
     },
     AlterReplica {
         name: String,
-        change: ReplicaChange,
+        change: MemberChange,
     },
     DropReplica(String),
     /// `DEFINE NODE ROLES`: the roles of this node.

@@ -5,7 +5,7 @@ use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, MoveChange, Privileges, QuotaEntity, QuotaKind, QuotaName, ReplicaChange,
+    Acknowledge, Cleanup, CleanupChange, MemberChange, MoveChange, Privileges, QuotaEntity, QuotaKind, QuotaName,
     Roles, ScopeName, TopicChange,
 };
 use std::fmt::{self, Display, Formatter};
@@ -219,13 +219,13 @@ impl Display for Administration {
             Self::AlterReplica { name, change } => {
                 write!(f, "ALTER REPLICA {}", Identifier(name))?;
                 match change {
-                    ReplicaChange::At(at) => write!(f, " AT {}", Quoted(at)),
-                    ReplicaChange::ClientsAt(at) => address(f, "CLIENTS", at.as_deref()),
-                    ReplicaChange::HttpAt(at) => address(f, "HTTP", at.as_deref()),
-                    ReplicaChange::KafkaAt(at) => address(f, "KAFKA", at.as_deref()),
-                    ReplicaChange::Roles(roles) => write!(f, " ROLES {}", role_names(*roles)),
-                    ReplicaChange::Rack(rack) => clause_or_none(f, "RACK", rack.as_deref().map(Quoted)),
-                    ReplicaChange::Leads(count) => clause_or_none(f, "LEADS", *count),
+                    MemberChange::At(at) => write!(f, " AT {}", Quoted(at)),
+                    MemberChange::ClientsAt(at) => address(f, "CLIENTS", at.as_deref()),
+                    MemberChange::HttpAt(at) => address(f, "HTTP", at.as_deref()),
+                    MemberChange::KafkaAt(at) => address(f, "KAFKA", at.as_deref()),
+                    MemberChange::Roles(roles) => write!(f, " ROLES {}", role_names(*roles)),
+                    MemberChange::Rack(rack) => clause_or_none(f, "RACK", rack.as_deref().map(Quoted)),
+                    MemberChange::Leads(count) => clause_or_none(f, "LEADS", *count),
                 }
             }
             Self::AlterMoves(change) => {

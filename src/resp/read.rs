@@ -53,12 +53,12 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
     let mut queries = Vec::with_capacity(indexes.len());
     for index in indexes {
         wait_for_leader(call, &topic, index).await?;
-        queries.push(PartitionQuery::new(&topic, index, OffsetQuery::Marks));
+        queries.push(PartitionQuery::new(&topic, index, OffsetQuery::Offsets));
     }
     let mut length = 0;
     for result in call.shared.broker.queries.query_offsets(queries).await {
-        let marks = result?.marks;
-        length += marks.high_watermark - marks.log_start;
+        let offsets = result?.offsets;
+        length += offsets.high_watermark - offsets.log_start;
     }
     Ok(Reply::Int(length))
 }
@@ -89,7 +89,7 @@ pub(crate) async fn xrange(
     let Some(stream) = stream.filter(|_| count > 0) else {
         return Ok(Reply::Array(Vec::new()));
     };
-    let now = stream.marks(call).await?;
+    let now = stream.offsets(call).await?;
     let (from, to) = (from.max(now.log_start), to.min(now.high_watermark));
     let bytes = call.answer_bytes();
     let span = EntryRange {
@@ -149,7 +149,7 @@ pub(crate) async fn xinfo(
     let raw = command.argument(2);
     let topic = call.topic(Action::Read, raw)?.ok_or(NameError::Unknown)?;
     let stream = StreamPartition::new(&Key::parse(raw)?, topic)?;
-    let now = stream.marks(call).await?;
+    let now = stream.offsets(call).await?;
     let (start, end) = (now.log_start, now.high_watermark);
     let entry_at = |offset: Offset| EntryRange {
         from: offset.max(Offset(0)),

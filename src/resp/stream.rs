@@ -87,7 +87,7 @@ impl EncodedEntries {
 pub(crate) async fn wait_for_leader(call: &RespCall<'_>, topic: &Topic, index: u32) -> Result<(), RespError> {
     let range = topic.partitions.get(index as usize);
     let range = range.ok_or_else(|| RespError::try_again("the topic has changed"))?;
-    call.shared.broker.ranges.led(*range).await?;
+    call.shared.broker.ranges.leader(*range).await?;
     Ok(())
 }
 
@@ -106,11 +106,13 @@ impl StreamPartition {
     }
 
     /// The partition's offsets, according to its leader.
-    pub(crate) async fn marks(&self, call: &RespCall<'_>) -> Result<PartitionOffsets, RespError> {
+    pub(crate) async fn offsets(&self, call: &RespCall<'_>) -> Result<PartitionOffsets, RespError> {
         wait_for_leader(call, &self.topic, self.index).await?;
         let queries = &call.shared.broker.queries;
-        let found = queries.query_offset(&self.topic, self.index, OffsetQuery::Marks).await;
-        Ok(found?.marks)
+        let found = queries
+            .query_offset(&self.topic, self.index, OffsetQuery::Offsets)
+            .await;
+        Ok(found?.offsets)
     }
 
     /// Reads a span. `before` is the size of the response so far. The memory for the entries is added to `permit`.

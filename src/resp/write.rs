@@ -169,13 +169,13 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     trim.check(&topic)?;
     check_writable(&call.shared.broker)?;
     let stream = StreamPartition::new(&key, topic)?;
-    let marks = stream.marks(call).await?;
-    let Some(to) = trim.start(stream.ids(), (marks.log_start, marks.high_watermark)) else {
+    let offsets = stream.offsets(call).await?;
+    let Some(to) = trim.start(stream.ids(), (offsets.log_start, offsets.high_watermark)) else {
         return Ok(Reply::Int(0));
     };
     let deleter = &call.shared.broker.deleter;
     let now = deleter.delete_records(&stream.topic, stream.index, Some(to)).await?;
-    Ok(Reply::Int((now - marks.log_start).max(0)))
+    Ok(Reply::Int((now - offsets.log_start).max(0)))
 }
 
 #[cfg(test)]

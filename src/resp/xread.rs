@@ -171,8 +171,8 @@ impl StreamCursor<'_> {
             (None, Start::After(id)) => stream.ids().after(id),
             // The topic was declared after the command arrived, so all its entries are new.
             (None, Start::New | Start::Last) if !first => Offset(0),
-            (None, Start::New) => stream.marks(call).await?.high_watermark,
-            (None, Start::Last) => stream.marks(call).await?.high_watermark - 1,
+            (None, Start::New) => stream.offsets(call).await?.high_watermark,
+            (None, Start::Last) => stream.offsets(call).await?.high_watermark - 1,
         };
         self.at = Some((stream, next.max(Offset(0))));
         Ok(())

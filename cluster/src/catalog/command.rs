@@ -6,9 +6,9 @@
 
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
+use super::member::MemberCommand;
 use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
 use super::quotas::{QuotaEntity, QuotaKind};
-use super::replica::MemberCommand;
 use super::state::GroupSetting;
 use super::version::check_supported;
 use crate::ids::{BrokerId, NamespaceId, NodeId, RangeId, TopicId, UserId};

@@ -2,11 +2,11 @@
 
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
+use super::member::Member;
 use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User, is_default};
 use super::moves::MoveSettings;
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
-use super::replica::Member;
 use super::sign_ins::SignIns;
 use crate::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
 use dropped::Dropped;
@@ -17,9 +17,9 @@ use uuid::Uuid;
 
 mod dropped;
 mod groups;
+mod members;
 mod pool;
 mod racks;
-mod replicas;
 mod retention;
 mod splits;
 mod topics;

@@ -14,7 +14,7 @@
 //! stops when it reads the version in the log, in a snapshot or in its checkpoint.
 
 use super::error::CatalogError;
-use super::replica::{MemberCommand, MemberPhase};
+use super::member::{MemberCommand, MemberPhase};
 use super::state::CatalogState;
 use crate::ids::NodeId;
 use crate::machine::NewerVersion;
@@ -82,18 +82,18 @@ impl CatalogState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::{CatalogCommand, ReplicaSpec};
+    use crate::catalog::{CatalogCommand, MemberSpec};
 
     fn apply(state: &mut CatalogState, command: MemberCommand) -> Result<(), CatalogError> {
         state.apply(CatalogCommand::Member(command)).map(drop)
     }
 
     fn define(state: &mut CatalogState, name: &str, node: Option<NodeId>) {
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name: name.into(),
             at: format!("{name}:1"),
             node,
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         };
         let if_not_exists = false;
         apply(state, MemberCommand::Define { spec, if_not_exists }).unwrap();

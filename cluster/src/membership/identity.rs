@@ -241,7 +241,7 @@ fn node_status(state: &CatalogState, node: NodeId, adopted: Option<Uuid>) -> Nod
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::{CatalogCommand, MemberCommand, ReplicaSpec};
+    use crate::catalog::{CatalogCommand, MemberCommand, MemberSpec};
     use crate::peer::{LeadershipFeed, PeerServer, Transport};
     use tokio::net::TcpListener;
 
@@ -252,11 +252,11 @@ mod tests {
     fn state(two_at: &str, declared: usize) -> CatalogState {
         let mut state = CatalogState::default();
         for (node, at) in [(ONE, "127.0.0.1:1"), (TWO, two_at)] {
-            let spec = ReplicaSpec {
+            let spec = MemberSpec {
                 name: format!("m{node}"),
                 at: at.into(),
                 node: Some(node),
-                ..ReplicaSpec::default()
+                ..MemberSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,

@@ -142,18 +142,18 @@ fn votes_wherever_given(
 mod tests {
     use super::super::gossip::{RangeReport, StatusReport};
     use super::*;
-    use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand, ReplicaSpec, Roles};
+    use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand, MemberSpec, Roles};
     use crate::ids::BrokerId;
 
     fn store() -> CatalogState {
         let mut state = CatalogState::default();
         state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
         for (node, name) in [(1, "one"), (2, "two")] {
-            let spec = ReplicaSpec {
+            let spec = MemberSpec {
                 name: name.into(),
                 at: format!("{name}:1"),
                 node: Some(NodeId(node)),
-                ..ReplicaSpec::default()
+                ..MemberSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,

@@ -95,7 +95,7 @@ fn no_majority(state: &CatalogState, voters: &[NodeId], alive: impl Fn(&NodeId) 
 mod tests {
     use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
     use super::*;
-    use crate::catalog::{CatalogCommand, MemberCommand, ReplicaSpec};
+    use crate::catalog::{CatalogCommand, MemberCommand, MemberSpec};
     use std::sync::Arc;
 
     const ONE: NodeId = NodeId(1);
@@ -106,11 +106,11 @@ mod tests {
         let mut state = CatalogState::default();
         state.apply(CatalogCommand::JoinNode { node: ONE }).unwrap();
         for (node, name) in [(ONE, "one"), (TWO, "two"), (THREE, "three")] {
-            let spec = ReplicaSpec {
+            let spec = MemberSpec {
                 name: name.into(),
                 at: format!("{name}:1"),
                 node: Some(node),
-                ..ReplicaSpec::default()
+                ..MemberSpec::default()
             };
             let define = MemberCommand::Define {
                 spec,

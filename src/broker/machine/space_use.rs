@@ -1,7 +1,7 @@
 //! What a data range's commands use disk space for. It decides which of them a full disk takes.
 
 use super::RangeView;
-use crate::PositionChange;
+use crate::ReaderChange;
 use crate::command::RangeCommand;
 use cluster::machine::{Payload, SpaceNeed, SpaceUse};
 
@@ -13,7 +13,7 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
         Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_)) => need(SpaceUse::Upkeep),
         Some(RangeCommand::Append(_)) | None => need(SpaceUse::Records),
         // The deletion of single positions does not count: it writes the reader's other ones again.
-        Some(RangeCommand::ChangePositions { changes, .. }) if changes == [PositionChange::DeleteAll] => {
+        Some(RangeCommand::ChangePositions { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
             need(SpaceUse::Deletion)
         }
         Some(RangeCommand::ChangePositions {

@@ -61,7 +61,7 @@ impl From<RecordFetch> for RemoteFetchRequest {
 impl From<OffsetQuery> for Find {
     fn from(query: OffsetQuery) -> Self {
         match query {
-            OffsetQuery::Marks => Self::Offsets(true),
+            OffsetQuery::Offsets => Self::Offsets(true),
             OffsetQuery::Earliest => Self::Earliest(true),
             OffsetQuery::ByTimestamp(timestamp) => Self::ByTimestamp(timestamp),
             OffsetQuery::MaxTimestamp => Self::MaxTimestamp(true),
@@ -75,7 +75,7 @@ impl From<OffsetQuery> for Find {
 impl From<Find> for OffsetQuery {
     fn from(find: Find) -> Self {
         match find {
-            Find::Offsets(_) => Self::Marks,
+            Find::Offsets(_) => Self::Offsets,
             Find::Earliest(_) => Self::Earliest,
             Find::ByTimestamp(timestamp) => Self::ByTimestamp(timestamp),
             Find::MaxTimestamp(_) => Self::MaxTimestamp,
@@ -135,7 +135,7 @@ impl From<ReadFailure> for AccessError {
 pub(super) trait PartitionResult: Sized {
     /// The partition's offsets, and the message without them.
     fn encode(&self) -> (&PartitionOffsets, PartitionAnswer);
-    fn decode(marks: PartitionOffsets, answer: PartitionAnswer) -> Self;
+    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self;
 }
 
 /// Without the records, which are sent separately.
@@ -152,12 +152,12 @@ impl PartitionResult for Fetched {
             bytes: self.slice.bytes as u64,
             ..PartitionAnswer::default()
         };
-        (&self.marks, answer)
+        (&self.offsets, answer)
     }
 
-    fn decode(marks: PartitionOffsets, answer: PartitionAnswer) -> Self {
+    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
         Self {
-            marks,
+            offsets,
             diverging: answer
                 .found
                 .and_then(|found| Some((found.leader_epoch?, Offset(found.offset)))),
@@ -182,13 +182,13 @@ impl PartitionResult for OffsetQueryResult {
             found,
             ..PartitionAnswer::default()
         };
-        (&self.marks, answer)
+        (&self.offsets, answer)
     }
 
-    fn decode(marks: PartitionOffsets, answer: PartitionAnswer) -> Self {
+    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
         let found = answer.found;
         Self {
-            marks,
+            offsets,
             found: found.map(|found| OffsetMatch {
                 offset: Offset(found.offset),
                 timestamp: found.timestamp,
@@ -209,13 +209,13 @@ impl PartitionResult for BatchRun {
             batches: batches.collect(),
             ..PartitionAnswer::default()
         };
-        (&self.marks, answer)
+        (&self.offsets, answer)
     }
 
-    fn decode(marks: PartitionOffsets, answer: PartitionAnswer) -> Self {
+    fn decode(offsets: PartitionOffsets, answer: PartitionAnswer) -> Self {
         let batches = answer.batches.into_iter();
         Self {
-            marks,
+            offsets,
             from: Offset(answer.offset),
             batches: batches.map(|stored| (stored.append_ms, stored.batch)).collect(),
         }
@@ -224,12 +224,12 @@ impl PartitionResult for BatchRun {
 
 pub(super) fn encode<T: PartitionResult>(result: &Result<T, AccessError>) -> PartitionAnswer {
     match result.as_ref().map(T::encode) {
-        Ok((marks, answer)) => PartitionAnswer {
-            log_start: marks.log_start.0,
-            high_watermark: marks.high_watermark.0,
-            log_end: marks.log_end.0,
-            leader_epoch: marks.leader_epoch,
-            size: marks.size,
+        Ok((offsets, answer)) => PartitionAnswer {
+            log_start: offsets.log_start.0,
+            high_watermark: offsets.high_watermark.0,
+            log_end: offsets.log_end.0,
+            leader_epoch: offsets.leader_epoch,
+            size: offsets.size,
             ..answer
         },
         Err(error) => PartitionAnswer {
@@ -243,12 +243,12 @@ pub(super) fn decode<T: PartitionResult>(answer: PartitionAnswer) -> Result<T, A
     if let Some(failure) = answer.failure {
         return Err(failure.into());
     }
-    let marks = PartitionOffsets {
+    let offsets = PartitionOffsets {
         log_start: Offset(answer.log_start),
         high_watermark: Offset(answer.high_watermark),
         log_end: Offset(answer.log_end),
         leader_epoch: answer.leader_epoch,
         size: answer.size,
     };
-    Ok(T::decode(marks, answer))
+    Ok(T::decode(offsets, answer))
 }

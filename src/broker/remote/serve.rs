@@ -214,8 +214,8 @@ impl MemberServer {
                 Ok(Some(fetched)) => {
                     pass.failed |= fetched.diverging.is_some();
                     pass.seen.available += fetched.available(from.max_bytes);
-                    pass.seen.marks.0 += i128::from(fetched.marks.high_watermark.0);
-                    pass.seen.marks.1 += i128::from(fetched.marks.log_start.0);
+                    pass.seen.offsets.0 += i128::from(fetched.offsets.high_watermark.0);
+                    pass.seen.offsets.1 += i128::from(fetched.offsets.log_start.0);
                     Ok(fetched)
                 }
                 Ok(None) => continue,
@@ -236,7 +236,7 @@ struct FetchProgress {
     /// Bytes that count towards `min_bytes`.
     available: usize,
     /// Sums of the high watermarks and of the log starts. Both only grow.
-    marks: (i128, i128),
+    offsets: (i128, i128),
 }
 
 #[derive(Default)]

@@ -5,7 +5,7 @@ use crate::offset_query::OffsetQuery;
 use crate::testing::member::until;
 use crate::testing::spread::SpreadCluster;
 use crate::testing::store::{batch_at, content};
-use crate::{PartitionOffsets, Position, PositionChange};
+use crate::{PartitionOffsets, Position, ReaderChange};
 use bytes::Bytes;
 use cluster::ids::NamespaceId;
 use cluster::peer::proto::RecordFetch;
@@ -61,25 +61,25 @@ async fn remote_reads_equal_local_reads() {
     trio.append(&topic, index, &[40; 300]).await;
     let (there, here) = (&trio.get(2).broker, &trio.get(1).broker);
     assert_eq!(here.ranges.remote_leader(&topic, index), Some(NodeId(2)));
-    assert!(matches!(here.local.marks(&topic, index), Err(AccessError::NotLeader)));
+    assert!(matches!(here.local.offsets(&topic, index), Err(AccessError::NotLeader)));
 
-    let (marks, slice) = there.local.read(&topic, index, Offset(7), 1 << 20).unwrap();
+    let (offsets, slice) = there.local.read(&topic, index, Offset(7), 1 << 20).unwrap();
     let files = |piece: &Piece| matches!(piece, Piece::File { .. });
     assert!(slice.bytes > 3000, "over several segments");
     let fetched = first(&trio, 1, NodeId(2), requested(&topic, index, Offset(7), 0, 1))
         .await
         .unwrap();
-    assert_eq!(fetched.marks, marks);
+    assert_eq!(fetched.offsets, offsets);
     assert_eq!((fetched.slice.bytes, fetched.slice.next), (slice.bytes, slice.next));
     assert!(!fetched.slice.pieces.iter().any(files));
     assert_eq!(content(&fetched.slice), content(&slice));
 
     for query in [
-        OffsetQuery::Marks,
+        OffsetQuery::Offsets,
         OffsetQuery::Earliest,
         OffsetQuery::ByTimestamp(17),
         OffsetQuery::MaxTimestamp,
-        OffsetQuery::EpochEnd(marks.leader_epoch),
+        OffsetQuery::EpochEnd(offsets.leader_epoch),
         OffsetQuery::AppendTime(Offset(17)),
         OffsetQuery::Since(0),
     ] {
@@ -97,7 +97,7 @@ async fn remote_reads_equal_local_reads() {
         .read_batches(&topic, index, Offset(12), 600)
         .await
         .unwrap();
-    assert_eq!((run.from, run.marks), (Offset(12), marks));
+    assert_eq!((run.from, run.offsets), (Offset(12), offsets));
     assert_eq!(run.batches, same.batches);
     assert!(run.batches.len() > 1);
 }
@@ -167,7 +167,7 @@ async fn errors_of_the_remote_leader_are_returned_unchanged() {
     let topic = trio.topic("t").await;
     let index = trio.partition_of(&topic, 3);
     trio.append(&topic, index, &[1; 5]).await;
-    let epoch = trio.get(3).broker.local.marks(&topic, index).unwrap().leader_epoch;
+    let epoch = trio.get(3).broker.local.offsets(&topic, index).unwrap().leader_epoch;
     let ask = |offset, leader_epoch| {
         let mut ask = requested(&topic, index, offset, 30_000, 1 << 20);
         ask.parts[0].1.leader_epoch = leader_epoch;
@@ -199,18 +199,18 @@ async fn requests_are_not_forwarded_twice() {
     trio.append(&topic, index, &[1]).await;
     // A member that takes another one for the leader.
     let (range, lost) = (topic.partitions[index as usize], &trio.get(1).broker);
-    let term = trio.get(2).broker.local.marks(&topic, index).unwrap().leader_epoch as u64;
+    let term = trio.get(2).broker.local.offsets(&topic, index).unwrap().leader_epoch as u64;
     lost.routes().hear(range, term + 1, Some(NodeId(3)));
     assert_eq!(lost.ranges.remote_leader(&topic, index), Some(NodeId(3)));
-    let result = lost.queries.query_offset(&topic, index, OffsetQuery::Marks).await;
+    let result = lost.queries.query_offset(&topic, index, OffsetQuery::Offsets).await;
     assert!(matches!(result, Err(AccessError::NotLeader)));
     lost.routes().hear(range, term + 2, Some(NodeId(2)));
     assert_eq!(
         lost.queries
-            .query_offset(&topic, index, OffsetQuery::Marks)
+            .query_offset(&topic, index, OffsetQuery::Offsets)
             .await
             .unwrap()
-            .marks
+            .offsets
             .log_end,
         Offset(1)
     );
@@ -226,12 +226,12 @@ async fn a_waiting_remote_fetch_is_woken_by_appends() {
     let ask = requested(&topic, index, Offset(0), 60_000, 2 * one);
     let mut fetch = broker.remote.fetch(NodeId(2), ask).await.unwrap();
     let empty = pass(&mut fetch).await.unwrap().unwrap();
-    assert_eq!((empty.slice.bytes, empty.marks.high_watermark), (0, Offset(0)));
+    assert_eq!((empty.slice.bytes, empty.offsets.high_watermark), (0, Offset(0)));
     trio.append(&topic, index, &[5; 3]).await;
     assert!(matches!(fetch.next().await, Ok(Some(RemoteFetchPart::More(bytes))) if bytes == one));
     trio.append(&topic, index, &[5; 3]).await;
     let full = pass(&mut fetch).await.unwrap().unwrap();
-    assert_eq!((full.slice.bytes, full.marks.high_watermark), (2 * one, Offset(6)));
+    assert_eq!((full.slice.bytes, full.offsets.high_watermark), (2 * one, Offset(6)));
     assert!(matches!(fetch.next().await, Ok(None)));
 }
 
@@ -276,7 +276,7 @@ async fn a_remote_fetch_ends_when_the_leader_dies() {
         while let Ok(Some(_)) = fetch.next().await {}
     });
     ended.await.expect("an end");
-    let result = broker.queries.query_offset(&topic, index, OffsetQuery::Marks).await;
+    let result = broker.queries.query_offset(&topic, index, OffsetQuery::Offsets).await;
     assert!(matches!(result, Err(AccessError::NotLeader)));
 }
 
@@ -295,7 +295,7 @@ async fn positions_are_the_same_from_every_member() {
         topic: topic.id,
         index: 1,
     };
-    let change = vec![PositionChange::Set(id, position.clone())];
+    let change = vec![ReaderChange::Set(id, position.clone())];
     let namespace = topic.namespace;
     trio.get(3)
         .broker
@@ -357,7 +357,7 @@ async fn records_are_deleted_from_any_member() {
     );
 }
 
-fn marks() -> impl Strategy<Value = PartitionOffsets> {
+fn offsets() -> impl Strategy<Value = PartitionOffsets> {
     (0..50i64, 0..50i64, 0..50i64, any::<i32>(), any::<u64>()).prop_map(|(start, more, rest, leader_epoch, size)| {
         PartitionOffsets {
             log_start: Offset(start),
@@ -395,7 +395,7 @@ fn refused(kind: u8) -> AccessError {
 
 fn query() -> impl Strategy<Value = OffsetQuery> {
     prop_oneof![
-        Just(OffsetQuery::Marks),
+        Just(OffsetQuery::Offsets),
         Just(OffsetQuery::Earliest),
         any::<i64>().prop_map(OffsetQuery::ByTimestamp),
         Just(OffsetQuery::MaxTimestamp),
@@ -452,30 +452,30 @@ proptest! {
     }
 
     #[test]
-    fn fetched_partitions_round_trip(answered in answered((marks(), any::<Option<(i32, i64)>>(), any::<u16>()))) {
-        let fetched = answered.map(|(marks, diverging, bytes)| Fetched {
-            marks,
+    fn fetched_partitions_round_trip(answered in answered((offsets(), any::<Option<(i32, i64)>>(), any::<u16>()))) {
+        let fetched = answered.map(|(offsets, diverging, bytes)| Fetched {
+            offsets,
             diverging: diverging.map(|(epoch, end)| (epoch, Offset(end))),
-            slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: marks.log_end, is_next_cold: false },
+            slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: offsets.log_end, is_next_cold: false },
         });
         round_trip(fetched, |a, b| {
-            (a.marks, a.diverging, a.slice.bytes, a.slice.next) == (b.marks, b.diverging, b.slice.bytes, b.slice.next)
+            (a.offsets, a.diverging, a.slice.bytes, a.slice.next) == (b.offsets, b.diverging, b.slice.bytes, b.slice.next)
         })?;
     }
 
     #[test]
-    fn offset_query_results_round_trip(answered in answered((marks(), any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
+    fn offset_query_results_round_trip(answered in answered((offsets(), any::<Option<(i64, Option<i64>, Option<i32>)>>()))) {
         let to_match = |(at, timestamp, leader_epoch)| crate::OffsetMatch { offset: Offset(at), timestamp, leader_epoch };
-        round_trip(answered.map(|(marks, found)| OffsetQueryResult { marks, found: found.map(to_match) }), PartialEq::eq)?;
+        round_trip(answered.map(|(offsets, found)| OffsetQueryResult { offsets, found: found.map(to_match) }), PartialEq::eq)?;
     }
 
     #[test]
-    fn batch_runs_round_trip(answered in answered((marks(), any::<i64>(), any::<Vec<(i64, Vec<u8>)>>()))) {
-        let run = answered.map(|(marks, from, batches)| BatchRun {
-            marks,
+    fn batch_runs_round_trip(answered in answered((offsets(), any::<i64>(), any::<Vec<(i64, Vec<u8>)>>()))) {
+        let run = answered.map(|(offsets, from, batches)| BatchRun {
+            offsets,
             from: Offset(from),
             batches: batches.into_iter().map(|(append_ms, batch)| (append_ms, Bytes::from(batch))).collect(),
         });
-        round_trip(run, |a, b| (a.marks, a.from, &a.batches) == (b.marks, b.from, &b.batches))?;
+        round_trip(run, |a, b| (a.offsets, a.from, &a.batches) == (b.offsets, b.from, &b.batches))?;
     }
 }

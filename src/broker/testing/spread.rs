@@ -3,7 +3,7 @@
 
 use super::member::{MEMBERS, TestMember, until};
 use super::store::{self, batch_at, define, partitions, to};
-use cluster::catalog::{CatalogCommand, MemberCommand, ReplicaSpec, Topic};
+use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec, Topic};
 use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::raft::Start;
 use std::collections::BTreeMap;
@@ -32,12 +32,12 @@ impl SpreadCluster {
             .await
             .unwrap();
         for (id, name) in (1..).zip(["one", "two", "three"]) {
-            let spec = ReplicaSpec {
+            let spec = MemberSpec {
                 name: name.into(),
                 at: addresses[&NodeId(id)].clone(),
                 kafka_at: Some(format!("{name}.example:9092")),
                 node: Some(NodeId(id)),
-                ..ReplicaSpec::default()
+                ..MemberSpec::default()
             };
             let if_not_exists = false;
             let define = MemberCommand::Define { spec, if_not_exists };

@@ -2,8 +2,8 @@
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
 use crate::{
-    AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionChange,
-    PositionError,
+    AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionError,
+    ReaderChange,
 };
 use cluster::catalog::{CatalogError, CatalogFailure, Requester, Role, Topic, TopicSpec};
 use cluster::clock::own_ms;
@@ -39,14 +39,14 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
     let answers = store.broker.appender.append(batches).await.await;
     let offsets: Vec<_> = answers.into_iter().map(|a| a.unwrap().base_offset).collect();
     assert_eq!(offsets, [0, 0, 0, 2, 0, 2, 4].map(Offset));
-    let (marks, slice) = store.broker.local.read(&topic, 3, Offset(0), 1 << 20).unwrap();
+    let (offsets, slice) = store.broker.local.read(&topic, 3, Offset(0), 1 << 20).unwrap();
     assert_eq!(
-        (marks.log_start, marks.high_watermark, marks.log_end),
+        (offsets.log_start, offsets.high_watermark, offsets.log_end),
         (Offset(0), Offset(6), Offset(6))
     );
-    assert_eq!((slice.next, slice.bytes as u64), (Offset(6), marks.size));
+    assert_eq!((slice.next, slice.bytes as u64), (Offset(6), offsets.size));
     let header = BatchHeader::parse(&content(&slice)).unwrap();
-    assert_eq!(header.leader_epoch, marks.leader_epoch);
+    assert_eq!(header.leader_epoch, offsets.leader_epoch);
     assert!(matches!(
         store.broker.local.read(&topic, 3, Offset(7), 1),
         Err(AccessError::Read(ReadError::OutOfRange {
@@ -61,11 +61,11 @@ async fn a_call_over_many_partitions_is_answered_batch_by_batch() {
 async fn an_untouched_partition_reads_as_empty() {
     let store = Store::new().await;
     let topic = store.topic("t", partitions(1)).await;
-    let (marks, slice) = store.broker.local.read(&topic, 0, Offset(0), 1 << 20).unwrap();
-    assert_eq!((marks.log_end, slice.bytes), (Offset(0), 0));
+    let (offsets, slice) = store.broker.local.read(&topic, 0, Offset(0), 1 << 20).unwrap();
+    assert_eq!((offsets.log_end, slice.bytes), (Offset(0), 0));
     assert!(store.broker.local.read(&topic, 0, Offset(1), 1).is_err());
     assert!(matches!(
-        store.broker.local.marks(&topic, 1),
+        store.broker.local.offsets(&topic, 1),
         Err(AccessError::NotLeader)
     ));
     assert_eq!(find(&store, &topic, OffsetQuery::ByTimestamp(0)), None);
@@ -128,7 +128,7 @@ async fn appends_are_counted_once_also_after_a_restart() {
     assert_eq!(store.broker.routes().elections_won(), ranges + 1, "and the catalog's");
     // The write-ahead log is applied again.
     let store = store.crash().await;
-    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_end, Offset(3));
+    assert_eq!(store.broker.local.offsets(&topic, 0).unwrap().log_end, Offset(3));
     assert_eq!(counted(&store), (0, 0));
 }
 
@@ -176,7 +176,7 @@ async fn acknowledged_batches_and_producers_survive_a_crash() {
     }
     let store = store.crash().await;
     for index in 0..3 {
-        assert_eq!(store.broker.local.marks(&topic, index).unwrap().log_end, Offset(4));
+        assert_eq!(store.broker.local.offsets(&topic, index).unwrap().log_end, Offset(4));
         let answers = store
             .broker
             .appender
@@ -206,7 +206,7 @@ async fn an_append_waits_for_a_range_that_is_starting() {
     let mut append = Box::pin(async move { broker.appender.append(batches).await.await });
     assert!(append.as_mut().now_or_never().is_none());
     assert!(matches!(
-        store.broker.local.marks(&topic, 0),
+        store.broker.local.offsets(&topic, 0),
         Err(AccessError::NotLeader)
     ));
     store.serve().await;
@@ -250,7 +250,7 @@ async fn records_are_found_by_time() {
             .clone()
             .unwrap();
     }
-    let epoch = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
+    let epoch = store.broker.local.offsets(&topic, 0).unwrap().leader_epoch;
     let found = |timestamp| {
         let found = find(&store, &topic, OffsetQuery::ByTimestamp(timestamp));
         found.map(|(offset, timestamp, leader_epoch)| {
@@ -360,7 +360,7 @@ async fn records_are_deleted_up_to_the_high_watermark() {
         Offset(4)
     );
     let store = store.crash().await;
-    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().log_start, Offset(4));
+    assert_eq!(store.broker.local.offsets(&topic, 0).unwrap().log_start, Offset(4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -369,13 +369,13 @@ async fn epochs_end_where_the_next_begins() {
     let topic = store.topic("t", partitions(1)).await;
     let batch = || vec![to(&topic, 0, batch_at(&[5; 3]))];
     store.broker.appender.append(batch()).await.await[0].clone().unwrap();
-    let first = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
+    let first = store.broker.local.offsets(&topic, 0).unwrap().leader_epoch;
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first).unwrap(),
         Some((first, Offset(3)))
     );
     let store = store.crash().await;
-    let second = store.broker.local.marks(&topic, 0).unwrap().leader_epoch;
+    let second = store.broker.local.offsets(&topic, 0).unwrap().leader_epoch;
     assert!(second > first);
     assert_eq!(
         store.broker.local.epoch_end(&topic, 0, first).unwrap(),
@@ -412,7 +412,7 @@ async fn a_subscription_wakes_after_an_append_and_finds_it() {
     let mut other = store.broker.local.subscribe(&[id(1)]);
     let append = store.broker.appender.append(vec![to(&topic, 0, batch_at(&[5]))]).await;
     waiting.changed().await;
-    assert_eq!(store.broker.local.marks(&topic, 0).unwrap().high_watermark, Offset(1));
+    assert_eq!(store.broker.local.offsets(&topic, 0).unwrap().high_watermark, Offset(1));
     append.await[0].clone().unwrap();
     assert!(other.changed().now_or_never().is_none());
 }
@@ -434,8 +434,8 @@ async fn positions_are_kept_per_reader_and_survive() {
     let id = |index| PartitionId { topic: topic.id, index };
     let broker = &store.broker;
     let set = vec![
-        PositionChange::Set(id(0), position(3)),
-        PositionChange::SetIf(id(1), None, position(4)),
+        ReaderChange::Set(id(0), position(3)),
+        ReaderChange::SetIf(id(1), None, position(4)),
     ];
     broker
         .positions
@@ -477,7 +477,7 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
     let broker = &store.broker;
     let batches = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
     broker.appender.append(batches).await.await[0].clone().unwrap();
-    let positions = [&topic, &kept].map(|t| PositionChange::Set(PartitionId { topic: t.id, index: 0 }, position(1)));
+    let positions = [&topic, &kept].map(|t| ReaderChange::Set(PartitionId { topic: t.id, index: 0 }, position(1)));
     broker
         .positions
         .change(topic.namespace, "r", positions.to_vec())
@@ -507,7 +507,7 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
     let topic = store.topic("t", partitions(4)).await;
     let batches = (0..4).map(|index| to(&topic, index, batch_at(&[5]))).collect();
     store.broker.appender.append(batches).await.await[0].clone().unwrap();
-    let set = vec![PositionChange::Set(
+    let set = vec![ReaderChange::Set(
         PartitionId {
             topic: topic.id,
             index: 0,
@@ -551,7 +551,7 @@ async fn retention_lets_old_records_go_and_nothing_else() {
             .unwrap();
     }
     let now = own_ms();
-    let start = |topic| store.broker.local.marks(topic, 0).unwrap().log_start;
+    let start = |topic| store.broker.local.offsets(topic, 0).unwrap().log_start;
     store.broker.retention().apply(now + hour_ms as i64 / 2).await;
     assert_eq!((start(&short), start(&kept)), (Offset(0), Offset(0)));
     store.broker.retention().apply(now + 2 * hour_ms as i64).await;
@@ -576,10 +576,10 @@ async fn retention_by_bytes_keeps_the_configured_size() {
             .clone()
             .unwrap();
     }
-    let before = store.broker.local.marks(&topic, 0).unwrap();
+    let before = store.broker.local.offsets(&topic, 0).unwrap();
     assert!(before.size > 20_000);
     store.broker.retention().apply(own_ms()).await;
-    let after = store.broker.local.marks(&topic, 0).unwrap();
+    let after = store.broker.local.offsets(&topic, 0).unwrap();
     assert!((10_000..=14_000).contains(&after.size), "{}", after.size);
     assert_eq!(after.log_end, before.log_end);
 }

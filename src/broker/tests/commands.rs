@@ -2,7 +2,7 @@
 
 use crate::command::PositionVerdict::{Changed, Moved, NoRoom};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
-use crate::{GroupMetadata, Position, PositionChange};
+use crate::{GroupMetadata, Position, ReaderChange};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use partition_log::Offset;
 use proptest::collection::vec;
@@ -36,22 +36,21 @@ fn group() -> impl Strategy<Value = GroupMetadata> {
     })
 }
 
-fn change() -> impl Strategy<Value = PositionChange> {
+fn change() -> impl Strategy<Value = ReaderChange> {
     prop_oneof![
-        (partition(), position()).prop_map(|(id, p)| PositionChange::Set(id, p)),
-        (partition(), proptest::option::of(0..=i64::MAX), position()).prop_map(|(id, seen, p)| PositionChange::SetIf(
+        (partition(), position()).prop_map(|(id, p)| ReaderChange::Set(id, p)),
+        (partition(), proptest::option::of(0..=i64::MAX), position()).prop_map(|(id, seen, p)| ReaderChange::SetIf(
             id,
             seen.map(Offset),
             p
         )),
-        partition().prop_map(PositionChange::Delete),
-        group().prop_map(PositionChange::SetGroup),
-        (0..=i32::MAX, group()).prop_map(|(seen, group)| PositionChange::SetGroupIf(seen, group)),
-        ("\\PC{0,40}", any::<Option<Vec<u8>>>())
-            .prop_map(|(id, row)| PositionChange::SetMember(id, row.map(Into::into))),
-        Just(PositionChange::DeleteMembers),
-        Just(PositionChange::DeleteGroup),
-        Just(PositionChange::DeleteAll),
+        partition().prop_map(ReaderChange::Delete),
+        group().prop_map(ReaderChange::SetGroup),
+        (0..=i32::MAX, group()).prop_map(|(seen, group)| ReaderChange::SetGroupIf(seen, group)),
+        ("\\PC{0,40}", any::<Option<Vec<u8>>>()).prop_map(|(id, row)| ReaderChange::SetMember(id, row.map(Into::into))),
+        Just(ReaderChange::DeleteMembers),
+        Just(ReaderChange::DeleteGroup),
+        Just(ReaderChange::DeleteAll),
     ]
 }
 

@@ -11,7 +11,7 @@ use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand
 use crate::machine::{MachineParts, PartitionMachine};
 use crate::snapshot::BatchSource;
 use crate::wakeups::Wakeups;
-use crate::{Position, PositionChange, log_checkpoints};
+use crate::{Position, ReaderChange, log_checkpoints};
 use bytes::Bytes;
 use cluster::fs::MemoryFs;
 use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
@@ -246,7 +246,7 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
         max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "r".into(),
-        changes: vec![PositionChange::Set(
+        changes: vec![ReaderChange::Set(
             partition(topic, index),
             Position {
                 offset,

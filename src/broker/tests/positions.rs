@@ -1,8 +1,8 @@
-//! Reader positions and groups' metadata.
+//! StoredReader positions and groups' metadata.
 
 use crate::command::PositionVerdict::Changed;
 use crate::positions::Positions;
-use crate::{GroupMetadata, Position, PositionChange, Reader};
+use crate::{GroupMetadata, Position, ReaderChange, StoredReader};
 use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use partition_log::Offset;
 
@@ -25,12 +25,12 @@ fn position(offset: i64) -> Position {
     }
 }
 
-fn set(topic: u64, index: u32, offset: i64) -> PositionChange {
-    PositionChange::Set(partition(topic, index), position(offset))
+fn set(topic: u64, index: u32, offset: i64) -> ReaderChange {
+    ReaderChange::Set(partition(topic, index), position(offset))
 }
 
-fn set_if(topic: u64, index: u32, seen: Option<i64>, offset: i64) -> PositionChange {
-    PositionChange::SetIf(partition(topic, index), seen.map(Offset), position(offset))
+fn set_if(topic: u64, index: u32, seen: Option<i64>, offset: i64) -> ReaderChange {
+    ReaderChange::SetIf(partition(topic, index), seen.map(Offset), position(offset))
 }
 
 fn group(generation: i32) -> GroupMetadata {
@@ -55,17 +55,17 @@ fn a_condition_that_fails_leaves_everything_as_it_was() {
     assert!(!change(vec![set_if(1, 0, None, 6)]), "somebody was there");
     assert!(!change(vec![set(1, 1, 9), set_if(1, 0, Some(4), 6)]));
     assert!(change(vec![set(1, 1, 9), set_if(1, 0, Some(5), 6)]));
-    assert!(!change(vec![PositionChange::DeleteAll, set_if(1, 2, Some(0), 6)]));
+    assert!(!change(vec![ReaderChange::DeleteAll, set_if(1, 2, Some(0), 6)]));
     assert_eq!(offsets(&positions, "r"), [(1, 0, 6), (1, 1, 9)]);
 }
 
 #[test]
 fn changes_are_applied_in_order() {
     let mut positions = Positions::default();
-    let changes = vec![set(1, 0, 5), PositionChange::DeleteAll, set(1, 1, 6), set(1, 1, 7)];
+    let changes = vec![set(1, 0, 5), ReaderChange::DeleteAll, set(1, 1, 6), set(1, 1, 7)];
     assert_eq!(positions.change(NAMESPACE, "r", changes, u64::MAX, |_| false), Changed);
     assert_eq!(offsets(&positions, "r"), [(1, 1, 7)]);
-    let delete = vec![PositionChange::Delete(partition(1, 1))];
+    let delete = vec![ReaderChange::Delete(partition(1, 1))];
     assert_eq!(positions.change(NAMESPACE, "r", delete, u64::MAX, |_| false), Changed);
     assert!(
         positions.readers(NAMESPACE).next().is_none(),
@@ -77,19 +77,19 @@ fn changes_are_applied_in_order() {
 fn a_groups_metadata_changes_only_from_the_expected_generation() {
     let mut positions = Positions::default();
     let mut change = |changes| positions.change(NAMESPACE, "g", changes, u64::MAX, |_| false) == Changed;
-    assert!(!change(vec![PositionChange::SetGroupIf(0, group(1))]), "there is none");
-    assert!(change(vec![PositionChange::SetGroup(group(4)), set(1, 0, 5)]));
+    assert!(!change(vec![ReaderChange::SetGroupIf(0, group(1))]), "there is none");
+    assert!(change(vec![ReaderChange::SetGroup(group(4)), set(1, 0, 5)]));
     assert!(!change(vec![
-        PositionChange::SetGroupIf(3, group(5)),
-        PositionChange::DeleteAll
+        ReaderChange::SetGroupIf(3, group(5)),
+        ReaderChange::DeleteAll
     ]));
-    assert!(change(vec![PositionChange::SetGroupIf(4, group(5))]));
+    assert!(change(vec![ReaderChange::SetGroupIf(4, group(5))]));
     let stored = positions.reader(NAMESPACE, "g").unwrap();
     assert_eq!(stored.group, Some(group(5)));
     assert_eq!((stored.positions.len(), stored.active_ms()), (1, 9));
     let mut change = |changes| positions.change(NAMESPACE, "g", changes, u64::MAX, |_| false) == Changed;
-    assert!(change(vec![PositionChange::Delete(partition(1, 0))]));
-    assert!(change(vec![PositionChange::DeleteGroup]));
+    assert!(change(vec![ReaderChange::Delete(partition(1, 0))]));
+    assert!(change(vec![ReaderChange::DeleteGroup]));
     assert!(positions.reader(NAMESPACE, "g").is_none());
 }
 
@@ -131,7 +131,7 @@ fn readers_are_separate_by_namespace_and_found_by_topic() {
 }
 
 fn encoded(positions: &Positions, namespace: NamespaceId, reader: &str) -> Option<Vec<u8>> {
-    positions.reader(namespace, reader).map(Reader::encode)
+    positions.reader(namespace, reader).map(StoredReader::encode)
 }
 
 #[test]
@@ -139,22 +139,18 @@ fn changed_readers_are_reported_once_and_can_be_restored() {
     let mut positions = Positions::default();
     positions.change(NAMESPACE, "a", vec![set(1, 0, 5), set(2, 3, 6)], u64::MAX, |_| false);
     positions.change(NAMESPACE, "b", vec![set(1, 0, 5)], u64::MAX, |_| false);
-    positions.change(NAMESPACE, "b", vec![PositionChange::DeleteAll], u64::MAX, |_| false);
-    positions.change(
-        NAMESPACE,
-        "g",
-        vec![PositionChange::SetGroup(group(4))],
-        u64::MAX,
-        |_| false,
-    );
+    positions.change(NAMESPACE, "b", vec![ReaderChange::DeleteAll], u64::MAX, |_| false);
+    positions.change(NAMESPACE, "g", vec![ReaderChange::SetGroup(group(4))], u64::MAX, |_| {
+        false
+    });
     let mut restored = Positions::default();
     for (namespace, reader) in positions.take_changed() {
         if let Some(encoded) = encoded(&positions, namespace, &reader) {
-            restored.restore(namespace, reader, Reader::decode(&encoded).unwrap());
+            restored.restore(namespace, reader, StoredReader::decode(&encoded).unwrap());
         }
     }
     assert_eq!(restored, positions);
     assert!(positions.take_changed().is_empty());
     let encoded = encoded(&positions, NAMESPACE, "a").unwrap();
-    assert!(Reader::decode(&encoded[..encoded.len() - 1]).is_err());
+    assert!(StoredReader::decode(&encoded[..encoded.len() - 1]).is_err());
 }

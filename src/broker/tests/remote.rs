@@ -3,7 +3,7 @@
 use super::member::until;
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_of, content, partitions, to};
-use crate::{AppendError, Broker, Position, PositionChange};
+use crate::{AppendError, Broker, Position, ReaderChange};
 use cluster::catalog::{CatalogCommand, CatalogReply, Topic};
 use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
@@ -99,7 +99,7 @@ async fn producers_on_any_member_lose_and_duplicate_nothing_during_leader_change
             many.member(id)
                 .broker
                 .local
-                .marks(&topic, 0)
+                .offsets(&topic, 0)
                 .map_or(0, |m| m.high_watermark.0)
         };
         let before = (1..=3).map(end).max().unwrap();
@@ -260,7 +260,7 @@ async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_
         topic: topic.id,
         index: 0,
     };
-    let set = |offset| vec![PositionChange::Set(partition, position(offset))];
+    let set = |offset| vec![ReaderChange::Set(partition, position(offset))];
     let (one, three) = (&many.member(1).broker, &many.member(3).broker);
     three.positions.change(namespace, "r", set(5)).await.unwrap();
     assert_eq!(one.positions.of_reader(namespace, "r").await.unwrap()[0].1.offset, 5);

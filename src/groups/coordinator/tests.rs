@@ -9,7 +9,7 @@ use crate::{AssignmentProtocol, JoinRequest, LeavingMember, MemberClaim, Partiti
 use broker::testing::member::until;
 use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::{NODE, Store, partitions};
-use broker::{Position, PositionChange};
+use broker::{Position, ReaderChange};
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, Topic};
 use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};

@@ -304,8 +304,8 @@ fn answer(wanted: &RequestedPartition, fetched: Fetched) -> PartitionAnswer {
     PartitionAnswer {
         topic: wanted.topic,
         partition: wanted.partition,
-        high_watermark: fetched.marks.high_watermark.0,
-        log_start: fetched.marks.log_start.0,
+        high_watermark: fetched.offsets.high_watermark.0,
+        log_start: fetched.offsets.log_start.0,
         diverging: fetched.diverging.map(|(epoch, end)| (epoch, end.0)),
         bytes: fetched.slice.bytes,
         pieces: fetched.slice.pieces,

@@ -62,7 +62,7 @@ async fn query_partitions<P>(
     let mut results = call.shared.broker.queries.query_offsets(queries).await.into_iter();
     let mut next = |epoch| -> Result<OffsetQueryResult, AccessError> {
         let result = results.next().unwrap_or(Err(AccessError::NotLeader))?;
-        result.marks.check_epoch(epoch)?;
+        result.offsets.check_epoch(epoch)?;
         Ok(result)
     };
     let topics = requested.into_iter().map(|(name, partitions)| {
@@ -135,11 +135,11 @@ fn first_version(timestamp: i64) -> i16 {
 
 fn query_for(version: i16, timestamp: i64) -> OffsetQuery {
     match timestamp {
-        _ if version < first_version(timestamp) => OffsetQuery::Marks,
+        _ if version < first_version(timestamp) => OffsetQuery::Offsets,
         EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
         0.. => OffsetQuery::ByTimestamp(timestamp),
-        _ => OffsetQuery::Marks,
+        _ => OffsetQuery::Offsets,
     }
 }
 
@@ -148,12 +148,12 @@ fn found(
     requested: &ListOffsetsPartition,
     result: &OffsetQueryResult,
 ) -> Result<FoundOffset, ResponseError> {
-    let marks = &result.marks;
+    let offsets = &result.offsets;
     if version < first_version(requested.timestamp) {
         return Err(ResponseError::UnsupportedVersion);
     }
     match requested.timestamp {
-        LATEST => Ok((marks.high_watermark.0, -1, marks.leader_epoch)),
+        LATEST => Ok((offsets.high_watermark.0, -1, offsets.leader_epoch)),
         LATEST_TIERED => Ok(NOTHING),
         _ => Ok(result.found.map_or(NOTHING, |found| {
             (
@@ -180,7 +180,7 @@ pub(crate) async fn offset_for_leader_epoch(
     let query = |_: &TopicName, partition: &OffsetForLeaderPartition| {
         let query = match partition.leader_epoch {
             epoch @ 0.. => OffsetQuery::EpochEnd(epoch),
-            _ => OffsetQuery::Marks,
+            _ => OffsetQuery::Offsets,
         };
         Ok((partition.partition, partition.current_leader_epoch, query))
     };
@@ -203,16 +203,16 @@ pub(crate) async fn offset_for_leader_epoch(
 /// The largest epoch up to the requested one, and its end offset. The current epoch ends at the log end. A future epoch
 /// has none (-1, -1). An epoch older than all known ones ends at the log start.
 fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -> (i32, i64) {
-    let marks = &result.marks;
+    let offsets = &result.offsets;
     let epoch = requested.leader_epoch;
-    if epoch == marks.leader_epoch {
-        return (epoch, marks.log_end.0);
+    if epoch == offsets.leader_epoch {
+        return (epoch, offsets.log_end.0);
     }
-    if epoch == NO_EPOCH || epoch > marks.leader_epoch {
+    if epoch == NO_EPOCH || epoch > offsets.leader_epoch {
         return (NO_EPOCH, -1);
     }
     let end = result.found.and_then(|end| Some((end.leader_epoch?, end.offset.0)));
-    end.unwrap_or((epoch, marks.log_start.0))
+    end.unwrap_or((epoch, offsets.log_start.0))
 }
 
 #[cfg(test)]

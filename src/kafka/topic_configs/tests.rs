@@ -1,6 +1,6 @@
 use super::keys::*;
 use super::*;
-use cluster::catalog::{Acknowledge, CatalogCommand, Cleanup, MemberCommand, ReplicaSpec};
+use cluster::catalog::{Acknowledge, CatalogCommand, Cleanup, MemberCommand, MemberSpec};
 use cluster::ids::NodeId;
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ pub(crate) fn members(count: u128) -> CatalogState {
     let mut state = CatalogState::default();
     state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
     for node in 1..=count {
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name: format!("m{node}"),
             at: format!("m{node}:1"),
             node: Some(NodeId(node)),
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         };
         let define = MemberCommand::Define {
             spec,

@@ -288,8 +288,8 @@ impl GroupDirectory {
         let queries = backlogs.iter().map(query).collect();
         let results = self.broker.queries.query_offsets(queries).await;
         for (part, result) in backlogs.into_iter().zip(results) {
-            if let Ok(OffsetQueryResult { marks, found }) = result {
-                let lag = marks.unread(part.position);
+            if let Ok(OffsetQueryResult { offsets, found }) = result {
+                let lag = offsets.unread(part.position);
                 part.lag = Some(lag);
                 part.behind_since = if lag > 0 {
                     found.and_then(|found| found.timestamp)

@@ -311,7 +311,7 @@ fn megabytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, ReplicaSpec};
+    use cluster::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberSpec};
     use cluster::ids::NodeId;
     use cluster::membership::Overview;
 
@@ -319,11 +319,11 @@ mod tests {
     fn two() -> Arc<Member> {
         let mut state = CatalogState::default();
         state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name: "two".into(),
             at: "two:1".into(),
             node: Some(NodeId(2)),
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         };
         let define = MemberCommand::Define {
             spec,

@@ -72,7 +72,7 @@ pub(super) async fn wait_for_leaders(broker: &Broker, topic: &Topic, partitions:
     let partitions = partitions.start as usize..partitions.end as usize;
     let ranges: BTreeSet<_> = topic.partitions[partitions].iter().collect();
     for range in ranges {
-        broker.ranges.led(*range).await?;
+        broker.ranges.leader(*range).await?;
     }
     Ok(())
 }

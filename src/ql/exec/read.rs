@@ -16,7 +16,7 @@ use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
 use auth::{AccessTarget, Action};
-use broker::{Account, Broker, PositionChange, PositionError};
+use broker::{Account, Broker, PositionError, ReaderChange};
 use cluster::catalog::Topic;
 use cluster::clock::own_ms;
 use cluster::ids::{NamespaceId, PartitionId};
@@ -179,12 +179,12 @@ impl MessageReader {
             let id = PartitionId::new(work.topic.id.0, partition);
             let position = position_at(scan.next(part), commit_ms);
             if start.is_some() {
-                changes.push(PositionChange::Set(id, position));
+                changes.push(ReaderChange::Set(id, position));
             } else if scan.next(part) != part.start {
-                changes.push(PositionChange::SetIf(id, was, position));
+                changes.push(ReaderChange::SetIf(id, was, position));
             }
         }
-        changes.extend((!changes.is_empty()).then_some(PositionChange::ChargeTo(work.account)));
+        changes.extend((!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.account)));
         match with_commit_timeout(self.broker.positions.change(namespace, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.answer(scan, notes))),
             Err(PositionError::Moved) => Ok(None),

@@ -11,7 +11,7 @@ use super::rights::Rights;
 use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
 use auth::{AccessTarget, Action};
-use broker::{Account, Broker, OffsetQuery, PartitionQuery, PositionChange};
+use broker::{Account, Broker, OffsetQuery, PartitionQuery, ReaderChange};
 use cluster::catalog::Topic;
 use cluster::clock::own_ms;
 use cluster::ids::{NamespaceId, PartitionId};
@@ -64,36 +64,36 @@ async fn reset_once(
     };
     let queries = partitions
         .clone()
-        .map(|index| PartitionQuery::new(topic, index, OffsetQuery::Marks));
+        .map(|index| PartitionQuery::new(topic, index, OffsetQuery::Offsets));
     let results = broker.queries.query_offsets(queries.collect()).await;
 
     let commit_ms = own_ms();
     let (mut rows, mut changes) = (Vec::new(), Vec::new());
     for ((index, target), result) in partitions.zip(targets).zip(results) {
-        let marks = result?.marks;
-        let end = marks.high_watermark;
+        let offsets = result?.offsets;
+        let end = offsets.high_watermark;
         if matches!(reset.to, ResetTarget::Position(_)) && target > end {
             let message = format!("the position {target} does not exist yet; the last is {end}");
             return Err(ErrorKind::InvalidPosition(message));
         }
         // Consumers take a position before the oldest message for an error.
-        let to = target.max(marks.log_start).min(end);
+        let to = target.max(offsets.log_start).min(end);
         let mut positions = group.positions.iter();
         let from = positions.find(|at| (at.topic, at.index) == (topic.id.0, index));
         rows.push(Value::object([
             ("from", from.map(|at| at.offset).into()),
-            ("lag", marks.unread(Some(to)).into()),
+            ("lag", offsets.unread(Some(to)).into()),
             ("partition", index.into()),
             ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
-        changes.push(PositionChange::Set(id, position_at(to, commit_ms)));
+        changes.push(ReaderChange::Set(id, position_at(to, commit_ms)));
     }
     if !reset.preview {
         // A group without a namespace gets that of its first topic.
         let namespace = group.namespace.map_or(topic.namespace, NamespaceId);
         let user = rights.access.user().map(|user| user.id);
-        changes.push(PositionChange::ChargeTo(Account::for_groups(user)));
+        changes.push(ReaderChange::ChargeTo(Account::for_groups(user)));
         let reader = reader_name(&group.group);
         with_commit_timeout(broker.positions.change(namespace, &reader, changes)).await??;
     }

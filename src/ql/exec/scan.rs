@@ -158,8 +158,8 @@ impl Scan {
     /// Begins with the partitions' offsets, and the append times of their first or last messages.
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
         for (place, edge) in edges.into_iter().enumerate() {
-            let OffsetQueryResult { marks, found } = edge?;
-            let (first, end) = (marks.log_start, marks.high_watermark);
+            let OffsetQueryResult { offsets, found } = edge?;
+            let (first, end) = (offsets.log_start, offsets.high_watermark);
             let edge = found
                 .and_then(|found| found.timestamp)
                 .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
@@ -217,9 +217,9 @@ impl Scan {
         let part = &mut self.partitions[place];
         if newest {
             part.at = part.at.min(run.from);
-            part.is_done = part.at <= part.floor.max(run.marks.log_start);
+            part.is_done = part.at <= part.floor.max(run.offsets.log_start);
         } else {
-            part.is_done = part.at >= run.marks.high_watermark;
+            part.is_done = part.at >= run.offsets.high_watermark;
         }
         if part.at == begun && !run.batches.is_empty() {
             // Reading on from here would never end.

@@ -65,7 +65,7 @@ pub(super) async fn offsets_since(
     let results = broker.queries.query_offsets(queries.collect()).await;
     let offsets = results.into_iter().map(|result| {
         let result = result?;
-        let end = result.marks.high_watermark;
+        let end = result.offsets.high_watermark;
         Ok::<_, ErrorKind>(result.found.map_or(end, |found| found.offset))
     });
     offsets.collect()

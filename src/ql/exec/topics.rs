@@ -53,7 +53,7 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
     let topics = topics.filter(|topic| rights.sees(AccessTarget::Topic(topic)));
     let topics: Vec<&Arc<Topic>> = topics.collect();
     let queries = topics.iter().flat_map(|topic| queries(topic)).collect();
-    let mut marks = broker.queries.query_offsets(queries).await.into_iter();
+    let mut results = broker.queries.query_offsets(queries).await.into_iter();
     let routes = broker.routes().table();
     let rows = topics.into_iter().map(|topic| {
         let ranges = topic.partitions.iter();
@@ -61,14 +61,14 @@ pub(super) async fn info_topics(broker: &Broker, rights: &Rights<'_>) -> Result<
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
         // Rates are computed from `written`, so it must not fall while a partition has no leader.
         let (mut messages, mut bytes, mut written) = (0, 0, Some(0));
-        for result in marks.by_ref().take(replicas.len()) {
-            let Ok(OffsetQueryResult { marks, .. }) = result else {
+        for result in results.by_ref().take(replicas.len()) {
+            let Ok(OffsetQueryResult { offsets, .. }) = result else {
                 written = None;
                 continue;
             };
-            messages += marks.high_watermark - marks.log_start;
-            bytes += marks.size;
-            written = written.map(|written| written + marks.high_watermark.0);
+            messages += offsets.high_watermark - offsets.log_start;
+            bytes += offsets.size;
+            written = written.map(|written| written + offsets.high_watermark.0);
         }
         let copies = replicas.iter().map(|range| range.wanted as u64).max();
         Value::object([
@@ -105,19 +105,19 @@ pub(super) async fn info_topic(
     let readers = readers_of(broker, topic, &visible_namespaces(rights, topic)).await?;
     let cluster = rights.state.members().nth(1).is_some();
     let routes = broker.routes().table();
-    let marks = broker.queries.query_offsets(queries(topic).collect()).await;
+    let results = broker.queries.query_offsets(queries(topic).collect()).await;
     let mut each = Vec::with_capacity(topic.partitions.len());
-    for ((index, range), marks) in (0..).zip(&topic.partitions).zip(marks) {
-        let marks = match marks {
-            Ok(result) => Some(result.marks),
+    for ((index, range), result) in (0..).zip(&topic.partitions).zip(results) {
+        let offsets = match result {
+            Ok(result) => Some(result.offsets),
             // The partition's leader does not answer; show the rest.
             Err(AccessError::NotLeader) => None,
             Err(error) => return Err(error.into()),
         };
-        let consumers = marks.zip(readers.as_ref()).map(|(marks, readers)| {
+        let consumers = offsets.zip(readers.as_ref()).map(|(offsets, readers)| {
             Value::object(readers.iter().map(|(reader, positions)| {
                 let position = positions.get(&index).copied();
-                let lag = marks.unread(position).into();
+                let lag = offsets.unread(position).into();
                 (
                     reader,
                     Value::object([("lag", lag), ("position", position.map(MessagePosition::before).into())]),
@@ -125,12 +125,17 @@ pub(super) async fn info_topic(
             }))
         });
         let mut fields: Vec<(&str, Value)> = vec![
-            ("bytes", marks.map(|marks| marks.size).into()),
+            ("bytes", offsets.map(|offsets| offsets.size).into()),
             ("consumers", consumers.into()),
-            ("first", marks.map(|marks| MessagePosition::of(marks.log_start)).into()),
+            (
+                "first",
+                offsets.map(|offsets| MessagePosition::of(offsets.log_start)).into(),
+            ),
             (
                 "last",
-                marks.map(|marks| MessagePosition::before(marks.high_watermark)).into(),
+                offsets
+                    .map(|offsets| MessagePosition::before(offsets.high_watermark))
+                    .into(),
             ),
             ("partition", index.into()),
         ];
@@ -162,5 +167,5 @@ pub(super) async fn info_topic(
 
 /// Queries for the offsets and sizes of a topic's partitions.
 fn queries(topic: &Arc<Topic>) -> impl Iterator<Item = PartitionQuery> {
-    (0..topic.partitions.len() as u32).map(|index| PartitionQuery::new(topic, index, OffsetQuery::Marks))
+    (0..topic.partitions.len() as u32).map(|index| PartitionQuery::new(topic, index, OffsetQuery::Offsets))
 }

@@ -3,7 +3,7 @@
 use super::super::ast::{Administration, Statement};
 use super::super::error::Error;
 use super::Parser;
-use cluster::catalog::{MoveChange, ObjectKind, ReplicaChange, ReplicaSpec, Roles};
+use cluster::catalog::{MemberChange, MemberSpec, MoveChange, ObjectKind, Roles};
 use cluster::ids::NodeId;
 
 impl Parser<'_> {
@@ -23,7 +23,7 @@ impl Parser<'_> {
         let Some(at) = at else {
             return Err(self.unexpected("AT and the member's address"));
         };
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name,
             at,
             clients_at,
@@ -40,13 +40,13 @@ impl Parser<'_> {
     pub(super) fn alter_replica(&mut self) -> Result<Administration, Error> {
         let name = self.name(ObjectKind::Replica)?;
         let change = match self.one_of(&["AT", "CLIENTS", "HTTP", "KAFKA", "RACK", "ROLES", "LEADS"])? {
-            "AT" => ReplicaChange::At(self.string()?),
-            "CLIENTS" => ReplicaChange::ClientsAt(self.address_or_none()?),
-            "HTTP" => ReplicaChange::HttpAt(self.address_or_none()?),
-            "KAFKA" => ReplicaChange::KafkaAt(self.address_or_none()?),
-            "RACK" => ReplicaChange::Rack(self.or_none(Self::string)?),
-            "ROLES" => ReplicaChange::Roles(self.roles()?),
-            _ => ReplicaChange::Leads(self.or_none(|parser| parser.count(0, u32::MAX.into()))?),
+            "AT" => MemberChange::At(self.string()?),
+            "CLIENTS" => MemberChange::ClientsAt(self.address_or_none()?),
+            "HTTP" => MemberChange::HttpAt(self.address_or_none()?),
+            "KAFKA" => MemberChange::KafkaAt(self.address_or_none()?),
+            "RACK" => MemberChange::Rack(self.or_none(Self::string)?),
+            "ROLES" => MemberChange::Roles(self.roles()?),
+            _ => MemberChange::Leads(self.or_none(|parser| parser.count(0, u32::MAX.into()))?),
         };
         Ok(Administration::AlterReplica { name, change })
     }

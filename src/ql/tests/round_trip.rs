@@ -6,8 +6,8 @@ use super::super::value::Object;
 use super::super::*;
 use crate::MessagePosition;
 use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, Privileges, ReplicaChange,
-    ReplicaSpec, Role, Roles, ScopeName, TopicChange, TopicSpec,
+    Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, MemberChange, MemberSpec,
+    Privileges, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
 use cluster::ids::NodeId;
 use proptest::collection::{btree_map, vec};
@@ -281,12 +281,12 @@ fn data() -> impl Strategy<Value = Statement> {
 
 fn administration() -> impl Strategy<Value = Statement> {
     let change = prop_oneof![
-        text().prop_map(ReplicaChange::At),
-        of(text()).prop_map(ReplicaChange::ClientsAt),
-        of(text()).prop_map(ReplicaChange::HttpAt),
-        of(text()).prop_map(ReplicaChange::KafkaAt),
-        roles().prop_map(ReplicaChange::Roles),
-        of(any::<u32>()).prop_map(ReplicaChange::Leads),
+        text().prop_map(MemberChange::At),
+        of(text()).prop_map(MemberChange::ClientsAt),
+        of(text()).prop_map(MemberChange::HttpAt),
+        of(text()).prop_map(MemberChange::KafkaAt),
+        roles().prop_map(MemberChange::Roles),
+        of(any::<u32>()).prop_map(MemberChange::Leads),
     ];
     let role = prop_oneof![Just(Role::Viewer), Just(Role::Editor), Just(Role::Owner)];
     let scope = prop_oneof![
@@ -305,7 +305,7 @@ fn administration() -> impl Strategy<Value = Statement> {
         .boxed();
     let addresses = (text(), of(text()), of(text()), of(of(text())));
     let spec = (name(), addresses, of(any::<u128>().prop_map(NodeId)), of(roles()));
-    let spec = spec.prop_map(|(name, (at, clients_at, http_at, kafka), node, roles)| ReplicaSpec {
+    let spec = spec.prop_map(|(name, (at, clients_at, http_at, kafka), node, roles)| MemberSpec {
         rack: http_at.clone(),
         name,
         at,

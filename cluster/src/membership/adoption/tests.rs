@@ -1,16 +1,16 @@
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
-use crate::catalog::{Acknowledge, ReplicaSpec};
+use crate::catalog::{Acknowledge, MemberSpec};
 
 const STORE: Uuid = Uuid::from_u128(1);
 
 fn state(node: Option<u128>) -> CatalogState {
     let mut state = CatalogState::default();
-    let spec = ReplicaSpec {
+    let spec = MemberSpec {
         name: "two".into(),
         at: "two:1".into(),
         node: node.map(NodeId),
-        ..ReplicaSpec::default()
+        ..MemberSpec::default()
     };
     let define = MemberCommand::Define {
         spec,
@@ -46,7 +46,9 @@ fn greeting(node: u128, store: Option<u128>, occupied: bool) -> Greeting {
 fn finding(row: Option<u128>, store: Option<u128>, occupied: bool) -> Result<Finding, String> {
     let state = state(row);
     let greeting = greeting(2, store, occupied);
-    judge(state.replica("two").unwrap(), false, &greeting, &state, |_, _| Ok(()))
+    judge(state.member_named("two").unwrap(), false, &greeting, &state, |_, _| {
+        Ok(())
+    })
 }
 
 #[test]
@@ -69,7 +71,7 @@ fn a_node_that_is_too_old_for_the_store_is_not_adopted() {
         let raise = MemberCommand::RaiseVersion { to, members };
         state.apply(CatalogCommand::Member(raise)).unwrap();
         judge(
-            state.replica("two").unwrap(),
+            state.member_named("two").unwrap(),
             false,
             &greeting(2, None, false),
             &state,
@@ -86,7 +88,7 @@ fn in_its_place(may: Result<(), String>, greeting: &Greeting) -> Result<Finding,
     let mut state = state(Some(2));
     let joined = MemberCommand::Joined { node: NodeId(2) };
     state.apply(CatalogCommand::Member(joined)).unwrap();
-    judge(state.replica("two").unwrap(), true, greeting, &state, |_, _| {
+    judge(state.member_named("two").unwrap(), true, greeting, &state, |_, _| {
         may.clone()
     })
 }
@@ -162,7 +164,7 @@ fn a_dropped_node_is_not_taken_back() {
         .unwrap();
     let other = self::state(None);
     let found = judge(
-        other.replica("two").unwrap(),
+        other.member_named("two").unwrap(),
         false,
         &greeting(2, None, false),
         &state,

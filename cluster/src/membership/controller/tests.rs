@@ -2,7 +2,7 @@ use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::super::redundancy::Replica;
 use super::super::steps::{Step, next_step};
 use super::*;
-use crate::catalog::{Acknowledge, CatalogCommand, ReplicaSpec, ReportedAddresses, Roles, TopicSpec};
+use crate::catalog::{Acknowledge, CatalogCommand, MemberSpec, ReportedAddresses, Roles, TopicSpec};
 use crate::ids::RangeId;
 use std::collections::BTreeMap;
 
@@ -82,11 +82,11 @@ impl Cluster {
     }
 
     fn define(&mut self, node: u128) {
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name: name(node),
             at: format!("m{node}:1"),
             node: Some(NodeId(node)),
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         };
         self.apply(CatalogCommand::Member(MemberCommand::Define {
             spec,
@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     fn member_phase(&self, node: u128) -> Option<MemberPhase> {
-        self.state.replica(&name(node)).map(|member| member.phase)
+        self.state.member_named(&name(node)).map(|member| member.phase)
     }
 }
 
@@ -213,7 +213,7 @@ fn three_rows_make_three_voters_of_everything() {
     assert!((1..=3).all(|node| cluster.member_phase(node) == Some(MemberPhase::Joined)));
     let leaders: BTreeSet<NodeId> = cluster.ranges.iter().skip(1).map(|(_, (leader, _))| *leader).collect();
     assert_eq!(leaders.len(), 2, "two ranges, two leaders");
-    let reported = cluster.state.replica("m2").unwrap().kafka_address().cloned();
+    let reported = cluster.state.member_named("m2").unwrap().kafka_address().cloned();
     assert_eq!(reported, Some(("k2".into(), 9092)));
 }
 
@@ -265,7 +265,7 @@ fn a_member_that_lost_its_disk_is_filled_again_as_another_node() {
     let mut cluster = Cluster::with(3);
     cluster.away.insert(NodeId(3));
     cluster.settle();
-    let (broker, node) = (cluster.state.replica("m3").unwrap().broker, NodeId(4));
+    let (broker, node) = (cluster.state.member_named("m3").unwrap().broker, NodeId(4));
     let lost = NodeId(3);
     cluster.apply(CatalogCommand::Member(MemberCommand::Unbind { broker, node: lost }));
     // The new node is there at once, before any range has noticed the loss.

@@ -2,7 +2,7 @@ mod balance;
 
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
-use crate::catalog::{Acknowledge, CatalogCommand, ReplicaChange, ReplicaSpec, Roles};
+use crate::catalog::{Acknowledge, CatalogCommand, MemberChange, MemberSpec, Roles};
 use crate::ids::NodeId;
 use crate::peer::SUPPORTED_STORE_VERSION;
 use proptest::prelude::*;
@@ -28,11 +28,11 @@ fn store(count: u128) -> CatalogState {
 }
 
 fn join(state: &mut CatalogState, node: u128) {
-    let spec = ReplicaSpec {
+    let spec = MemberSpec {
         name: name(node),
         at: format!("m{node}:1"),
         node: Some(NodeId(node)),
-        ..ReplicaSpec::default()
+        ..MemberSpec::default()
     };
     let define = MemberCommand::Define {
         spec,
@@ -43,7 +43,7 @@ fn join(state: &mut CatalogState, node: u128) {
     state.apply(member(joined)).unwrap();
 }
 
-fn alter(state: &mut CatalogState, node: u128, change: ReplicaChange) {
+fn alter(state: &mut CatalogState, node: u128, change: MemberChange) {
     let name = name(node);
     state.apply(member(MemberCommand::Alter { name, change })).unwrap();
 }
@@ -186,7 +186,7 @@ fn a_member_without_the_coordinating_role_keeps_replicas_only() {
         coordinating: false,
         ..Roles::ALL
     };
-    alter(&mut state, 3, ReplicaChange::Roles(roles));
+    alter(&mut state, 3, MemberChange::Roles(roles));
     assert_eq!(place(&mut state, &nodes([1, 2, 3])), (0, 2));
     assert_eq!(led(&state), [(1, 3), (2, 3)].into());
     assert_eq!(held(&state)[&3], 6);
@@ -196,11 +196,11 @@ fn a_member_without_the_coordinating_role_keeps_replicas_only() {
 fn leads_says_how_many_a_member_leads() {
     let mut state = store(3);
     namespace(&mut state, "n", None);
-    alter(&mut state, 1, ReplicaChange::Leads(Some(0)));
-    alter(&mut state, 2, ReplicaChange::Leads(Some(5)));
+    alter(&mut state, 1, MemberChange::Leads(Some(0)));
+    alter(&mut state, 2, MemberChange::Leads(Some(5)));
     place(&mut state, &nodes([1, 2, 3]));
     assert_eq!(led(&state), [(2, 5), (3, 1)].into());
-    alter(&mut state, 2, ReplicaChange::Leads(None));
+    alter(&mut state, 2, MemberChange::Leads(None));
     place(&mut state, &nodes([1, 2, 3]));
     assert_eq!(led(&state), [(2, 3), (3, 3)].into());
 }
@@ -265,7 +265,7 @@ fn take(state: &mut CatalogState, live: &mut BTreeSet<NodeId>, joined: &mut u128
         }
         Step::Leads(node, leads) => drop(state.apply(member(MemberCommand::Alter {
             name: name(node),
-            change: ReplicaChange::Leads(leads),
+            change: MemberChange::Leads(leads),
         }))),
         Step::Silent(node) => drop(live.remove(&NodeId(node))),
         Step::Heard(node) => drop(live.insert(NodeId(node))),

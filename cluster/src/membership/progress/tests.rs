@@ -1,6 +1,6 @@
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
-use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand, ReplicaSpec, TopicSpec};
+use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand, MemberSpec, TopicSpec};
 use crate::peer::proto::MemberLoad;
 use std::sync::Arc;
 
@@ -39,11 +39,11 @@ fn busy_store() -> CatalogState {
         },
     ];
     let define = |name: &str, node| MemberCommand::Define {
-        spec: ReplicaSpec {
+        spec: MemberSpec {
             name: name.into(),
             at: format!("{name}:1"),
             node,
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         },
         if_not_exists: false,
     };

@@ -46,7 +46,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
         max_bytes: u64::MAX,
         namespace: NAMESPACE,
         reader: "r".into(),
-        changes: vec![PositionChange::DeleteAll],
+        changes: vec![ReaderChange::DeleteAll],
     };
     let mut node = node.crash();
     node.run(&forget());
@@ -90,25 +90,25 @@ fn a_coordinator_of_another_term_changes_nothing() {
 fn a_group_with_members_is_not_deleted() {
     let mut node = node();
     node.run(&change_group(None, with_member()));
-    for delete in [PositionChange::DeleteGroup, PositionChange::DeleteAll] {
+    for delete in [ReaderChange::DeleteGroup, ReaderChange::DeleteAll] {
         node.run(&change_group(None, vec![delete]));
         assert!(stored_group(&node).is_some());
     }
-    node.run(&change_group(None, vec![PositionChange::DeleteMembers]));
-    node.run(&change_group(None, vec![PositionChange::DeleteAll]));
+    node.run(&change_group(None, vec![ReaderChange::DeleteMembers]));
+    node.run(&change_group(None, vec![ReaderChange::DeleteAll]));
     assert_eq!(stored_group(&node), None);
 }
 
-fn with_member() -> Vec<PositionChange> {
+fn with_member() -> Vec<ReaderChange> {
     let metadata = GroupMetadata {
         generation: 7,
         ..GroupMetadata::default()
     };
-    let member = PositionChange::SetMember("m".into(), Some("row".into()));
-    vec![PositionChange::SetGroup(metadata), member]
+    let member = ReaderChange::SetMember("m".into(), Some("row".into()));
+    vec![ReaderChange::SetGroup(metadata), member]
 }
 
-fn change_group(term: Option<u64>, changes: Vec<PositionChange>) -> RangeCommand {
+fn change_group(term: Option<u64>, changes: Vec<ReaderChange>) -> RangeCommand {
     RangeCommand::ChangePositions {
         max_bytes: u64::MAX,
         namespace: NAMESPACE,
@@ -118,7 +118,7 @@ fn change_group(term: Option<u64>, changes: Vec<PositionChange>) -> RangeCommand
     }
 }
 
-fn stored_group(node: &Node) -> Option<crate::Reader> {
+fn stored_group(node: &Node) -> Option<crate::StoredReader> {
     node.machine
         .view()
         .positions

@@ -157,7 +157,7 @@ async fn other_readers_leave_room_for_new_groups() {
     };
     let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
     let topic = store.topic("orders", partitions(1)).await;
-    let set = PositionChange::Set(
+    let set = ReaderChange::Set(
         PartitionId {
             topic: topic.id,
             index: 0,

@@ -59,7 +59,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
             offset: n as i64,
             ..Position::default()
         };
-        let change = vec![PositionChange::Set(id, position)];
+        let change = vec![ReaderChange::Set(id, position)];
         broker
             .positions
             .change(topic.namespace, &reader_name(&format!("g{n}")), change)

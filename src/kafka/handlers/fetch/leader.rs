@@ -186,7 +186,7 @@ mod tests {
     /// A pass with this many bytes of records.
     fn pass(bytes: usize) -> LeaderMessage {
         let fetched = Fetched {
-            marks: PartitionOffsets {
+            offsets: PartitionOffsets {
                 log_start: Offset(0),
                 high_watermark: Offset(0),
                 log_end: Offset(0),

@@ -106,12 +106,12 @@ async fn one_member_answers_for_all_partitions() {
     let one = batch_at(&[0; 3]).len();
     assert_eq!(bytes(&all), (0..6).map(|index| (index, one)).collect());
     for partition in &all.responses[0].partitions {
-        let marks = (
+        let offsets = (
             partition.high_watermark,
             partition.last_stable_offset,
             partition.log_start_offset,
         );
-        assert_eq!(marks, (3, 3, 0), "{}", partition.partition_index);
+        assert_eq!(offsets, (3, 3, 0), "{}", partition.partition_index);
     }
 
     let partitions = (0..6).map(|index| {

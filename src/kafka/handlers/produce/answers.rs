@@ -71,9 +71,9 @@ pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &
     let answer = target.answer(response);
     answer.error_code = error.code.code();
     if error.is_of_partition()
-        && let Ok(marks) = call.broker().local.marks(&target.topic, target.partition.index)
+        && let Ok(offsets) = call.broker().local.offsets(&target.topic, target.partition.index)
     {
-        answer.log_start_offset = marks.log_start.0;
+        answer.log_start_offset = offsets.log_start.0;
     }
     answer.error_message = error.message.map(StrBytes::from_string);
     let indexes = match error.invalid {

@@ -346,8 +346,8 @@ async fn an_insert_waits_for_a_partition_without_a_leader() {
     assert!(topic.partitions.iter().any(|range| *range != stopped), "{topic:?}");
     store.host.stop(stopped).await.unwrap();
     let held = |index: u32| {
-        let marks = store.broker.local.marks(&topic, index);
-        marks.is_ok_and(|marks| marks.high_watermark > Offset(0))
+        let offsets = store.broker.local.offsets(&topic, index);
+        offsets.is_ok_and(|offsets| offsets.high_watermark > Offset(0))
     };
     let rows: Vec<String> = (0..20).map(|n| format!("('c-{n}')")).collect();
     let insert = format!("INSERT INTO orders (customer) VALUES {}", rows.join(", "));

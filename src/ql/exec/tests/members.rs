@@ -45,7 +45,7 @@ async fn a_member_is_declared_without_an_address_for_kafka_clients_and_its_roles
         .done("DEFINE REPLICA second AT 'b:1' KAFKA NONE; ALTER REPLICA second ROLES NONE")
         .await;
     let view = store.broker.catalog().view();
-    let second = view.replica("second").unwrap();
+    let second = view.member_named("second").unwrap();
     assert_eq!((&second.kafka, second.roles), (&KafkaAddress::Hidden, Roles::NONE));
 }
 

@@ -2,7 +2,7 @@
 
 use super::groups::settle;
 use super::*;
-use broker::{Position, PositionChange};
+use broker::{Position, ReaderChange};
 use consumer_groups::GroupAddress;
 
 /// The answer to the last statement.
@@ -62,7 +62,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
             offset,
             ..Position::default()
         };
-        let change = vec![PositionChange::Set(id, position)];
+        let change = vec![ReaderChange::Set(id, position)];
         let changed = store.broker.positions.change(topic.namespace, reader, change);
         changed.await.unwrap();
     }
@@ -146,7 +146,7 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
         topic: topic.id,
         index: 0,
     };
-    let change = vec![PositionChange::Set(id, Position::default())];
+    let change = vec![ReaderChange::Set(id, Position::default())];
     let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
     changed.await.unwrap();
     store.define("ada", "", "viewer").await;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::exec::Note;
-use broker::{Position, PositionChange};
+use broker::{Position, ReaderChange};
 use partition_log::Offset;
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
         commit_ms: 5,
         has_short_name: None,
     };
-    let change = vec![PositionChange::Set(id, committed)];
+    let change = vec![ReaderChange::Set(id, committed)];
     store
         .broker
         .positions
@@ -109,7 +109,7 @@ async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
             commit_ms: 5,
             has_short_name: None,
         };
-        vec![PositionChange::Set(id, position)]
+        vec![ReaderChange::Set(id, position)]
     };
     let id = |name: &str| store.broker.catalog().view().namespace(name).unwrap().id;
     let commit = async |namespace: &str, reader: &str, offset| {
@@ -310,7 +310,7 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
         commit_ms: 5,
         has_short_name: None,
     };
-    let change = vec![PositionChange::Set(id, position)];
+    let change = vec![ReaderChange::Set(id, position)];
     store
         .broker
         .positions

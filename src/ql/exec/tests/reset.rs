@@ -3,7 +3,7 @@
 use super::groups::settle;
 use super::*;
 use crate::ErrorKind;
-use broker::{Position, PositionChange};
+use broker::{Position, ReaderChange};
 use consumer_groups::GroupAddress;
 use partition_log::Offset;
 
@@ -19,7 +19,7 @@ async fn commit(store: &Store, positions: &[(u32, i64)]) {
             offset: *offset,
             ..Position::default()
         };
-        PositionChange::Set(id, position)
+        ReaderChange::Set(id, position)
     };
     let changes = positions.iter().map(change).collect();
     let changed = store.broker.positions.change(topic.namespace, "kafka:billing", changes);

@@ -27,7 +27,7 @@ impl Watermarks {
     /// What a look must find that begins now: by epoch.
     pub fn before(&self, partition: u32) -> BTreeMap<i32, (i64, i64)> {
         let shown = self.shown.range((partition, i32::MIN)..=(partition, i32::MAX));
-        shown.map(|((_, epoch), marks)| (*epoch, *marks)).collect()
+        shown.map(|((_, epoch), offsets)| (*epoch, *offsets)).collect()
     }
 
     /// A look that began when `before` was shown found these.

@@ -6,7 +6,7 @@ use crate::node::{address_of, id_of};
 use crate::plan::{FIRST_MEMBERS, Plan};
 use cluster::catalog::{
     Acknowledge, CatalogCommand, CatalogFailure, CatalogReply, Cleanup, CleanupPolicy, GroupSetting, MemberCommand,
-    MemberPhase, RangeRow, ReplicaSpec, Roles, Topic, TopicSpec,
+    MemberPhase, MemberSpec, RangeRow, Roles, Topic, TopicSpec,
 };
 use cluster::raft::ProposeError;
 use consumer_groups::GroupType;
@@ -39,13 +39,13 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
 /// Declares the first `count` members, and waits until they have joined.
 async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
     for node in 0..count {
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name: format!("member{node}"),
             at: address_of(node),
             node: Some(id_of(node)),
             roles: (plan.grows && node >= FIRST_MEMBERS).then_some(Roles::NONE),
             rack: plan.has_racks.then(|| (node % 3).to_string()),
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         };
         let define = MemberCommand::Define {
             spec,

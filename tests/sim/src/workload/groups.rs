@@ -2,7 +2,7 @@
 //! looks at them through other nodes.
 
 use super::{Clients, is_retriable};
-use broker::{Position, PositionChange, PositionError};
+use broker::{Position, PositionError, ReaderChange};
 use cluster::ids::PartitionId;
 use partition_log::Offset;
 
@@ -29,7 +29,7 @@ pub async fn run(clients: Clients, group: u32) {
                 commit_ms: 0,
                 has_short_name: None,
             };
-            let change = PositionChange::SetIf(partition, seen.map(Offset), position);
+            let change = ReaderChange::SetIf(partition, seen.map(Offset), position);
             let reader = name.clone();
             let committed = endpoints.ask(endpoints.some(), move |life| async move {
                 let broker = life.node().broker.clone();

@@ -36,11 +36,11 @@ pub async fn run(clients: Clients, partition: u32) {
         });
         match run.await {
             Ok(Ok(run)) => {
-                let marks = run.marks;
+                let offsets = run.offsets;
                 endpoints.history.report(|i| {
-                    let (high, start) = (marks.high_watermark, marks.log_start);
+                    let (high, start) = (offsets.high_watermark, offsets.log_start);
                     i.watermarks
-                        .show(partition, &before, marks.leader_epoch, high.0, start.0)
+                        .show(partition, &before, offsets.leader_epoch, high.0, start.0)
                 });
                 let to = take(&clients, partition, node, &run, position);
                 if to > position {
@@ -50,7 +50,7 @@ pub async fn run(clients: Clients, partition: u32) {
                 }
                 position = to;
                 clients.shared.read.lock().insert(partition, position);
-                if last && position >= marks.high_watermark.0 && ends(&clients, partition, position) {
+                if last && position >= offsets.high_watermark.0 && ends(&clients, partition, position) {
                     return;
                 }
             }

@@ -2,7 +2,7 @@
 
 use crate::endpoints::{Endpoints, Life};
 use crate::node::address_of;
-use cluster::catalog::{CatalogCommand, MemberCommand, ReplicaSpec};
+use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec};
 use cluster::ids::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,10 +27,10 @@ pub async fn replace(endpoints: Endpoints, node: usize, id: NodeId, left: Arc<At
     }
     endpoints.history.note(format_args!("node {node} has left"));
     left.store(true, Ordering::Relaxed);
-    let spec = ReplicaSpec {
+    let spec = MemberSpec {
         name: format!("again{node}"),
         at: address_of(node),
-        ..ReplicaSpec::default()
+        ..MemberSpec::default()
     };
     let define = MemberCommand::Define {
         spec,

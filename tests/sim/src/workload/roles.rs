@@ -2,14 +2,14 @@
 
 use super::declare::propose;
 use crate::endpoints::Endpoints;
-use cluster::catalog::{CatalogCommand, MemberCommand, MoveChange, ReplicaChange, Roles};
+use cluster::catalog::{CatalogCommand, MemberChange, MemberCommand, MoveChange, Roles};
 
 /// `lasts`: milliseconds without roles.
 pub async fn change_roles(endpoints: Endpoints, node: usize, lasts: u64) {
     for (roles, pause) in [(Roles::NONE, lasts), (Roles::ALL, 0)] {
         let command = CatalogCommand::Member(MemberCommand::Alter {
             name: format!("member{node}"),
-            change: ReplicaChange::Roles(roles),
+            change: MemberChange::Roles(roles),
         });
         propose(&endpoints, endpoints.some(), command).await;
         endpoints.history.note(format_args!("node {node} has {roles:?}"));

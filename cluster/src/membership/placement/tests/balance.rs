@@ -68,7 +68,7 @@ impl Store {
 
     fn set_racks(&mut self, racks: &str) -> &mut Self {
         for (node, rack) in (1..).zip(racks.chars()) {
-            alter(&mut self.state, node, ReplicaChange::Rack(Some(rack.into())));
+            alter(&mut self.state, node, MemberChange::Rack(Some(rack.into())));
         }
         self
     }

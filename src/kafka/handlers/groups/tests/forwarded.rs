@@ -4,7 +4,7 @@ use super::*;
 use broker::testing::member::until;
 use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::batch_at;
-use cluster::catalog::{CatalogCommand, MemberCommand, ReplicaSpec, Topic};
+use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec, Topic};
 use cluster::ids::{NodeId, RangeId};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -345,12 +345,12 @@ async fn a_static_member_is_never_fenced_by_a_move_of_the_coordinator() {
 async fn declare_members(cluster: &KafkaCluster) {
     let catalog = cluster.many.member(1).broker.catalog();
     for (id, name) in (1..).zip(["one", "two", "three"]) {
-        let spec = ReplicaSpec {
+        let spec = MemberSpec {
             name: name.into(),
             at: format!("{name}:1"),
             kafka_at: Some(format!("{name}.example:9092")),
             node: Some(NodeId(id)),
-            ..ReplicaSpec::default()
+            ..MemberSpec::default()
         };
         let if_not_exists = false;
         for command in [

@@ -170,7 +170,7 @@ pub fn check_rack(rack: &str) -> Result<(), CatalogError> {
 /// The contents of `DEFINE REPLICA`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ReplicaSpec {
+pub struct MemberSpec {
     /// The row's name.
     pub name: String,
     /// Peer address, `HOST:PORT`.
@@ -196,7 +196,7 @@ pub struct ReplicaSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
-pub enum ReplicaChange {
+pub enum MemberChange {
     At(String),
     ClientsAt(Option<String>),
     HttpAt(Option<String>),
@@ -214,12 +214,12 @@ pub enum ReplicaChange {
 pub enum MemberCommand {
     /// Creates a row, or completes the row of a known node.
     Define {
-        spec: ReplicaSpec,
+        spec: MemberSpec,
         /// Accept an existing one without changing it.
         if_not_exists: bool,
     },
     /// Changes a row.
-    Alter { name: String, change: ReplicaChange },
+    Alter { name: String, change: MemberChange },
     /// Bans the row's node for ever. The row is removed once the node holds no data.
     Drop { name: String },
     /// Sets the roles of a node.

@@ -12,30 +12,30 @@ fn started() -> CatalogState {
     s
 }
 
-fn spec(name: &str, node: Option<u128>) -> ReplicaSpec {
-    ReplicaSpec {
+fn spec(name: &str, node: Option<u128>) -> MemberSpec {
+    MemberSpec {
         name: name.into(),
         at: format!("{name}.internal:9180"),
         node: node.map(NodeId),
-        ..ReplicaSpec::default()
+        ..MemberSpec::default()
     }
 }
 
-fn define(spec: ReplicaSpec) -> CatalogCommand {
+fn define(spec: MemberSpec) -> CatalogCommand {
     CatalogCommand::Member(MemberCommand::Define {
         spec,
         if_not_exists: false,
     })
 }
 
-fn alter(name: &str, change: ReplicaChange) -> CatalogCommand {
+fn alter(name: &str, change: MemberChange) -> CatalogCommand {
     CatalogCommand::Member(MemberCommand::Alter {
         name: name.into(),
         change,
     })
 }
 
-fn drop_replica(name: &str) -> CatalogCommand {
+fn drop_member(name: &str) -> CatalogCommand {
     CatalogCommand::Member(MemberCommand::Drop { name: name.into() })
 }
 
@@ -83,7 +83,7 @@ fn a_row_for_the_first_node_keeps_its_broker_id() {
     let broker = s.member(FIRST).unwrap().broker;
     assert_eq!(s.apply(define(spec("one", Some(7)))), Ok(CatalogReply::Broker(broker)));
     assert_eq!(s.members().count(), 1);
-    assert_eq!(s.replica("one").unwrap().phase, MemberPhase::Joined);
+    assert_eq!(s.member_named("one").unwrap().phase, MemberPhase::Joined);
 }
 
 #[test]
@@ -97,18 +97,18 @@ fn a_row_without_a_node_takes_the_one_found_at_its_address() {
         let node = NodeId(node);
         s.apply(CatalogCommand::Member(MemberCommand::Bind { broker, node }))
             .unwrap();
-        assert_eq!(s.replica(name).unwrap().node, Some(node));
+        assert_eq!(s.member_named(name).unwrap().node, Some(node));
     }
-    assert_eq!(s.replica("one").unwrap().broker, first);
-    assert_eq!(s.replica("one").unwrap().phase, MemberPhase::Joined);
-    assert_eq!(s.replica("two").unwrap().phase, MemberPhase::Declared);
+    assert_eq!(s.member_named("one").unwrap().broker, first);
+    assert_eq!(s.member_named("one").unwrap().phase, MemberPhase::Joined);
+    assert_eq!(s.member_named("two").unwrap().phase, MemberPhase::Declared);
     assert_eq!(s.members().count(), 2);
 }
 
 #[test]
 fn a_member_that_lost_its_disk_keeps_its_row_and_gets_another_node() {
     let mut s = three();
-    let before = s.replica("two").unwrap().clone();
+    let before = s.member_named("two").unwrap().clone();
     let unbind = |node| {
         CatalogCommand::Member(MemberCommand::Unbind {
             broker: before.broker,
@@ -117,7 +117,7 @@ fn a_member_that_lost_its_disk_keeps_its_row_and_gets_another_node() {
     };
     assert!(s.apply(unbind(9)).is_err(), "the row names another node");
     s.apply(unbind(8)).unwrap();
-    let row = s.replica("two").unwrap();
+    let row = s.member_named("two").unwrap();
     assert_eq!((row.node, row.phase), (None, MemberPhase::Declared));
     assert!(s.is_banned(NodeId(8)));
     assert!(s.apply(CatalogCommand::JoinNode { node: NodeId(8) }).is_err());
@@ -137,7 +137,7 @@ fn a_member_that_lost_its_disk_keeps_its_row_and_gets_another_node() {
         was_found: true,
         ..(*before).clone()
     };
-    assert_eq!(**s.replica("two").unwrap(), after);
+    assert_eq!(**s.member_named("two").unwrap(), after);
 }
 
 #[test]
@@ -148,15 +148,15 @@ fn the_last_member_that_holds_data_keeps_its_node() {
             serving: false,
             ..Roles::ALL
         };
-        s.apply(alter(name, ReplicaChange::Roles(roles))).unwrap();
+        s.apply(alter(name, MemberChange::Roles(roles))).unwrap();
     }
-    let two = s.replica("two").unwrap().clone();
+    let two = s.member_named("two").unwrap().clone();
     let unbind = MemberCommand::Unbind {
         broker: two.broker,
         node: NodeId(8),
     };
     assert!(s.apply(CatalogCommand::Member(unbind)).is_err());
-    assert_eq!(s.replica("two"), Some(&two));
+    assert_eq!(s.member_named("two"), Some(&two));
 }
 
 #[test]
@@ -165,22 +165,22 @@ fn broker_ids_are_never_given_twice() {
     let mut given = vec![s.member(FIRST).unwrap().broker];
     for node in 20..25 {
         s.apply(define(spec("passing", Some(node)))).unwrap();
-        let broker = s.replica("passing").unwrap().broker;
+        let broker = s.member_named("passing").unwrap().broker;
         assert!(!given.contains(&broker));
         given.push(broker);
-        s.apply(drop_replica("passing")).unwrap();
+        s.apply(drop_member("passing")).unwrap();
     }
 }
 
 #[test]
 fn a_dropped_node_is_banned_for_ever() {
     let mut s = three();
-    s.apply(drop_replica("three")).unwrap();
-    assert_eq!(s.replica("three").unwrap().phase, MemberPhase::Leaving);
+    s.apply(drop_member("three")).unwrap();
+    assert_eq!(s.member_named("three").unwrap().phase, MemberPhase::Leaving);
     assert!(s.is_banned(NodeId(9)));
     s.apply(CatalogCommand::Member(MemberCommand::Left { node: NodeId(9) }))
         .unwrap();
-    assert!(s.replica("three").is_none());
+    assert!(s.member_named("three").is_none());
     let refused = Err(CatalogError::NodeTombstoned { node: NodeId(9) });
     assert_eq!(s.apply(define(spec("again", Some(9)))), refused);
     assert_eq!(s.apply(CatalogCommand::JoinNode { node: NodeId(9) }), refused);
@@ -190,7 +190,7 @@ fn a_dropped_node_is_banned_for_ever() {
 fn a_row_goes_only_when_nothing_is_left_on_its_node() {
     let mut s = three();
     s.apply(namespace("n", None)).unwrap();
-    s.apply(drop_replica("three")).unwrap();
+    s.apply(drop_member("three")).unwrap();
     let left = CatalogCommand::Member(MemberCommand::Left { node: NodeId(9) });
     assert!(s.apply(left.clone()).is_err());
     for range in s.ranges().map(|row| row.id).collect::<Vec<_>>() {
@@ -217,41 +217,41 @@ fn the_last_voter_and_the_last_data_holder_stay() {
     let give = |roles| CatalogCommand::Member(MemberCommand::NodeRoles { node: FIRST, roles });
     let before = s.clone();
     // The second has not joined yet.
-    for refused in [give(roles(true, false)), give(roles(false, true)), drop_replica("one")] {
+    for refused in [give(roles(true, false)), give(roles(false, true)), drop_member("one")] {
         assert!(matches!(s.apply(refused), Err(CatalogError::InvalidValue(_))));
         assert_eq!(s, before);
     }
     s.apply(joined(8)).unwrap();
     s.apply(give(roles(true, false))).unwrap();
-    assert!(s.apply(drop_replica("two")).is_err());
+    assert!(s.apply(drop_member("two")).is_err());
 }
 
 #[test]
 fn unusable_addresses_are_refused() {
     let mut s = three();
     for bad in ["", "h", "h:0", ":9", "0.0.0.0:9", "[::]:9", "a b:9", "::1:9", "h:70000"] {
-        let kafka = ReplicaChange::KafkaAt(Some(bad.into()));
+        let kafka = MemberChange::KafkaAt(Some(bad.into()));
         for change in [
             kafka,
-            ReplicaChange::At(bad.into()),
-            ReplicaChange::ClientsAt(Some(bad.into())),
+            MemberChange::At(bad.into()),
+            MemberChange::ClientsAt(Some(bad.into())),
         ] {
             assert!(s.apply(alter("two", change)).is_err(), "{bad:?}");
         }
     }
-    let taken = ReplicaChange::At("three.internal:9180".into());
+    let taken = MemberChange::At("three.internal:9180".into());
     assert!(s.apply(alter("two", taken)).is_err());
     assert!(
-        s.apply(alter("two", ReplicaChange::HttpAt(Some("db:9080".into()))))
+        s.apply(alter("two", MemberChange::HttpAt(Some("db:9080".into()))))
             .is_err()
     );
-    let http = ReplicaChange::HttpAt(Some("https://db.example".into()));
+    let http = MemberChange::HttpAt(Some("https://db.example".into()));
     s.apply(alter("two", http)).unwrap();
     // Members behind one load balancer share an address.
     for name in ["two", "three"] {
-        s.apply(alter(name, ReplicaChange::KafkaAt(Some("[fd00::1]:9092".into()))))
+        s.apply(alter(name, MemberChange::KafkaAt(Some("[fd00::1]:9092".into()))))
             .unwrap();
-        let address = s.replica(name).unwrap().kafka_address().cloned();
+        let address = s.member_named(name).unwrap().kafka_address().cloned();
         assert_eq!(address, Some(("fd00::1".into(), 9092)));
     }
 }
@@ -269,12 +269,17 @@ fn a_declared_kafka_address_overrides_the_reported_one() {
         addresses,
     }))
     .unwrap();
-    let address = |s: &CatalogState| s.replica("one").unwrap().kafka_address().map(|(host, _)| host.clone());
+    let address = |s: &CatalogState| {
+        s.member_named("one")
+            .unwrap()
+            .kafka_address()
+            .map(|(host, _)| host.clone())
+    };
     assert_eq!(address(&s).as_deref(), Some("told"));
-    s.apply(alter("one", ReplicaChange::KafkaAt(Some("row:9092".into()))))
+    s.apply(alter("one", MemberChange::KafkaAt(Some("row:9092".into()))))
         .unwrap();
     assert_eq!(address(&s).as_deref(), Some("row"));
-    s.apply(alter("one", ReplicaChange::KafkaAt(None))).unwrap();
+    s.apply(alter("one", MemberChange::KafkaAt(None))).unwrap();
     assert_eq!(address(&s), None);
 }
 
@@ -359,7 +364,7 @@ fn a_moved_range_is_never_created_anew() {
 #[test]
 fn rows_of_members_read_back() {
     let mut s = three();
-    s.apply(drop_replica("three")).unwrap();
+    s.apply(drop_member("three")).unwrap();
     let text = serde_json::to_vec(&super::super::Rows::from(&s)).unwrap();
     assert_eq!(
         CatalogState::from(serde_json::from_slice::<super::super::Rows>(&text).unwrap()),

@@ -2,10 +2,10 @@
 
 use super::super::command::CatalogReply;
 use super::super::error::{CatalogError, ObjectKind};
-use super::super::names::check_name;
-use super::super::replica::{
-    KafkaAddress, Member, MemberCommand, MemberPhase, ReplicaChange, ReplicaSpec, ReportedAddresses, Roles, check_rack,
+use super::super::member::{
+    KafkaAddress, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses, Roles, check_rack,
 };
+use super::super::names::check_name;
 use super::{CatalogState, name_taken, unknown};
 use crate::ids::{BrokerId, NodeId, RangeId};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl CatalogState {
     }
 
     /// The member with this row name.
-    pub fn replica(&self, name: &str) -> Option<&Arc<Member>> {
+    pub fn member_named(&self, name: &str) -> Option<&Arc<Member>> {
         self.members().find(|member| member.name.as_deref() == Some(name))
     }
 
@@ -60,14 +60,14 @@ impl CatalogState {
         match command {
             MemberCommand::Define { spec, if_not_exists } => {
                 check_name(ObjectKind::Replica, &spec.name)?;
-                if self.replica(&spec.name).is_some() {
+                if self.member_named(&spec.name).is_some() {
                     return name_taken(ObjectKind::Replica, spec.name, if_not_exists);
                 }
-                reply = CatalogReply::Broker(self.define_replica(spec)?);
+                reply = CatalogReply::Broker(self.define_member(spec)?);
             }
-            MemberCommand::Alter { name, change } => self.alter_replica(&name, change)?,
+            MemberCommand::Alter { name, change } => self.alter_member(&name, change)?,
             MemberCommand::Drop { name } => {
-                let member = existing(self.replica(&name), &name)?;
+                let member = existing(self.member_named(&name), &name)?;
                 self.banned.extend(member.node);
                 match member.phase {
                     MemberPhase::Declared => drop(self.members.remove(&member.broker)),
@@ -213,7 +213,7 @@ impl CatalogState {
         }
     }
 
-    fn define_replica(&mut self, spec: ReplicaSpec) -> Result<BrokerId, CatalogError> {
+    fn define_member(&mut self, spec: MemberSpec) -> Result<BrokerId, CatalogError> {
         let unnamed = spec.node.map(|node| self.unnamed_row(node)).transpose()?.flatten();
         let mut member = unnamed.unwrap_or_else(|| self.new_member(spec.node, MemberPhase::Declared));
         self.check_peer_address(&spec.at, member.broker)?;
@@ -233,21 +233,21 @@ impl CatalogState {
         Ok(broker)
     }
 
-    fn alter_replica(&mut self, name: &str, change: ReplicaChange) -> Result<(), CatalogError> {
-        let mut member = existing(self.replica(name), name)?;
+    fn alter_member(&mut self, name: &str, change: MemberChange) -> Result<(), CatalogError> {
+        let mut member = existing(self.member_named(name), name)?;
         match change {
-            ReplicaChange::At(at) => {
+            MemberChange::At(at) => {
                 self.check_peer_address(&at, member.broker)?;
                 member.inherited_at.take_if(|inherited| *inherited == at);
                 member.at = Some(at);
             }
-            ReplicaChange::ClientsAt(at) => member.clients_at = at.map(checked_address).transpose()?,
-            ReplicaChange::HttpAt(at) => member.http_at = at.map(checked_url).transpose()?,
-            ReplicaChange::KafkaAt(Some(at)) => member.kafka = KafkaAddress::At(host_and_port(&at)?),
-            ReplicaChange::KafkaAt(None) => member.kafka = KafkaAddress::Hidden,
-            ReplicaChange::Leads(count) => member.leads = count,
-            ReplicaChange::Rack(rack) => member.declared_rack = rack.map(checked_rack).transpose()?,
-            ReplicaChange::Roles(roles) => return self.change_roles(member, roles),
+            MemberChange::ClientsAt(at) => member.clients_at = at.map(checked_address).transpose()?,
+            MemberChange::HttpAt(at) => member.http_at = at.map(checked_url).transpose()?,
+            MemberChange::KafkaAt(Some(at)) => member.kafka = KafkaAddress::At(host_and_port(&at)?),
+            MemberChange::KafkaAt(None) => member.kafka = KafkaAddress::Hidden,
+            MemberChange::Leads(count) => member.leads = count,
+            MemberChange::Rack(rack) => member.declared_rack = rack.map(checked_rack).transpose()?,
+            MemberChange::Roles(roles) => return self.change_roles(member, roles),
         }
         self.put_member(member);
         Ok(())
