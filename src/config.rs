@@ -65,7 +65,7 @@ pub struct Config {
 
     /// Id of a new node, 32 hex digits, if it must be known in advance. Only valid for the node's first start.
     #[arg(long, value_name = "ID", env = "TESSARIDB_NODE_ID")]
-    pub node_id: Option<cluster::ids::NodeId>,
+    pub node_id: Option<storage::ids::NodeId>,
 
     /// Give the metrics of topics and consumer groups a series for each partition.
     #[arg(long, env = "TESSARIDB_METRICS_PARTITIONS")]

@@ -13,47 +13,34 @@
 //! To stop: transfer leadership, report "not ready", refuse new connections, finish running requests, close ranges and
 //! files.
 
-mod adoption;
 mod advertise;
-mod bootstrap;
-mod check;
-mod cluster_metrics;
-mod collector;
+mod commands;
 pub mod descriptors;
 mod folder;
-mod folder_scrub;
-mod give_up;
-mod group_metrics;
 mod join;
-mod load;
 mod local_store;
+mod monitoring;
 mod name_check;
 mod peering;
 mod ports;
 mod ranges;
-mod recover;
-mod rejoin;
-mod script;
 mod serve;
 mod settings;
-mod start_checks;
-mod storage;
-mod topic_metrics;
 
-pub use check::check;
+pub use commands::check::check;
+pub use commands::give_up::give_up;
+pub use commands::recover::{recover, recover_in};
+pub use commands::script::shell;
 pub use folder::Folder;
-pub use give_up::give_up;
 pub use local_store::{LocalStore, StoreSettings};
 pub use peering::{PeerPort, StopReason};
-pub use recover::{recover, recover_in};
-pub use script::shell;
 
 use crate::config::Config;
 use auth::{Auth, AuthConfig};
 use broker::Broker;
 use consumer_groups::Coordinator;
 use http_api::NotReadyReason;
-use load::LoadMeter;
+use monitoring::load::LoadMeter;
 use ql::exec::{Engine, Settings};
 use std::io;
 use std::sync::Arc;

@@ -10,15 +10,15 @@
 //! the log is kept at that many, each waiting for its own answer. At the end: what three resting ranges cost.
 
 use bytes::Bytes;
-use cluster::fs::{Disk, File, FileSystem};
-use cluster::ids::{NodeId, RangeId};
-use cluster::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
 use cluster::raft::{HostConfig, RangeHost, Start};
-use cluster::wal::{Body, Entry, GroupLog, LogId, Wal, WalConfig};
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
+use storage::fs::{Disk, File, FileSystem};
+use storage::ids::{NodeId, RangeId};
+use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
+use storage::wal::{Body, Entry, GroupLog, LogId, Wal, WalConfig};
 
 const RAW_BYTES: u64 = 64 << 20;
 

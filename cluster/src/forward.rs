@@ -28,8 +28,6 @@ mod tests;
 pub use requests::{AnswerSender, AnswerStream, ForwardEndpoint, ForwardError, HandlerError};
 pub use salvage::{SalvageSource, serve_salvage};
 
-use crate::ids::{NodeId, RangeId};
-use crate::machine::Payload;
 use crate::peer::proto::OpenForwardStream;
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
@@ -44,6 +42,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::Payload;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 

@@ -1,31 +1,19 @@
-//! The clustering layer: storage, consensus, membership and routing. It knows nothing of Kafka.
+//! The clustering layer: consensus, the catalog, membership, routing and forwarding. It replicates commands without
+//! reading them. Of Kafka it knows the settings of topics, and the requests that members forward.
 //!
 //! ```text
-//!   broker (crate tessaridb)
+//!   broker
 //!      |  Range::submit(Payload)            implements: Machine
 //!      v                                       ^
 //!   raft -----> openraft ----> machine task ---+   apply, in log order
 //!                  |
 //!                  v
-//!   wal: one write-ahead log for all groups of the node, one fdatasync for all that wait
-//!                  |
-//!                  v
-//!   fs: the only code that touches files (real, and faulty in memory for tests)
+//!   storage: one write-ahead log for all ranges of the node, one fdatasync for all that wait
 //! ```
 
-mod anchor;
 pub mod catalog;
-pub mod clock;
 pub mod forward;
-pub mod fs;
-pub mod histogram;
-pub mod ids;
-pub mod machine;
 pub mod membership;
-pub mod meta;
 pub mod peer;
-pub mod planted;
 pub mod raft;
 pub mod routes;
-pub mod threads;
-pub mod wal;

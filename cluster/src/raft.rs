@@ -43,13 +43,13 @@ pub use state_machine::StateDigest;
 pub(crate) use state_machine::marker_index;
 pub use unsafe_recovery::SurvivingReplica;
 
-use crate::ids::NodeId;
-use crate::machine::Payload;
-use crate::wal;
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch, leader_id_std};
 use openraft::vote::RaftLeaderId;
 use openraft::{EmptyNode, OptionalSend, RaftTypeConfig, TokioRuntime};
+use storage::ids::NodeId;
+use storage::machine::Payload;
+use storage::wal;
 
 /// The openraft configuration. A term has at most one leader, so (range, term) identifies one leader for ever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,13 +16,13 @@ mod members;
 
 pub use members::{MemberStatus, Move, NoMajority, Operation};
 
-use crate::ids::{NodeId, RangeId};
 use crate::raft::{Leadership, Range};
 use arc_swap::ArcSwap;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use storage::ids::{NodeId, RangeId};
 use tokio::sync::watch;
 
 /// The member that answers for a range.

@@ -11,7 +11,7 @@
 
 use super::principal::Subject;
 use cluster::catalog::{CatalogState, Database, Namespace, Privileges, Role, Scope, Topic, User};
-use cluster::ids::UserId;
+use storage::ids::UserId;
 
 /// An action that needs a right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The identity of a caller.
 
-use cluster::ids::UserId;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use storage::ids::UserId;
 use tokio_util::sync::CancellationToken;
 
 /// The identity of a caller.

@@ -2,9 +2,6 @@
 
 use super::*;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, PasswordHash, Role, ScopeName, UserChange, UserRef};
-use cluster::fs::{FileSystem, MemoryFs};
-use cluster::ids::{NodeId, SYSTEM_RANGE};
-use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, RangeHost, Start};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -13,6 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
+use storage::fs::{FileSystem, MemoryFs};
+use storage::ids::{NodeId, SYSTEM_RANGE};
+use storage::meta::MetaStore;
 
 const ORIGIN: Origin = Origin {
     surface: Surface::Kafka,

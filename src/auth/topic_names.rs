@@ -228,7 +228,7 @@ impl TopicNames {
 mod tests {
     use super::*;
     use cluster::catalog::{Acknowledge, CatalogCommand};
-    use cluster::ids::NodeId;
+    use storage::ids::NodeId;
 
     fn shop() -> Option<(String, String)> {
         Some(("shop".into(), "orders".into()))

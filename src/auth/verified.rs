@@ -3,9 +3,9 @@
 //! Only keyed digests are kept, in memory. The key is random and never leaves the process.
 
 use cluster::catalog::User;
-use cluster::ids::UserId;
 use ring::hmac;
 use std::collections::HashMap;
+use storage::ids::UserId;
 use zeroize::Zeroizing;
 
 /// How long a password is recognised after its check, in milliseconds. Using it does not extend that.

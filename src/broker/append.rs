@@ -4,9 +4,6 @@ use super::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand
 use super::ranges::{Ranges, not_leader};
 use super::{AppendBatch, AppendError, Appended};
 use bytes::Bytes;
-use cluster::clock::Clock;
-use cluster::ids::RangeId;
-use cluster::machine::Payload;
 use cluster::raft::ProposeError;
 use metrics::{BrokerMetrics, InProgress, Timer};
 use record::{Restamped, TimestampType, restamp_time};
@@ -14,6 +11,9 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use storage::clock::Clock;
+use storage::ids::RangeId;
+use storage::machine::Payload;
 use tokio::time::Instant;
 
 /// A partition forgets producers that have not written to it for 24 hours.

@@ -19,14 +19,14 @@ use super::command::RangeCommand;
 use super::positions::{Positions, StoredReader};
 use super::producers::ProducerTable;
 use bytes::{Buf, Bytes};
-use cluster::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
-use cluster::meta::{Change, MetaError, MetaStore};
 use cluster::peer::proto::{LogRow, RangeSnapshot, SplitRow, range_snapshot};
 use cluster::raft::RangeHost;
 use partition_log::{LogCheckpoint, Logs, Offset};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use storage::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
+use storage::meta::{Change, MetaError, MetaStore};
 use tokio_util::sync::CancellationToken;
 
 const MARKERS: &str = "range_markers";
@@ -87,7 +87,7 @@ impl RangeState {
     }
 }
 
-/// The marker of a data range's last checkpoint, as in [`Machine::recovered`](cluster::machine::Machine::recovered).
+/// The marker of a data range's last checkpoint, as in [`Machine::recovered`](storage::machine::Machine::recovered).
 pub fn range_marker(meta: &MetaStore, range: RangeId) -> Result<Option<Vec<u8>>, MetaError> {
     meta.get(MARKERS, &range.0.to_be_bytes())
 }

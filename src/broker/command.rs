@@ -2,7 +2,6 @@
 
 use super::ReaderChange;
 use bytes::Bytes;
-use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
 use cluster::peer::proto::batch_verdict::Outcome;
 use cluster::peer::proto::range_command::Kind;
 use cluster::peer::proto::reader_change::Kind as ChangeKind;
@@ -10,6 +9,7 @@ use cluster::peer::proto::{self, PartitionOffset, RangeCommandHead, ReaderChange
 use partition_log::Offset;
 use prost::Message;
 use std::collections::BTreeSet;
+use storage::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
 
 pub(super) use proto::{Append, AppendItem, PositionVerdict};
 

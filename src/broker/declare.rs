@@ -12,14 +12,14 @@
 use super::BrokerParts;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
-use cluster::ids::{NodeId, TopicId};
-use cluster::machine::LogIndex;
 use cluster::peer::proto::{self, peer_answer::Part, peer_request::Request};
 use cluster::routes::Routes;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, TopicId};
+use storage::machine::LogIndex;
 use tokio::time::timeout;
 
 /// Lists the members heard of recently, maybe with this node: they should know a declaration before it is answered.

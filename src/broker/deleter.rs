@@ -1,14 +1,14 @@
 //! Deletes records and topics on a client's request.
 
 use super::declare::Declarations;
-use super::queries::Queries;
 use super::ranges::Ranges;
 use super::{AccessError, DeleteError, OffsetQuery};
+use crate::reads::queries::Queries;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply, Requester, Topic};
-use cluster::ids::{PartitionId, RangeId};
 use partition_log::Offset;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::{PartitionId, RangeId};
 
 /// Deletes records and topics, whichever members lead them.
 pub struct Deleter {

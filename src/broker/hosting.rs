@@ -5,13 +5,13 @@ use super::command::RangeCommand;
 use super::machine::{MachineParts, PartitionMachine, RangeView};
 use super::ranges::Ranges;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand, RangeRow, Split};
-use cluster::ids::{PartitionId, RangeId};
-use cluster::meta::MetaError;
 use cluster::raft::{HostError, ProposeError, Range, RangeHost};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
+use storage::ids::{PartitionId, RangeId};
+use storage::meta::MetaError;
 use tokio::sync::watch;
 
 /// Starts and ends the service of ranges. Only the composition root uses it.

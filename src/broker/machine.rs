@@ -24,14 +24,9 @@ use super::producers::ProducerTable;
 use super::snapshot::{BatchSource, CHUNK_BYTES};
 use super::stored_ranges::StoredRanges;
 use super::usage::UsageMeter;
-use super::wakeups::Wakeups;
+use crate::reads::wakeups::Wakeups;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::{
-    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, LogIndex, Machine, NewerVersion, Payload, SpaceEstimator,
-};
-use cluster::meta::{MetaError, MetaStore};
 use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
@@ -41,6 +36,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Release};
 use std::sync::{Arc, OnceLock};
+use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
+use storage::machine::{
+    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, LogIndex, Machine, NewerVersion, Payload, SpaceEstimator,
+};
+use storage::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

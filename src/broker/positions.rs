@@ -2,16 +2,19 @@
 //!
 //! Part of the applied state of the namespace's coordinator range. Only the range's state machine changes it.
 
+pub(super) mod quota;
+pub(super) mod store;
+
 use super::command::PositionVerdict;
-use super::quota::{Account, Charges};
 use super::{GroupMetadata, Position, ReaderChange};
+use crate::positions::quota::{Account, Charges};
 use bytes::Bytes;
-use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use cluster::peer::proto::{PositionRow, ReaderRow};
-use cluster::planted::{self, Bug};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{NamespaceId, PartitionId, TopicId};
+use storage::planted::{self, Bug};
 
 /// A stored position in some topic: namespace, reader, partition number, position.
 pub type StoredPosition = (NamespaceId, String, u32, Position);

@@ -24,11 +24,11 @@
 //! table. The machine bounds the number of producers over all tables of its range, and evicts the least recent ones.
 
 use cluster::peer::proto::{ProducerBatch, ProducerRow, producer_row};
-use cluster::planted::{self, Bug};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
+use storage::planted::{self, Bug};
 
 /// Batches remembered per producer: as many as a client may have in flight.
 pub(super) const WINDOW: usize = 5;

@@ -4,10 +4,10 @@
 //! never elect a leader. So the command leaves a row, which the child's first start acts on.
 
 use super::checkpoint::range_marker;
-use cluster::ids::RangeId;
-use cluster::meta::{Change, MetaError, MetaStore};
 use cluster::raft::{HostError, RangeHost};
 use std::io;
+use storage::ids::RangeId;
+use storage::meta::{Change, MetaError, MetaStore};
 
 const RECOVERING: &str = "recovering";
 
@@ -39,12 +39,12 @@ pub(super) async fn finish(host: &RangeHost, meta: &MetaStore, range: RangeId) -
 mod tests {
     use super::*;
     use crate::checkpoint::CheckpointRows;
-    use cluster::fs::MemoryFs;
-    use cluster::ids::NodeId;
     use cluster::raft::{HostConfig, child_marker};
     use std::collections::BTreeSet;
     use std::path::Path;
     use std::sync::Arc;
+    use storage::fs::MemoryFs;
+    use storage::ids::NodeId;
     use tokio_util::sync::CancellationToken;
 
     #[tokio::test(flavor = "multi_thread")]

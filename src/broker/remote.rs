@@ -15,15 +15,14 @@ mod wait;
 
 pub(super) use serve::MemberServer;
 
-use super::batch_run::{BatchQuery, BatchRun};
 use super::command::to_columns;
-use super::fetch::{FetchFrom, Fetched};
-use super::offset_query::{OffsetQueryResult, PartitionQuery};
 use super::ranges::Ranges;
 use super::{AccessError, PositionError};
+use crate::reads::batch_run::{BatchQuery, BatchRun};
+use crate::reads::fetch::{FetchFrom, Fetched};
+use crate::reads::offset_query::{OffsetQueryResult, PartitionQuery};
 use cluster::catalog::Topic;
 use cluster::forward::{AnswerStream, Forward, ForwardError};
-use cluster::ids::{NodeId, PartitionId, RangeId};
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{
@@ -36,6 +35,7 @@ use partition_log::{Offset, Piece};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, PartitionId, RangeId};
 
 /// Deadline for an answer that does not wait for records. The member may have to search a cold log by time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

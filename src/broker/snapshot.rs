@@ -6,17 +6,18 @@
 
 use super::checkpoint::save_fetched_logs;
 use super::machine::{MachineParts, RangeView};
-use super::repair::chunk_query;
+use crate::upkeep::repair::chunk_query;
 use bytes::Bytes;
-use cluster::ids::{PartitionId, RangeId};
-use cluster::machine::{BulkFetcher, BulkSource};
-use cluster::peer::proto::{ChunkQuery, RangeUsage};
+use cluster::peer::proto::ChunkQuery;
 use partition_log::Offset;
 use partition_log::{LogCheckpoint, Logs, PartitionLog};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use storage::ids::{PartitionId, RangeId};
+use storage::machine::RangeUsage;
+use storage::machine::{BulkFetcher, BulkSource};
 
 /// Approximate bytes of batches in a chunk.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;

@@ -1,10 +1,10 @@
 //! The ranges that have state in this node's checkpoint. The child of a split has that before it has a log.
 
 use super::checkpoint::checkpointed_ranges;
-use cluster::ids::RangeId;
-use cluster::meta::{MetaError, MetaStore};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use storage::ids::RangeId;
+use storage::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
 
 /// The ranges of the checkpoint at the start, and the children of splits since.

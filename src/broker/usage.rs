@@ -1,14 +1,14 @@
 //! Measures how much a copy of a range stores and serves, for the placement.
 
 use super::machine::RangeView;
-use cluster::ids::PartitionId;
-use cluster::peer::proto::RangeUsage;
 use parking_lot::Mutex;
 use partition_log::PartitionLog;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use storage::ids::PartitionId;
+use storage::machine::RangeUsage;
 use tokio::time::Instant;
 
 /// Traffic is the average over this time, so that a short burst moves nothing.

@@ -155,7 +155,7 @@ impl Drop for Port {
 
 impl<P: Protocol> Listener<P> {
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
-        let mut round = cluster::clock::ticks(CHECK_INTERVAL);
+        let mut round = storage::clock::ticks(CHECK_INTERVAL);
         loop {
             tokio::select! {
                 accepted = listener.accept() => match accepted {

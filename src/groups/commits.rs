@@ -4,9 +4,9 @@
 //! coordinator has already accepted, even if it is not applied yet. Otherwise the new member would start too early, and
 //! its commits would move the offset back.
 
-use cluster::ids::NamespaceId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::NamespaceId;
 use tokio::sync::watch;
 
 /// The pending commits of a node. Clones share them.

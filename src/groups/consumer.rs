@@ -29,10 +29,10 @@ use crate::answer::{GroupEffect, GroupError, GroupState};
 use crate::group::GroupLimits;
 use crate::member::{LeavingMember, MemberClaim, Millis, NEVER, RemovedMember};
 use crate::topics::{Subscription, TopicView};
-use cluster::ids::PartitionId;
 use member::ConsumerMember;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use storage::ids::PartitionId;
 use subscriptions::Subscriptions;
 
 /// Approximate memory of a partition that is in a target and held, in bytes.

@@ -26,12 +26,12 @@ use super::topics::TopicView;
 use super::writer::{Durable, GroupWriter};
 use crate::consumer::SlowAnswers;
 use broker::{Broker, GroupMetadata};
-use cluster::ids::NamespaceId;
 use lock::GroupsLock;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use storage::ids::NamespaceId;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -331,7 +331,7 @@ impl Coordinator {
         let (me, key) = (self.me.clone(), key.clone());
         self.spawn(async move {
             // If the job panicked, the panic hook has logged it.
-            let (Ok(topics), Some(me)) = (cluster::threads::blocking(|| job.run()).await, me.upgrade()) else {
+            let (Ok(topics), Some(me)) = (storage::threads::blocking(|| job.run()).await, me.upgrade()) else {
                 return;
             };
             let mut groups = me.groups.lock();

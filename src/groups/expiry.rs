@@ -12,10 +12,10 @@ use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
 use broker::{PositionError, ReaderChange, StoredReader};
 use cluster::catalog::CatalogCommand;
-use cluster::ids::NamespaceId;
 use partition_log::Offset;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use storage::ids::NamespaceId;
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).

@@ -9,10 +9,10 @@ use super::topics::TopicView;
 use super::writer::GroupWrite;
 use broker::{GroupMetadata, MemberRows};
 use bytes::Bytes;
-use cluster::ids::PartitionId;
 use cluster::peer::proto::MemberRow;
 use prost::Message;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// The limits of a group.
 #[derive(Clone, Copy, Debug, Default)]

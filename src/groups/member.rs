@@ -3,9 +3,9 @@
 use super::answer::GroupError;
 use super::consumer_protocol;
 use bytes::Bytes;
-use cluster::ids::UserId;
 use cluster::peer::proto::{MemberRow, member_row};
 use std::sync::Arc;
+use storage::ids::UserId;
 
 /// Identifies a waiting request. The caller chooses it; it is unique within the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

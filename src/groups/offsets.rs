@@ -10,10 +10,10 @@ use super::group::GroupSnapshot;
 use super::member::MemberClaim;
 use super::placement::{GroupAddress, group_of_reader, reader_name};
 use broker::{Account, MemberRows, Position, ReaderChange};
-use cluster::ids::{NamespaceId, PartitionId};
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::ids::{NamespaceId, PartitionId};
 
 /// A partition in an OffsetCommit request.
 #[derive(Clone, Debug)]

@@ -12,10 +12,10 @@ use super::offsets::ListedGroup;
 use super::placement::reader_name;
 use super::remote::ANSWER_TIMEOUT;
 use broker::Position;
-use cluster::ids::{NamespaceId, NodeId, PartitionId};
 pub use cluster::peer::proto::GroupSummary;
 use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_answer::Part, peer_request::Request};
 use std::collections::VecDeque;
+use storage::ids::{NamespaceId, NodeId, PartitionId};
 
 /// Maximal number of groups in a page.
 const PAGE_GROUPS: usize = 1000;

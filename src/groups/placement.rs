@@ -3,9 +3,9 @@
 use super::answer::GroupError;
 use broker::Broker;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
-use cluster::ids::{NamespaceId, NodeId, RangeId, SYSTEM_RANGE, UserId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::{NamespaceId, NodeId, RangeId, SYSTEM_RANGE, UserId};
 
 /// Maximal length of a group id in bytes. The id is stored with the offsets and in the catalog until the group is
 /// deleted.

@@ -9,9 +9,9 @@ use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
 use super::coordinator::Coordinator;
 use super::placement::{GroupAddress, TopicEffect};
 use cluster::forward::{ForwardEndpoint, HandlerError};
-use cluster::ids::NamespaceId;
 use cluster::peer::proto::{self, GroupAnswer, GroupQuery, peer_answer::Part, peer_request::Request};
 use std::time::Duration;
+use storage::ids::NamespaceId;
 
 /// Deadline for the other member's answer.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

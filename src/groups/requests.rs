@@ -5,7 +5,7 @@ use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
-use cluster::ids::NamespaceId;
+use storage::ids::NamespaceId;
 
 impl Coordinator {
     /// JoinGroup. Waits for the rebalance.

@@ -7,10 +7,10 @@ use super::answer::GroupError;
 use super::coordinator::Coordinator;
 use super::member::Millis;
 use super::placement::group_of_reader;
-use cluster::ids::NamespaceId;
 use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
+use storage::ids::NamespaceId;
 
 /// How long a confirmation of the lead is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;

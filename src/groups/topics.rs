@@ -3,10 +3,10 @@
 use auth::topic_names::TopicNames;
 use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Topic};
-use cluster::ids::{TopicId, UserId};
 use regex::bytes::{Regex, RegexBuilder};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::ids::{TopicId, UserId};
 
 /// Most bytes of a pattern, and of its compiled form.
 const MAX_PATTERN_BYTES: usize = i16::MAX as usize;

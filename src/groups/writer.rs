@@ -8,14 +8,14 @@ use super::answer::GroupError;
 use super::placement::reader_name;
 use broker::{Broker, GroupMetadata, ReaderChange};
 use bytes::Bytes;
-use cluster::ids::NamespaceId;
 use cluster::peer::proto::MemberRow;
-use cluster::planted::{self, Bug};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use storage::ids::NamespaceId;
+use storage::planted::{self, Bug};
 use tokio::sync::watch;
 
 /// How long an answer waits for its write. Without a majority, a write neither succeeds nor fails.

@@ -139,7 +139,7 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIMEOUT);
     let turn = decoder.turn.clone().acquire_owned().await;
     // Decoding takes too long for an async worker.
-    let decoded = cluster::threads::blocking(move || {
+    let decoded = storage::threads::blocking(move || {
         let _turn = turn;
         runtime.block_on(decoder.decode_all(&name, request.parts, deadline))
     });

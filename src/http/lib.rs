@@ -155,7 +155,7 @@ async fn read_metrics(
     let sees_names = access_rights(&shared.auth.view(), &caller.subject)
         .is_ok_and(|rights| rights.may(Action::Read, AccessTarget::Store));
     // With many partitions, this takes some milliseconds.
-    let printed = cluster::threads::blocking(move || {
+    let printed = storage::threads::blocking(move || {
         metrics::print(&[Box::new(move |to| {
             let named = shared.named_collectors.iter().filter(|_| sees_names);
             shared.collectors.iter().chain(named).for_each(|collect| collect(to));

@@ -19,11 +19,11 @@ use super::errors;
 use auth::topic_names::{NameError, TopicAccessError, TopicPath};
 use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, MAX_TOPIC_NAME, Requester, Scope, Topic};
-use cluster::ids::NamespaceId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
+use storage::ids::NamespaceId;
 use uuid::Uuid;
 
 /// Kafka's codes for operations.

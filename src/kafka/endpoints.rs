@@ -7,11 +7,11 @@
 //! forwards their requests.
 
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
-use cluster::ids::{NodeId, RangeId};
 use cluster::routes::MemberStatus;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId};
 
 /// A broker as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -135,8 +135,8 @@ fn refused(error: &CatalogError) -> ResponseError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::ids::RangeId;
     use partition_log::Offset;
+    use storage::ids::RangeId;
 
     fn proposals() -> [(ProposeError, i16); 5] {
         let not_leader = ProposeError::NotLeader {

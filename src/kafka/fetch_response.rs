@@ -6,9 +6,9 @@ use super::fetch_sessions::TopicKey;
 use super::response::{RequestError, begin};
 use super::table::Api;
 use bytes::{BufMut, BytesMut};
-use cluster::ids::PartitionId;
 use kafka_protocol::ResponseError;
 use partition_log::Piece;
+use storage::ids::PartitionId;
 
 #[derive(Clone, Default)]
 pub(crate) struct PartitionAnswer {

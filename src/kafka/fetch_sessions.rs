@@ -7,7 +7,6 @@
 use auth::Subject;
 use broker::FetchFrom;
 use cluster::catalog::{MAX_NAME, MAX_TOPIC_NAME};
-use cluster::ids::UserId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};
 use kafka_protocol::protocol::StrBytes;
@@ -16,6 +15,7 @@ use partition_log::Offset;
 use std::collections::HashSet;
 use std::collections::hash_map::{Entry, HashMap};
 use std::time::Duration;
+use storage::ids::UserId;
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -22,7 +22,6 @@ use super::table::Api;
 use auth::{Principal, Subject};
 use bytes::{Buf, Bytes, BytesMut};
 use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
-use cluster::ids::{NodeId, SYSTEM_RANGE, UserId};
 use cluster::peer::proto::{self, KafkaRequest, peer_answer::Part, peer_request::Request};
 use connections::BytePermit;
 use consumer_groups::{GroupError, TopicEffect};
@@ -33,6 +32,7 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 use requests::{GroupRequest, RESPONSE_TIMEOUT};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, SYSTEM_RANGE, UserId};
 
 /// An async function that answers a request on this node.
 pub(super) trait Handler<'c, Q: GroupRequest>: Copy + Send + Sync {

@@ -8,11 +8,11 @@ use super::call::KafkaCall;
 use auth::Action;
 use auth::topic_names::TopicPath;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
-use cluster::clock::own_ms;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
+use storage::clock::own_ms;
 use tokio::time::timeout;
 use uuid::Uuid;
 

@@ -3,10 +3,10 @@
 use super::call::KafkaCall;
 use super::endpoints::{Brokers, Endpoint};
 use cluster::catalog::{CatalogState, Topic};
-use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::routes::Table;
 use kafka_protocol::ResponseError;
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 pub(crate) const NO_BROKER: i32 = -1;
 pub(crate) const NO_EPOCH: i32 = -1;

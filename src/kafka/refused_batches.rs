@@ -15,12 +15,12 @@
 //! several members, that first batch must follow the last one that the connection stored in the dropped topic.
 //! Otherwise it is refused until no earlier batch can be on its way.
 
-use cluster::ids::{PartitionId, TopicId};
 use parking_lot::Mutex;
 use record::BatchHeader;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
+use storage::ids::{PartitionId, TopicId};
 use tokio::time::Instant;
 
 /// Maximum number of producers and partitions per connection.
@@ -196,7 +196,7 @@ fn distance(from: i32, to: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::ids::TopicId;
+    use storage::ids::TopicId;
 
     fn batch(epoch: i16, first: i32) -> Sequenced {
         Sequenced {

@@ -1,11 +1,11 @@
 //! Writes responses: small ones from one buffer, stored bytes by vectored write or `sendfile`.
 
 use bytes::Buf;
-use cluster::fs::File;
 use connections::ConnectionActivity;
 use partition_log::Piece;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use storage::fs::File;
 #[cfg(target_os = "linux")]
 use tokio::io::Interest;
 use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
@@ -167,8 +167,8 @@ async fn send<S: ResponseSink>(
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use cluster::fs::{Disk, FileSystem, MemoryFs};
     use std::path::Path;
+    use storage::fs::{Disk, FileSystem, MemoryFs};
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 

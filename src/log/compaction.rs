@@ -17,13 +17,13 @@ use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, StampedBatch};
 use bytes::Bytes;
-use cluster::planted::{self, Bug};
 use record::{BatchHeader, BatchLimits, RecordReader, RecordView, filter_batch, split_batches};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use storage::planted::{self, Bug};
 
 /// Bytes per read.
 const READ_BYTES: usize = 1 << 20;

@@ -10,12 +10,12 @@ use super::partition::PartitionLog;
 use super::scan::compare_crc;
 use super::{DiskAccess, Piece, ReadError};
 use bytes::{Buf, Bytes};
-use cluster::fs::File;
-use cluster::wal::Extent;
 use crc_fast::{CrcAlgorithm, Digest};
 use record::HEADER_LEN;
 use std::io;
 use std::sync::Arc;
+use storage::fs::File;
+use storage::wal::Extent;
 
 pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
 

@@ -1,13 +1,13 @@
 //! Cache of open files. Files are opened on demand. When the cache is full, all of them are closed.
 
 use super::format::{CompactionMarks, FILE_HEADER, FileId};
-use cluster::fs::{DirEntry, File, FileSystem, VolumeSync};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use storage::fs::{DirEntry, File, FileSystem, VolumeSync};
 
 /// The directory of all partition logs.
 pub(super) struct FileCache {

@@ -2,8 +2,8 @@
 
 use super::Offset;
 use bytes::Buf;
-use cluster::ids::PartitionId;
 use crc_fast::crc32_iscsi;
+use storage::ids::PartitionId;
 
 /// Size of the file header. Batches or index entries follow.
 pub(super) const FILE_HEADER: u64 = 64;
@@ -211,7 +211,7 @@ mod tests {
     fn names_are_read_back_and_others_refused() {
         let id = FileId {
             partition: PartitionId {
-                topic: cluster::ids::TopicId(7),
+                topic: storage::ids::TopicId(7),
                 index: 3,
             },
             segment: SegmentId::appended(Offset(42)),

@@ -54,11 +54,11 @@ pub use shared::LogHealth;
 pub use times::UNKNOWN_TIME;
 
 use bytes::{Buf, Bytes};
-use cluster::wal::{Extent, Extents};
 use record::{BatchHeader, HEADER_LEN, empty_batch};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use storage::wal::{Extent, Extents};
 
 /// Configuration of partition logs.
 #[derive(Clone, Debug)]

@@ -7,16 +7,16 @@ use super::recovery::Listing;
 use super::shared::{LogContext, LogHealth};
 use super::writer::{IndexFlush, remove_files, retry_while_full, write_rounds};
 use super::{LogCheckpoint, LogConfig, Offset};
-use cluster::fs::{FileSystem, WriteTimer, is_full};
-use cluster::ids::{PartitionId, TopicId};
-use cluster::threads::{self, Thread};
-use cluster::wal::Extents;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use storage::fs::{FileSystem, WriteTimer, is_full};
+use storage::ids::{PartitionId, TopicId};
+use storage::threads::{self, Thread};
+use storage::wal::Extents;
 use tokio::sync::watch;
 
 /// From this number of files on, sync the whole file system instead, if possible. With 2,000 files this takes half the
@@ -85,7 +85,7 @@ impl Logs {
 
     /// Opens the directory without checkpoints, to read the batches that are still sound. The files have only committed
     /// batches. The logs' bounds are unknown, so a read fails where the files end. Recovery writes: use an
-    /// [`Overlay`](cluster::fs::Overlay).
+    /// [`Overlay`](storage::fs::Overlay).
     ///
     /// # Errors
     ///

@@ -7,11 +7,11 @@ use super::segment::Segment;
 use super::shared::{LogContext, Removal};
 use super::tail::{Tail, TailBatch};
 use super::{COMPACTED_SEGMENT_BYTES, LogCheckpoint, Offset, StampedBatch, UNKNOWN_TIME};
-use cluster::ids::PartitionId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use storage::ids::PartitionId;
 
 /// Number of read positions to remember: this many sequential consumers need no index search.
 const MAX_CURSORS: usize = 8;

@@ -2,9 +2,9 @@
 
 use super::Offset;
 use bytes::Bytes;
-use cluster::fs::File;
 use std::io;
 use std::sync::Arc;
+use storage::fs::File;
 
 /// Maximal number of pieces per read, so that the log's lock is held only briefly.
 const MAX_PIECES: usize = 2048;

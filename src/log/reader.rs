@@ -9,8 +9,8 @@ use super::index;
 use super::partition::{Cursor, PartitionLog, PartitionLogState};
 use super::scan::{BatchLocation, BatchScanner, Damage, WINDOW};
 use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
-use cluster::fs::File;
 use std::sync::Arc;
+use storage::fs::File;
 
 /// Maximal number of batches that a read takes from a file, so that it ends soon even if they are tiny.
 const MAX_BATCHES: usize = 10_000;

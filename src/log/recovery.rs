@@ -15,10 +15,10 @@ use super::scan::{BatchScanner, Damage};
 use super::segment::{Segment, SegmentTimes};
 use super::transfer::malformed;
 use super::{LogCheckpoint, Offset, index};
-use cluster::ids::PartitionId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
+use storage::ids::PartitionId;
 
 /// Lengths of a segment's two files; `None` if missing.
 #[derive(Clone, Copy, Default)]

@@ -8,11 +8,11 @@ use super::logs::{Logs, first_needed_extent, sync_extents};
 use super::partition::PartitionLog;
 use super::scan::BatchScanner;
 use super::{Compaction, Offset, OnRead, RewriteResult};
-use cluster::wal::Claim;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use storage::wal::Claim;
 
 /// A relocation must give up files this many times as long as what it copies.
 const MIN_GAIN_RATIO: u64 = 4;

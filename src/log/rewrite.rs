@@ -11,9 +11,9 @@ use super::partition::PartitionLog;
 use super::segment::Segment;
 use super::shared::Removal;
 use super::{Offset, StampedBatch};
-use cluster::fs::File;
 use std::io;
 use std::sync::Arc;
+use storage::fs::File;
 
 /// Bytes per write.
 const WRITE_BYTES: usize = 256 << 10;

@@ -3,9 +3,9 @@
 use super::Offset;
 use super::extent::{REFERENCE_LEN, Reference};
 use bytes::{Buf, Bytes};
-use cluster::fs::File;
-use cluster::planted::{self, Bug};
 use record::{BatchHeader, HEADER_LEN};
+use storage::fs::File;
+use storage::planted::{self, Bug};
 
 /// Read size while batches are small.
 pub(super) const WINDOW: usize = 4096;

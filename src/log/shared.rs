@@ -7,15 +7,15 @@ use super::partition::PartitionLog;
 use super::rewrite::{RewriteError, RewriteResult};
 use super::{LogConfig, Offset};
 use arc_swap::ArcSwap;
-use cluster::fs::WriteTimer;
-use cluster::ids::{PartitionId, TopicId};
-use cluster::threads::WakeSignal;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use storage::fs::WriteTimer;
+use storage::ids::{PartitionId, TopicId};
+use storage::threads::WakeSignal;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 

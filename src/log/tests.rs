@@ -11,10 +11,10 @@ mod store;
 mod unknown;
 
 use super::*;
-use cluster::fs::FileSystem;
-use cluster::ids::{PartitionId, TopicId};
 use record::HEADER_LEN;
 use std::sync::Arc;
+use storage::fs::FileSystem;
+use storage::ids::{PartitionId, TopicId};
 
 fn id(n: u32) -> PartitionId {
     PartitionId {

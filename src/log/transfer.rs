@@ -1,6 +1,6 @@
 //! Transfer of batches to another member of the range, whose log is the same up to some offset.
 //!
-//! The format is `Chunk` in `ranges.proto`. The receiver verifies the checksum of each batch.
+//! The format is [`Chunk`], in Protobuf. The receiver verifies the checksum of each batch.
 
 use super::epochs::Epochs;
 use super::partition::PartitionLog;
@@ -8,12 +8,30 @@ use super::scan::check_crc;
 use super::times::AppendTimes;
 use super::{Offset, ReadError, Slice, StampedBatch};
 use bytes::Bytes;
-use cluster::peer::proto::{Chunk, StoredBatch};
 use prost::Message;
 use record::{BatchHeader, split_batches};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Batches as readers get them, with fillers for the offsets that compaction has removed.
+#[derive(prost::Message)]
+struct Chunk {
+    /// The sender's.
+    #[prost(int64, tag = "1")]
+    log_start: i64,
+    #[prost(message, repeated, tag = "2")]
+    batches: Vec<ChunkBatch>,
+}
+
+#[derive(prost::Message)]
+struct ChunkBatch {
+    /// Milliseconds since the epoch.
+    #[prost(int64, tag = "1")]
+    append_ms: i64,
+    #[prost(bytes = "bytes", tag = "2")]
+    batch: Bytes,
+}
 
 impl PartitionLog {
     /// Encodes the batches between `from` and `to` for [`Self::append_chunk`] on another member: about `max_bytes`, but
@@ -48,7 +66,7 @@ impl PartitionLog {
             if header.base_offset < to && header.record_count > 0 {
                 let append_ms = times.at(header.base_offset);
                 batches.extend(fillers(at..header.base_offset, append_ms));
-                batches.push(StoredBatch { append_ms, batch });
+                batches.push(ChunkBatch { append_ms, batch });
                 at = header.base_offset + header.offset_count();
             }
         }
@@ -107,7 +125,7 @@ impl PartitionLog {
 /// The log start of a chunk's sender, and the chunk's batches. Each is verified, and has at least one offset.
 pub(super) fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io::Result<StampedBatch>>)> {
     let Chunk { log_start, batches } = Chunk::decode(chunk)?;
-    let batches = batches.into_iter().map(|StoredBatch { append_ms, batch }| {
+    let batches = batches.into_iter().map(|ChunkBatch { append_ms, batch }| {
         let header = BatchHeader::parse(&batch).map_err(malformed)?;
         let base = header.base_offset;
         let has_offsets = base.checked_add(header.offset_count()).is_some_and(|next| next > base);
@@ -120,7 +138,7 @@ pub(super) fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<It
     Ok((Offset(log_start), batches))
 }
 
-fn encode(log_start: Offset, batches: Vec<StoredBatch>) -> Bytes {
+fn encode(log_start: Offset, batches: Vec<ChunkBatch>) -> Bytes {
     Chunk {
         log_start: log_start.0,
         batches,
@@ -129,9 +147,9 @@ fn encode(log_start: Offset, batches: Vec<StoredBatch>) -> Bytes {
     .into()
 }
 
-fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = StoredBatch> {
+fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = ChunkBatch> {
     let batches = StampedBatch::fillers(gap, append_ms).map(|filler| filler.head);
-    batches.map(move |batch| StoredBatch { append_ms, batch })
+    batches.map(move |batch| ChunkBatch { append_ms, batch })
 }
 
 pub(super) fn malformed(why: impl ToString) -> io::Error {

@@ -6,9 +6,9 @@ use super::format::{ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry, Segmen
 use super::partition::{PartitionLog, PartitionLogState};
 use super::shared::{LogContext, Removal};
 use bytes::Bytes;
-use cluster::fs::{File, is_full};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use storage::fs::{File, is_full};
 
 /// Maximal number of buffers per write: the limit of one system call.
 const RUN_SLICES: usize = 1024;

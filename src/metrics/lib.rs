@@ -4,7 +4,6 @@
 //! values that exist elsewhere. All names get the prefix `tessaridb_`, those of counters the suffix `_total`. Units are
 //! part of the name.
 
-use cluster::histogram::DurationHistogram;
 use kafka_protocol::messages::ApiKey;
 use prometheus_client::encoding::{EncodeLabelValue, EncodeMetric, LabelValueEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
@@ -16,6 +15,7 @@ use std::fmt::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
+use storage::histogram::DurationHistogram;
 use strum::{IntoStaticStr, VariantNames};
 
 /// Registers metrics with their present values.

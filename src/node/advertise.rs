@@ -5,7 +5,7 @@
 //! member has an address, each one names itself the leader of everything.
 
 use cluster::catalog::{Catalog, CatalogState, KafkaAddress};
-use cluster::ids::NodeId;
+use storage::ids::NodeId;
 
 /// Logs a warning once this node has other members without knowing its own address. Run it in its own task.
 pub(super) async fn warn(catalog: Catalog, node: NodeId) {

@@ -1,17 +1,24 @@
 //! The folder of a store: its format number, its lock, and the node's id.
 
-use super::storage::damage;
+pub(super) mod adoption;
+pub(super) mod bootstrap;
+pub(super) mod open;
+pub(super) mod rejoin;
+pub(super) mod scrub;
+pub(super) mod start_checks;
+
 use crate::config::Config;
+use crate::node::folder::open::damage;
 use anyhow::Context;
-use cluster::fs::{self, Disk, FileSystem};
-use cluster::ids::NodeId;
-use cluster::meta::{Change, MetaStore};
 use cluster::raft::RangeHost;
-use cluster::wal::Wal;
 use std::cmp::Ordering;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use storage::fs::{self, Disk, FileSystem};
+use storage::ids::NodeId;
+use storage::meta::{Change, MetaStore};
+use storage::wal::Wal;
 
 /// The format of all files in a folder. Raise it with any change to them: folders of other formats are refused.
 const FORMAT: u32 = 6;
@@ -270,9 +277,9 @@ mod tests {
     use broker::testing::member::until;
     use broker::testing::store::host_config;
     use cluster::catalog::CatalogMachine;
-    use cluster::fs::MemoryFs;
-    use cluster::ids::SYSTEM_RANGE;
     use cluster::raft::{HostConfig, Start};
+    use storage::fs::MemoryFs;
+    use storage::ids::SYSTEM_RANGE;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_node_that_lost_its_checkpoint_names_the_missing_file() {

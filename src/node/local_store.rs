@@ -2,25 +2,30 @@
 //! simulation opens it in the same way, with other files and another network.
 
 use super::folder::{Folder, identify};
-use super::folder_scrub::{FolderDamage, FolderScrubber};
 use super::join::{catch_up, dropped, join, raise_version_if_alone};
 use super::peering::{ClusterLinks, PeerPort, Peering, StopReason};
-use super::rejoin::rejoin;
-use super::storage::{Damaged, Storage, mark_damage, may_hide_damage, while_writing};
-use super::{adoption, bootstrap, check, ranges, recover, start_checks};
+use super::ranges;
+use crate::node::commands::check;
+use crate::node::commands::recover;
+use crate::node::folder::adoption;
+use crate::node::folder::bootstrap;
+use crate::node::folder::open::{Damaged, Storage, mark_damage, may_hide_damage, while_writing};
+use crate::node::folder::rejoin::rejoin;
+use crate::node::folder::scrub::{FolderDamage, FolderScrubber};
+use crate::node::folder::start_checks;
 use broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, command_check};
 use cluster::catalog::{Catalog, CatalogMachine};
-use cluster::clock::Clock;
 use cluster::forward::{Forward, ForwardParts};
-use cluster::ids::{BrokerId, NodeId, SYSTEM_RANGE};
 use cluster::membership::Membership;
-use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, RangeHost, Start};
 use cluster::routes::Routes;
 use http_api::NotReadyReason;
 use partition_log::{LogConfig, Logs};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::clock::Clock;
+use storage::ids::{BrokerId, NodeId, SYSTEM_RANGE};
+use storage::meta::MetaStore;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

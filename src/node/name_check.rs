@@ -41,7 +41,7 @@ mod tests {
     use crate::config::Config;
     use clap::Parser;
     use cluster::catalog::{Acknowledge, CatalogCommand};
-    use cluster::ids::NodeId;
+    use storage::ids::NodeId;
 
     #[tokio::test]
     async fn a_missing_database_and_an_unknown_host_are_reported() {

@@ -1,17 +1,17 @@
 //! Connections to the other members of the store.
 
-use super::folder_scrub::FolderDamage;
 use super::ports::bind;
 use crate::config::Cluster;
+use crate::node::folder::scrub::FolderDamage;
 use broker::Broker;
 use cluster::catalog::ReportedAddresses;
-use cluster::ids::NodeId;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
 use cluster::peer::{FolderState, LeadershipFeed, PeerServer, Peers, Serving, Transport};
 use cluster::raft::RangeHost;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tls::MemberCertificate;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -6,14 +6,14 @@ mod splits;
 use anyhow::Context;
 use broker::{Broker, forget_range, given_up};
 use cluster::catalog::RangeRow;
-use cluster::ids::{NodeId, RangeId};
 use cluster::membership::Membership;
-use cluster::meta::{MetaError, MetaStore};
 use cluster::raft::{HostError, RangeHost, Start};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::meta::{MetaError, MetaStore};
 use tokio::time::Instant;
 
 /// Starts the data ranges that this node has or should have, except running ones and those in `leaving`.
@@ -85,7 +85,7 @@ pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, 
 async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, membership: Option<Membership>) {
     let (mut changed, mut passed) = (broker.catalog().changed(), broker.hosting.splits_passed());
     let mut leaving = MovedRanges::default();
-    let mut removals = cluster::clock::ticks(REMOVAL_INTERVAL);
+    let mut removals = storage::clock::ticks(REMOVAL_INTERVAL);
     // Both may have changed since the node's first start of its ranges.
     changed.mark_changed();
     loop {
@@ -194,7 +194,7 @@ impl MovedRanges {
             broker.hosting.give_up(id)?;
             host.forget(id).await?;
             let broker = broker.clone();
-            cluster::threads::blocking(move || broker.hosting.forget_range(id)).await??;
+            storage::threads::blocking(move || broker.hosting.forget_range(id)).await??;
             self.removing.remove(&id);
         }
         Ok(())
@@ -215,11 +215,11 @@ pub async fn remove_rest(host: &RangeHost, meta: &MetaStore) -> anyhow::Result<(
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use cluster::fs::MemoryFs;
-    use cluster::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
     use cluster::raft::HostConfig;
     use std::io;
     use std::path::Path;
+    use storage::fs::MemoryFs;
+    use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload};
     use tokio::sync::mpsc;
 
     /// A state machine whose checkpoints finish only when the test ends.

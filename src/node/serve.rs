@@ -1,11 +1,12 @@
 //! Runs a node with its protocol servers, from start to stop.
 
-use super::adoption;
 use super::folder::Folder;
 use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
-use super::{Node, advertise, check, descriptors, name_check, settings};
+use super::{Node, advertise, descriptors, name_check, settings};
 use crate::config::{Config, Credentials, Listen};
+use crate::node::commands::check;
+use crate::node::folder::adoption;
 use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;

@@ -5,7 +5,6 @@ use crate::config::{Config, Validate};
 use auth::topic_names::TopicNames;
 use broker::{BrokerConfig, ScrubConfig};
 use cluster::raft::HostConfig;
-use cluster::wal::WalConfig;
 use connections::{MemoryBudget, PortLimits};
 use consumer_groups::GroupConfig;
 use http_api::{ConsoleSettings, RecordDecoder};
@@ -14,6 +13,7 @@ use partition_log::LogConfig;
 use resp::{CommandLimits, RespConfig};
 use std::path::Path;
 use std::time::Duration;
+use storage::wal::WalConfig;
 use tessaridb_registry::{RegistryConfig, Secret};
 
 pub fn store(config: &Config, dir: &Path) -> StoreSettings {
@@ -32,7 +32,7 @@ fn host(config: &Config, dir: &Path) -> HostConfig {
             extent_bytes: match config.storage.extent_bytes {
                 0 => usize::MAX,
                 // Space is freed in whole pages.
-                bytes => bytes.max(cluster::fs::PAGE),
+                bytes => bytes.max(storage::fs::PAGE),
             },
             other_dirs: vec![dir.to_path_buf(), dir.join("topics")],
             ..WalConfig::default()

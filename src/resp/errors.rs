@@ -153,8 +153,8 @@ impl From<DeleteError> for RespError {
 mod tests {
     use super::*;
     use broker::AppendError;
-    use cluster::ids::RangeId;
     use std::time::Duration;
+    use storage::ids::RangeId;
 
     fn not_leader() -> ProposeError {
         ProposeError::NotLeader {

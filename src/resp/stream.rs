@@ -9,11 +9,11 @@ use super::reply::array;
 use broker::{OffsetQuery, PartitionOffsets};
 use bytes::Bytes;
 use cluster::catalog::Topic;
-use cluster::ids::PartitionId;
 use connections::{ResponsePermit, SMALL_RESPONSE_BYTES};
 use partition_log::Offset;
 use record::{BatchLimits, RecordReader};
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// Bytes of stored batches per read.
 const RUN_BYTES: usize = 1 << 20;

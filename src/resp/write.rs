@@ -10,13 +10,13 @@ use super::stream::StreamPartition;
 use super::trim::Trim;
 use auth::Action;
 use broker::AppendBatch;
-use cluster::ids::PartitionId;
 use partition_log::Offset;
 use ql::exec::{check_writable, too_large};
 use ql::json::byte_name;
 use ql::{ErrorKind, Object, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// A validated and encoded entry, ready to be appended.
 pub(crate) struct PreparedEntry {

@@ -16,11 +16,11 @@ use super::read::count;
 use super::reply::{Reply, RespVersion, bulk};
 use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader};
 use auth::Action;
-use cluster::ids::PartitionId;
 use connections::ResponsePermit;
 use partition_log::Offset;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use storage::ids::PartitionId;
 use tokio::time::Instant;
 
 /// Maximum number of keys of an XREAD.

@@ -127,7 +127,7 @@ async fn watch(certificates: Arc<Certificates<impl FromFiles>>) {
             |error| tracing::warn!(%error, "can't listen for SIGHUP; changed certificates are still found by polling"),
         )
         .ok();
-    let mut round = cluster::clock::ticks(POLL_INTERVAL);
+    let mut round = storage::clock::ticks(POLL_INTERVAL);
     loop {
         let requested = tokio::select! {
             _ = round.tick() => false,

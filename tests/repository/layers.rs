@@ -12,17 +12,20 @@ type Table = &'static [(&'static str, &'static str)];
 
 /// The modules of `cluster`, from top to bottom.
 const CLUSTER: Table = &[
-    ("membership", "catalog clock ids peer planted raft routes"),
+    ("membership", "catalog peer raft routes"),
     // Any member can propose declarations: they are forwarded.
-    ("catalog", "forward ids machine meta peer planted raft"),
-    ("forward", "ids machine peer raft routes threads"),
-    ("routes", "ids raft"),
-    ("raft", "clock fs ids machine peer planted threads wal"),
+    ("catalog", "forward peer raft"),
+    ("forward", "peer raft routes"),
+    ("routes", "raft"),
+    ("raft", "peer"),
+    ("peer", ""),
+];
+
+/// The same for `storage`.
+const STORAGE: Table = &[
     ("wal", "anchor fs histogram ids machine planted threads"),
     ("planted", "ids machine"),
-    // A machine reports its usage in the form in which members exchange it.
-    ("machine", "peer"),
-    ("peer", "ids"),
+    ("machine", ""),
     ("meta", "anchor fs threads"),
     ("anchor", "fs"),
     ("fs", "threads"),
@@ -47,7 +50,7 @@ const MAKERS: &[&str] = &[
     "Server::start(",
 ];
 
-/// Modules that access files without `cluster::fs`, and which ones. None of these files belong to a store.
+/// Modules that access files without `storage::fs`, and which ones. None of these files belong to a store.
 const FILES: &[(&str, &str)] = &[
     ("node", "the peers' certificates, and the process's memory"),
     ("shell", "scripts, and what was typed"),
@@ -113,7 +116,7 @@ fn sources(root: &str) -> Vec<Source> {
             }
         }
     }
-    assert!(found.len() > 50, "{} files below {}", found.len(), root.display());
+    assert!(found.len() > 20, "{} files below {}", found.len(), root.display());
     found
 }
 
@@ -154,9 +157,14 @@ fn beyond(table: Table, sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn modules_depend_only_on_lower_layers() {
-    assert_eq!(beyond(CLUSTER, &sources("cluster/src")), Vec::<String>::new());
-    let below = |layer: &str| CLUSTER.iter().position(|(name, _)| *name == layer);
-    for (layer, may) in CLUSTER {
+    assert_layers(CLUSTER, "cluster/src");
+    assert_layers(STORAGE, "cluster/storage");
+}
+
+fn assert_layers(table: Table, folder: &str) {
+    assert_eq!(beyond(table, &sources(folder)), Vec::<String>::new());
+    let below = |layer: &str| table.iter().position(|(name, _)| *name == layer);
+    for (layer, may) in table {
         for used in may.split_whitespace() {
             assert!(below(used) > below(layer), "{layer} is below {used}");
         }
@@ -173,7 +181,7 @@ fn only_node_creates_modules_and_only_fs_opens_store_files() {
             assert!(!touches_files(&source), "{path}");
         }
     }
-    for source in sources("cluster/src") {
+    for source in ["cluster/src", "cluster/storage"].into_iter().flat_map(sources) {
         assert!(
             source.layer() == "fs" || !touches_files(&source),
             "{}",
@@ -193,7 +201,7 @@ fn every_form_of_an_upward_dependency_is_found() {
         module: module.iter().map(|part| part.to_string()).collect(),
         text: without_tests(text),
     };
-    let beyond = |module: &[&str], text: &str| beyond(CLUSTER, &[source(module, text)]).len();
+    let beyond = |module: &[&str], text: &str| beyond(STORAGE, &[source(module, text)]).len();
     assert_eq!(
         beyond(&["wal", "read"], "use crate::raft::Range;\nuse crate::fs::File;"),
         1

@@ -11,12 +11,12 @@ use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
 use super::quotas::{QuotaEntity, QuotaKind};
 use super::state::GroupSetting;
 use super::version::check_supported;
-use crate::ids::{BrokerId, NamespaceId, NodeId, RangeId, TopicId, UserId};
-use crate::machine::{NewerVersion, Payload};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use storage::ids::{BrokerId, NamespaceId, NodeId, RangeId, TopicId, UserId};
+use storage::machine::{NewerVersion, Payload};
 use uuid::Uuid;
 
 /// The settings of a new topic.

@@ -1,9 +1,9 @@
 //! Errors of declarations. All are the client's fault (`Invalid`) unless stated otherwise.
 
 use super::names::MAX_NAME;
-use crate::ids::NodeId;
 use crate::raft::ProposeError;
 use serde::{Deserialize, Serialize};
+use storage::ids::NodeId;
 
 /// The kind of a named object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]

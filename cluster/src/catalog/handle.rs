@@ -5,12 +5,12 @@ use super::error::CatalogFailure;
 use super::machine::{CatalogMachine, PublishedCatalog};
 use super::state::CatalogState;
 use crate::forward::{Forward, WeakForward};
-use crate::ids::SYSTEM_RANGE;
-use crate::machine::LogIndex;
 use crate::raft::{Applied, ProposeError, Range};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::SYSTEM_RANGE;
+use storage::machine::LogIndex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

@@ -4,14 +4,14 @@ use super::command::{CatalogCommand, CatalogResult};
 use super::lag::CatalogLag;
 use super::state::{CatalogState, Rows};
 use super::version::check_supported;
-use crate::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, SpaceEstimator};
-use crate::meta::{Change, MetaError, MetaStore};
 use crate::raft::marker_index;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
+use storage::machine::{BulkFetcher, CheckpointJob, EntryPosition, Machine, NewerVersion, Payload, SpaceEstimator};
+use storage::meta::{Change, MetaError, MetaStore};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -157,11 +157,11 @@ impl Machine for CatalogMachine {
 mod tests {
     use super::*;
     use crate::catalog::MemberCommand;
-    use crate::fs::MemoryFs;
-    use crate::ids::NodeId;
-    use crate::machine::LogIndex;
     use crate::peer::SUPPORTED_STORE_VERSION;
     use std::path::Path;
+    use storage::fs::MemoryFs;
+    use storage::ids::NodeId;
+    use storage::machine::LogIndex;
 
     #[test]
     fn a_newer_store_version_is_refused_in_the_log_a_snapshot_and_a_checkpoint() {
@@ -261,6 +261,6 @@ mod tests {
             .expect_err("no room");
         let job = machine.checkpoint(vec![0; 1 << 20]);
         machine.shared.stop.cancel();
-        assert!(crate::fs::is_full(&job().unwrap_err()));
+        assert!(storage::fs::is_full(&job().unwrap_err()));
     }
 }

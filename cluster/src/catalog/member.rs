@@ -2,9 +2,9 @@
 
 use super::error::CatalogError;
 use super::moves::MoveChange;
-use crate::ids::{BrokerId, NodeId, RangeId};
-use crate::machine::LogIndex;
 use serde::{Deserialize, Serialize};
+use storage::ids::{BrokerId, NodeId, RangeId};
+use storage::machine::LogIndex;
 use uuid::Uuid;
 
 /// The duties of a member. Every member holds the catalog and forwards any request to the member that must answer it.

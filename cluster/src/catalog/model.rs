@@ -1,12 +1,12 @@
 //! The rows of the catalog.
 
 use super::cleanup::Cleanup;
-use crate::ids::{DatabaseId, NamespaceId, NodeId, PartitionId, RangeId, TopicId, UserId};
-use crate::machine::LogIndex;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::{DatabaseId, NamespaceId, NodeId, PartitionId, RangeId, TopicId, UserId};
+use storage::machine::LogIndex;
 use uuid::Uuid;
 
 /// When a write is acknowledged to the client.

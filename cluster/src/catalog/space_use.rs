@@ -1,7 +1,7 @@
 //! What the catalog's commands use disk space for. It decides which of them a full disk takes.
 
 use super::command::{CatalogCommand, TopicChange};
-use crate::machine::{Payload, SpaceNeed, SpaceUse};
+use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 /// The need of an encoded command.
 pub(super) fn estimate(command: &Payload) -> SpaceNeed {

@@ -8,11 +8,11 @@ use super::moves::MoveSettings;
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
 use super::sign_ins::SignIns;
-use crate::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
 use dropped::Dropped;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use storage::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
 use uuid::Uuid;
 
 mod dropped;

@@ -5,8 +5,8 @@ use super::error::{CatalogError, ObjectKind};
 use super::model::{PasswordHash, Privileges, Role, Scope, User};
 use super::names::check_name;
 use super::state::{CatalogState, name_taken, unknown};
-use crate::ids::{TopicId, UserId};
 use std::sync::Arc;
+use storage::ids::{TopicId, UserId};
 
 impl CatalogState {
     /// The users, by name.

@@ -16,9 +16,9 @@
 use super::error::CatalogError;
 use super::member::{MemberCommand, MemberPhase};
 use super::state::CatalogState;
-use crate::ids::NodeId;
-use crate::machine::NewerVersion;
 use crate::peer::SUPPORTED_STORE_VERSION;
+use storage::ids::NodeId;
+use storage::machine::NewerVersion;
 
 /// Refuses a store version that this build does not support.
 pub(super) fn check_supported(version: u32) -> Result<(), NewerVersion> {

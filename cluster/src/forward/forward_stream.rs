@@ -7,8 +7,6 @@
 //! ```
 
 use super::{MAX_MESSAGE, PendingOutcome, STREAM_BYTES};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::{LogIndex, Payload};
 use crate::peer::proto::forward_client::ForwardClient;
 use crate::peer::proto::propose_request::Message as Request;
 use crate::peer::proto::propose_response::Message as Response;
@@ -20,6 +18,8 @@ use futures::FutureExt;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::{LogIndex, Payload};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;

@@ -12,7 +12,6 @@
 //! waits, with a new message that can't have been stuck.
 
 use super::{Forward, MAX_MESSAGE};
-use crate::ids::NodeId;
 use crate::peer::proto::forward_client::ForwardClient;
 use crate::peer::proto::peer_answer::Part;
 use crate::peer::proto::peer_request::Request;
@@ -24,6 +23,7 @@ use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;

@@ -3,16 +3,16 @@
 //! Such a member has given up its id and waits under a new one, so it is called by its address.
 
 use super::{Forward, ForwardError, MAX_MESSAGE};
-use crate::ids::NodeId;
 use crate::peer::proto::salvage_client::SalvageClient;
 use crate::peer::proto::salvage_server::{Salvage, SalvageServer};
 use crate::peer::proto::{ChunkQuery, SalvageReply, SalvageRequest};
 use crate::peer::{PeerError, PeerServer};
-use crate::threads;
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
+use storage::threads;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 

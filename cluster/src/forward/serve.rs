@@ -1,8 +1,6 @@
 //! The receiving side: proposes forwarded commands and passes requests to their handlers.
 
 use super::{Forward, MAX_MESSAGE, PendingOutcome};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::Payload;
 use crate::peer::CallingNode;
 use crate::peer::proto::forward_server::{Forward as ForwardRpc, ForwardServer};
 use crate::peer::proto::propose_request::Message as RequestMessage;
@@ -15,6 +13,8 @@ use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::Payload;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};

@@ -15,13 +15,13 @@ use super::gossip::{ClusterView, Gossip};
 use super::redundancy::{self, Loss};
 use super::run::StoreHandles;
 use crate::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberPhase};
-use crate::ids::{BrokerId, NodeId, SYSTEM_RANGE};
 use crate::peer::{FolderState, FormerIds, Greeting};
-use crate::planted::{self, Bug};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{BrokerId, NodeId, SYSTEM_RANGE};
+use storage::planted::{self, Bug};
 use uuid::Uuid;
 
 /// Pause before a node is contacted again.

@@ -5,11 +5,11 @@
 //! therefore waits twice as long, until leadership has stayed for a while.
 
 use super::steps::Step;
-use crate::ids::RangeId;
 use crate::raft::{ChangeError, RangeHost};
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage::ids::RangeId;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
@@ -118,7 +118,7 @@ async fn execute(host: RangeHost, range: RangeId, step: Step) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::NodeId;
+    use storage::ids::NodeId;
 
     /// Regression test: after a failed transfer, the range also delayed copies that it lacked.
     #[test]

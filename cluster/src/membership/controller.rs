@@ -4,10 +4,10 @@ use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, ReplicaReport};
 use super::placement::placement;
 use super::steps::Goal;
 use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase, RangeRow};
-use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::Instant;
 
 /// Most voters of the catalog. The other members are learners, so a declaration does not wait for more of them.

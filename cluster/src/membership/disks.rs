@@ -3,9 +3,9 @@
 use super::gossip::ClusterView;
 use super::redundancy::Replica;
 use crate::catalog::CatalogState;
-use crate::ids::{NodeId, RangeId};
 use crate::raft::DiskState;
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{NodeId, RangeId};
 
 /// The voter that takes over a range from `me`, if the disk of `me` is not sound.
 pub(super) fn successor(

@@ -1,13 +1,14 @@
 //! Status reports that members exchange, and the view of the cluster derived from them.
 
 use crate::catalog::{CatalogProgress, ReportedAddresses};
-use crate::ids::{BrokerId, NodeId, RangeId, SYSTEM_RANGE};
-use crate::peer::proto::{MemberLoad, RangeUsage};
+use crate::peer::proto::MemberLoad;
 use crate::raft::{DiskState, MemberProgress, RangeProgress, StateDigest};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{BrokerId, NodeId, RangeId, SYSTEM_RANGE};
+use storage::machine::RangeUsage;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

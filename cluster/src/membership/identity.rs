@@ -3,13 +3,13 @@
 use super::discovery;
 use super::gossip::Gossip;
 use crate::catalog::{Catalog, CatalogState};
-use crate::ids::NodeId;
 use crate::peer::{FolderState, NodeStatus, ObservedPeer, Peers};
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tokio::sync::watch;
 use uuid::Uuid;
 

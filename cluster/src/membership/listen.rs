@@ -3,12 +3,12 @@
 use super::gossip::{Gossip, SILENT_AFTER};
 use super::identity::Identity;
 use super::run::StoreHandles;
-use crate::ids::{NodeId, SYSTEM_RANGE};
 use crate::peer::{LeaderReport, PeerError};
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
+use storage::ids::{NodeId, SYSTEM_RANGE};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -3,10 +3,10 @@
 use super::controller::is_due_to_vote;
 use super::gossip::{ClusterView, ReplicaReport};
 use crate::catalog::{CatalogState, Member, MemberPhase, RangeRow};
-use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::MemberLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// The state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,7 +143,7 @@ mod tests {
     use super::super::gossip::{RangeReport, StatusReport};
     use super::*;
     use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand, MemberSpec, Roles};
-    use crate::ids::BrokerId;
+    use storage::ids::BrokerId;
 
     fn store() -> CatalogState {
         let mut state = CatalogState::default();

@@ -16,10 +16,10 @@ mod spread;
 
 use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, MemberCommand, MemberPhase, RangeRow};
-use crate::ids::NodeId;
 use crate::raft::DiskState;
 use layout::{Layout, Measure};
 use std::collections::BTreeSet;
+use storage::ids::NodeId;
 
 /// No range is split once the members have this many copies on average. Each copy costs heartbeats and memory.
 const MAX_COPIES_PER_MEMBER: usize = 32;

@@ -7,11 +7,11 @@ use super::gossip::ClusterView;
 use super::overview::{MemberState, overview};
 use super::status::move_of;
 use crate::catalog::{CatalogState, MemberPhase};
-use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::routes::Operation;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::Instant;
 
 /// An operation without progress for this long is stuck.

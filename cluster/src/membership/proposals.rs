@@ -30,12 +30,12 @@ pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
 mod tests {
     use super::*;
     use crate::catalog::{CatalogMachine, MoveChange};
-    use crate::fs::MemoryFs;
-    use crate::ids::{NodeId, SYSTEM_RANGE};
-    use crate::meta::MetaStore;
     use crate::raft::{HostConfig, RangeHost, Start};
     use std::path::Path;
     use std::sync::Arc;
+    use storage::fs::MemoryFs;
+    use storage::ids::{NodeId, SYSTEM_RANGE};
+    use storage::meta::MetaStore;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_refused_command_does_not_block_those_behind_it() {

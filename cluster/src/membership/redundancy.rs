@@ -2,10 +2,10 @@
 
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::CatalogState;
-use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
-use crate::planted::{self, Bug};
 use crate::raft::DiskState;
 use std::collections::BTreeMap;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use storage::planted::{self, Bug};
 
 /// A member of a range, as the range's leader and the member's own reports show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

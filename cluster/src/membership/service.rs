@@ -3,8 +3,6 @@
 use super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::run::Membership;
 use crate::catalog::{CatalogProgress, ReportedAddresses, check_rack};
-use crate::clock;
-use crate::ids::{BrokerId, NodeId, RangeId};
 use crate::peer::proto::adoption_client::AdoptionClient;
 use crate::peer::proto::adoption_server::{Adoption, AdoptionServer};
 use crate::peer::proto::gossip_client::GossipClient;
@@ -15,6 +13,9 @@ use crate::raft::StateDigest;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use std::time::Duration;
+use storage::clock;
+use storage::ids::{BrokerId, NodeId, RangeId};
+use storage::machine::RangeUsage;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
@@ -129,7 +130,12 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         range: range.0,
         term: report.term,
         members: report.members.iter().map(replica).collect(),
-        usage: Some(report.usage),
+        usage: Some(proto::RangeUsage {
+            bytes: report.usage.bytes,
+            largest_bytes: report.usage.largest_bytes,
+            traffic: report.usage.traffic,
+            largest_traffic: report.usage.largest_traffic,
+        }),
     };
     let digest = |&(RangeId(range), StateDigest { index, hash })| proto::RangeDigest { range, index, hash };
     let ReportedAddresses { kafka, serve, rack } = status.client_addresses.clone();
@@ -183,7 +189,14 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
     };
     let range = |report: proto::RangeReport| {
         let members = report.members.into_iter().map(replica).collect::<Result<_, Status>>()?;
-        let (term, usage) = (report.term, report.usage.unwrap_or_default());
+        let term = report.term;
+        let usage = report.usage.unwrap_or_default();
+        let usage = RangeUsage {
+            bytes: usage.bytes,
+            largest_bytes: usage.largest_bytes,
+            traffic: usage.traffic,
+            largest_traffic: usage.largest_traffic,
+        };
         Ok((RangeId(report.range), RangeReport { term, members, usage }))
     };
     Ok(StatusReport {
@@ -237,7 +250,7 @@ mod tests {
             lacks_committed: true,
         };
         let range = RangeReport {
-            usage: proto::RangeUsage {
+            usage: RangeUsage {
                 bytes: 9,
                 traffic: Some(0),
                 ..Default::default()

@@ -3,11 +3,11 @@
 use super::disks;
 use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, RangeRow};
-use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::raft::DiskState;
 use crate::routes::{MemberStatus, Move, NoMajority};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// The status of all members as `me` knows it. During the start (`starting`), members without a report count as alive.
 /// `voters`: those of the catalog, as this node's copy has them.

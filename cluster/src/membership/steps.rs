@@ -10,8 +10,8 @@
 //! A step changes one voter. A voter is removed only if [`may_give_up`] allows it.
 
 use super::redundancy::{Loss, Replica, may_give_up};
-use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::NodeId;
 
 /// A member that lacks more entries than this may neither become a voter nor lead.
 pub(super) const NEAR_ENTRIES: u64 = 1000;

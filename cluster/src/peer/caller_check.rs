@@ -1,7 +1,7 @@
 //! Access control for peers, and the metadata with which callers identify themselves.
 
 use super::NodeStatus;
-use crate::ids::NodeId;
+use storage::ids::NodeId;
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;

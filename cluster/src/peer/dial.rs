@@ -3,13 +3,13 @@
 use super::NodeStatus;
 use super::caller_check::AddIdentity;
 use super::credentials::PeerCredentials;
-use crate::ids::NodeId;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tonic::service::interceptor::InterceptedService;

@@ -3,11 +3,11 @@
 use super::dial::{Class, PeerError, Peers};
 use super::proto::membership_client::MembershipClient;
 use super::proto::{LeadershipNews, RangeLeader, WatchLeadershipRequest, node_bytes, node_id};
-use crate::ids::{NodeId, RangeId};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId};
 use tokio::sync::watch;
 use tonic::Status;
 

@@ -8,9 +8,9 @@ use super::node_status::{FolderState, store_bytes, store_id};
 use super::proto::membership_client::MembershipClient;
 use super::proto::membership_server::Membership;
 use super::proto::{HelloReply, HelloRequest, LeadershipNews, WatchLeadershipRequest, node_bytes, node_id};
-use crate::ids::NodeId;
 use futures::stream::BoxStream;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 

@@ -1,10 +1,10 @@
 //! What a node tells its peers about itself, and what it knows of their identities.
 
 use super::proto::{self, hello_reply, node_bytes, node_id};
-use crate::ids::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::ids::NodeId;
 use tonic::Status;
 use uuid::Uuid;
 

@@ -1,8 +1,8 @@
 //! The types generated from `proto/tessaridb/peer/v1`, and the encoding of node ids in them.
 #![allow(missing_docs, clippy::large_enum_variant, clippy::doc_markdown)]
 
-use crate::ids::NodeId;
 use bytes::Bytes;
+use storage::ids::NodeId;
 use tonic::Status;
 
 tonic::include_proto!("tessaridb.peer.v1");

@@ -1,11 +1,11 @@
 //! Calls without sockets: a simulation delivers them between the nodes of one process.
 
 use super::Class;
-use crate::ids::NodeId;
 use futures::future::{BoxFuture, TryFutureExt};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use storage::ids::NodeId;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};

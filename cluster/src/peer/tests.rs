@@ -1,11 +1,11 @@
 //! Nodes that call each other over loopback.
 
 use super::*;
-use crate::ids::{NodeId, RangeId};
 use futures::StreamExt;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use uuid::Uuid;

@@ -5,12 +5,12 @@ use super::checkpoint::purge_start;
 use super::host::RangeHost;
 use super::succession::ElectionOrder;
 use super::synthetic::resign;
-use crate::ids::{NodeId, RangeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
 
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;

@@ -5,13 +5,13 @@ use super::distance::FollowerDistance;
 use super::headroom::Headroom;
 use super::store::durable;
 use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
-use crate::ids::NodeId;
-use crate::wal::{GroupLog, Wal};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use storage::ids::NodeId;
+use storage::wal::{GroupLog, Wal};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,7 @@ pub(super) struct ReplicaState {
     limit: u64,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Sender<u64>,
-    /// See [`Machine::split_index`](crate::machine::Machine::split_index).
+    /// See [`Machine::split_index`](storage::machine::Machine::split_index).
     pub split_index: AtomicU64,
     /// Set while a snapshot is installed.
     pub is_installing: AtomicBool,
@@ -309,10 +309,10 @@ mod tests {
     use super::super::tests::MachineHistory;
     use super::super::{RangeHost, Start};
     use super::*;
-    use crate::fs::MemoryFs;
-    use crate::ids::RangeId;
-    use crate::machine::Payload;
     use std::path::Path;
+    use storage::fs::MemoryFs;
+    use storage::ids::RangeId;
+    use storage::machine::Payload;
 
     /// Regression test: while a long run of entries was applied, checkpoints were requested in a busy loop.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

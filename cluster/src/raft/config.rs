@@ -1,9 +1,9 @@
 //! Settings of all ranges of a node.
 
 use super::host::HostError;
-use crate::wal::WalConfig;
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
+use storage::wal::WalConfig;
 
 /// Settings of all ranges of a node.
 #[derive(Clone, Debug)]

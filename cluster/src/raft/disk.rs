@@ -11,10 +11,10 @@
 use super::checkpoint::NodeLog;
 use super::host::RangeHost;
 use super::range::Range;
-use crate::fs::WriteTimer;
-use crate::ids::{RangeId, SYSTEM_RANGE};
-use crate::machine::{Payload, SpaceNeed, SpaceUse};
 use std::sync::Arc;
+use storage::fs::WriteTimer;
+use storage::ids::{RangeId, SYSTEM_RANGE};
+use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 pub use crate::peer::proto::DiskState;
 

@@ -14,9 +14,9 @@
 //!
 //! A deletion needs no free space, because the write-ahead log allocates its segments ahead.
 
-use crate::machine::{SpaceNeed, SpaceUse};
 use parking_lot::Mutex;
 use std::time::Duration;
+use storage::machine::{SpaceNeed, SpaceUse};
 use tokio::time::Instant;
 
 /// The headroom is this many budgets. Up to two are spent between checkpoints, and a byte takes three on the disk: one

@@ -6,12 +6,7 @@ use super::net::{FetchPace, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, heartbeats, leadership, range::Range};
-use crate::clock::next_tick;
-use crate::fs::{FileSystem, WriteTimer};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::{BulkSource, Machine};
 use crate::peer::{LeadershipFeed, Peers};
-use crate::wal::{self, GroupLog, Wal};
 use futures::FutureExt;
 use openraft::Config;
 use openraft::errors::{InitializeError, RaftError};
@@ -23,6 +18,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage::clock::next_tick;
+use storage::fs::{FileSystem, WriteTimer};
+use storage::ids::{NodeId, RangeId};
+use storage::machine::{BulkSource, Machine};
+use storage::wal::{self, GroupLog, Wal};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
@@ -138,7 +138,7 @@ impl RangeHost {
     ) -> Result<Self, HostError> {
         let raft = Arc::new(config.raft()?);
         let (dir, sizes) = (dir.to_path_buf(), config.wal.clone());
-        let wal = crate::threads::blocking(move || Wal::open(files, &dir, sizes))
+        let wal = storage::threads::blocking(move || Wal::open(files, &dir, sizes))
             .await
             .map_err(io::Error::other)??;
         let fatal = watch::Sender::new(None);
@@ -411,7 +411,7 @@ impl RangeHost {
         let running = std::mem::take(&mut *self.inner.running.lock());
         futures::future::join_all(running.into_values().map(Running::stop)).await;
         let wal = self.inner.log.wal.clone();
-        if let Err(error) = crate::threads::blocking(move || wal.close()).await {
+        if let Err(error) = storage::threads::blocking(move || wal.close()).await {
             tracing::warn!(%error, "the write-ahead log did not close cleanly");
         }
     }

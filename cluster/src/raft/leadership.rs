@@ -3,13 +3,13 @@
 use super::checkpoint::ReplicaState;
 use super::range::{Leadership, Range};
 use super::{Types, from_raft};
-use crate::ids::NodeId;
 use crate::peer::{LeaderReport, LeadershipFeed};
-use crate::planted::{self, Bug};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use std::sync::Arc;
+use storage::ids::NodeId;
+use storage::planted::{self, Bug};
 
 /// Publishes a range's leadership whenever it changes.
 pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<ReplicaState>) {

@@ -24,7 +24,6 @@ pub(super) use pace::FetchPace;
 
 use super::distance::FollowerDistance;
 use super::{MAX_COMMAND, Types};
-use crate::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::{Class, PeerChannel, PeerError, Peers, proto};
 use bytes::Bytes;
@@ -39,6 +38,7 @@ use openraft::raft::{
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::error::Error;
 use std::future::{Future, ready};
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -3,9 +3,6 @@
 use super::checkpoint::{NodeLog, ReplicaState};
 use super::state_machine::StateDigest;
 use super::{Raft, Types};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
-use crate::wal::{ReplicationHold, Space, hold_for_replication};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
@@ -18,6 +15,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
+use storage::wal::{ReplicationHold, Space, hold_for_replication};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 

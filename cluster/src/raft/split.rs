@@ -9,11 +9,11 @@ use super::store::durable;
 use super::succession::ElectionOrder;
 use super::synthetic::skip_to_term;
 use super::{SnapshotMeta, StoredMembership, to_raft};
-use crate::ids::{NodeId, RangeId};
-use crate::wal::{self, GroupLog};
 use openraft::Membership;
 use std::collections::BTreeSet;
 use std::io;
+use storage::ids::{NodeId, RangeId};
+use storage::wal::{self, GroupLog};
 
 /// Terms that a child skips. Terms are leader epochs, which must not fall when a partition changes its range. The parent
 /// may hold elections until all members know of the change.
@@ -72,7 +72,7 @@ impl RangeHost {
         self.split_index(id) > 0 && self.last(id).is_none()
     }
 
-    /// See [`Machine::split_index`](crate::machine::Machine::split_index). 0 if the range does not run.
+    /// See [`Machine::split_index`](storage::machine::Machine::split_index). 0 if the range does not run.
     pub(super) fn split_index(&self, id: RangeId) -> u64 {
         let index = |range: super::Range| range.state().split_index.load(std::sync::atomic::Ordering::Relaxed);
         self.range(id).map_or(0, index)

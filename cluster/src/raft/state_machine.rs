@@ -3,10 +3,6 @@
 use super::checkpoint::{ReplicaState, Unsaved};
 use super::net::Fetcher;
 use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
-use crate::ids::NodeId;
-use crate::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
-use crate::planted;
-use crate::wal::GroupLog;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
@@ -20,6 +16,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage::ids::NodeId;
+use storage::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
+use storage::planted;
+use storage::wal::GroupLog;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// `Machine::applied` is called at least once per this many entries.
@@ -324,7 +324,10 @@ impl RaftStateMachine<Types> for StateMachine {
 /// Writes the machine's data. A failure ends the writes of this node.
 async fn write(state: &ReplicaState, what: &str, job: io::Result<CheckpointJob>) -> io::Result<()> {
     let written = match job {
-        Ok(job) => crate::threads::blocking(job).await.map_err(io::Error::other).flatten(),
+        Ok(job) => storage::threads::blocking(job)
+            .await
+            .map_err(io::Error::other)
+            .flatten(),
         Err(error) => Err(error),
     };
     written.inspect_err(|error| state.fail(&format!("{what} failed: {error}")))
@@ -362,12 +365,12 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
 mod tests {
     use super::super::tests::MachineHistory;
     use super::super::{HostConfig, RangeHost, Start};
-    use crate::fs::MemoryFs;
-    use crate::ids::{NodeId, RangeId};
-    use crate::machine::Payload;
-    use crate::wal::{Wal, WalConfig};
     use std::path::Path;
     use std::sync::Arc;
+    use storage::fs::MemoryFs;
+    use storage::ids::{NodeId, RangeId};
+    use storage::machine::Payload;
+    use storage::wal::{Wal, WalConfig};
 
     #[test]
     fn a_change_of_voters_counts_with_its_smaller_majority() {

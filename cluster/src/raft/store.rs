@@ -1,7 +1,6 @@
 //! openraft's log storage on top of a group of the write-ahead log.
 
 use super::{Entry, LogId, Types, Vote, from_raft, to_raft, vote};
-use crate::wal::{self, Body, GroupLog, WalError};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::alias::VoteOf;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -12,6 +11,7 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use storage::wal::{self, Body, GroupLog, WalError};
 use tokio::sync::oneshot;
 
 /// Payload bytes per read when the log is streamed or replicated.
@@ -86,7 +86,7 @@ async fn read(group: &GroupLog, from: u64, to: u64, limit: usize) -> io::Result<
         group.read(from, to, limit)?
     } else {
         let group = group.clone();
-        crate::threads::blocking(move || group.read(from, to, limit))
+        storage::threads::blocking(move || group.read(from, to, limit))
             .await
             .map_err(io::Error::other)??
     };

@@ -12,12 +12,12 @@ use super::Types;
 use super::host::RangeHost;
 use super::range::Range;
 use super::synthetic::end_lease;
-use crate::ids::{NodeId, RangeId};
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Length of a candidate's first turn. Each further turn is twice as long.
@@ -124,7 +124,7 @@ mod tests {
     use super::super::HostConfig;
     use super::super::tests::cluster::{RANGE, RaftCluster, Way, config, until};
     use super::*;
-    use crate::machine::Payload;
+    use storage::machine::Payload;
 
     /// A cluster whose ordinary elections begin after minutes.
     async fn slow_cluster() -> RaftCluster {

@@ -5,14 +5,14 @@
 //! openraft is upgraded. No other code may pass openraft a message that did not come from a peer.
 
 use super::{LogId, Raft, Types, Vote, to_raft};
-use crate::ids::NodeId;
-use crate::wal;
 use bytes::Bytes;
 use openraft::RaftState;
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use storage::ids::NodeId;
+use storage::wal;
 
 /// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.
 ///

@@ -5,10 +5,6 @@ mod replicated;
 
 use super::store::{self, LogStore};
 use super::*;
-use crate::fs::{Disk, FileSystem, MemoryFs};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion};
-use crate::wal::{self, Wal, WalConfig};
 use cluster::until;
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
@@ -20,12 +16,10 @@ use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-
-impl From<u64> for NodeId {
-    fn from(n: u64) -> Self {
-        Self(n.into())
-    }
-}
+use storage::fs::{Disk, FileSystem, MemoryFs};
+use storage::ids::{NodeId, RangeId};
+use storage::machine::{BulkFetcher, BulkSource, CheckpointJob, EntryPosition, Machine, NewerVersion};
+use storage::wal::{self, Wal, WalConfig};
 
 /// The durable state of a [`Journal`].
 #[derive(Default)]

@@ -8,12 +8,12 @@ use super::host::{HostError, RangeHost};
 use super::state_machine::{decode_marker, quorum};
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::{EntryPosition, LogIndex, Machine, Payload};
-use crate::wal::{self, GroupLog};
 use openraft::{EntryPayload, Membership};
 use std::collections::BTreeSet;
 use std::io;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::{EntryPosition, LogIndex, Machine, Payload};
+use storage::wal::{self, GroupLog};
 
 /// Number of terms to skip. Lost members may have led in terms that this node never saw, and a term has only one
 /// leader.
@@ -48,7 +48,7 @@ impl SurvivingReplica {
 
 impl RangeHost {
     /// Describes a range that does not run. `marker`: the marker of its machine's last checkpoint, as
-    /// [`Machine::recovered`](crate::machine::Machine::recovered) returns it. Blocks on files.
+    /// [`Machine::recovered`](storage::machine::Machine::recovered) returns it. Blocks on files.
     ///
     /// # Errors
     /// The log or the marker can't be read.

@@ -1,8 +1,8 @@
 //! The members that are alive and in sync. Membership reports them; clients see them in Metadata.
 
-use crate::ids::{NodeId, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
 
 /// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use super::*;
 use cluster::catalog::{Acknowledge, CatalogCommand, PasswordHash, ScopeName, TopicSpec, UserChange, UserRef};
-use cluster::ids::NodeId;
+use storage::ids::NodeId;
 
 use crate::Principal;
 

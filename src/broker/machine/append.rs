@@ -4,13 +4,13 @@ use super::{Partition, PartitionMachine};
 use crate::command::{Append, AppendItem, BatchVerdict};
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
 use bytes::{Bytes, BytesMut};
-use cluster::ids::PartitionId;
-use cluster::machine::{EntryPosition, Payload, StoredParts};
-use cluster::wal::Extent;
 use metrics::BrokerMetrics;
 use partition_log::{ClientTraffic, Offset, StampedBatch};
 use record::{BatchHeader, HEADER_LEN};
 use std::sync::atomic::Ordering::Relaxed;
+use storage::ids::PartitionId;
+use storage::machine::{EntryPosition, Payload, StoredParts};
+use storage::wal::Extent;
 
 /// What the batches of one command have in common.
 struct AppendContext<'c> {

@@ -3,19 +3,19 @@
 use super::{LogEnds, MachineParts, PartitionMachine};
 use crate::checkpoint::CheckpointRows;
 use crate::snapshot::Transfer;
-use cluster::ids::PartitionId;
-use cluster::machine::{BulkFetcher, CheckpointJob};
 use partition_log::{LogCheckpoint, PartitionLog};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Release;
+use storage::ids::PartitionId;
+use storage::machine::{BulkFetcher, CheckpointJob};
 
 /// The logs of a range, and how far they should reach.
 pub(super) type WantedLogs = Vec<(PartitionId, Arc<PartitionLog>, LogCheckpoint)>;
 
 impl PartitionMachine {
-    /// See [`Machine::install`](cluster::machine::Machine::install).
+    /// See [`Machine::install`](storage::machine::Machine::install).
     pub(super) fn install_snapshot(
         &mut self,
         snapshot: &[u8],

@@ -3,7 +3,7 @@
 use super::RangeView;
 use crate::ReaderChange;
 use crate::command::RangeCommand;
-use cluster::machine::{Payload, SpaceNeed, SpaceUse};
+use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 /// The need of an encoded command, if it were applied now.
 pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {

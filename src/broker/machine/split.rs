@@ -15,15 +15,15 @@ use super::{LogEnds, Partition, PartitionMachine, RangeView};
 use crate::checkpoint::CheckpointRows;
 use crate::command::{from_columns, to_columns};
 use crate::stored_ranges::StoredRanges;
-use cluster::ids::{NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::{EntryPosition, LogIndex};
 use cluster::peer::proto::SplitRow;
-use cluster::planted::{self, Bug};
 use cluster::raft::child_marker;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
+use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
+use storage::machine::{EntryPosition, LogIndex};
+use storage::planted::{self, Bug};
 
 /// The splits of a range.
 #[derive(Default)]
@@ -75,7 +75,7 @@ impl Splits {
 }
 
 impl PartitionMachine {
-    /// Tells a copy the [split index](cluster::machine::Machine::split_index) that it may not have reached.
+    /// Tells a copy the [split index](storage::machine::Machine::split_index) that it may not have reached.
     pub(crate) fn expect_split(&mut self, index: LogIndex) {
         self.splits.known_index = index;
     }

@@ -1,17 +1,17 @@
 //! Conversions between the broker's types and the messages of `proto/`.
 
 use super::RemoteFetchRequest;
-use crate::batch_run::BatchRun;
-use crate::fetch::{FetchFrom, Fetched};
-use crate::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult};
+use crate::reads::batch_run::BatchRun;
+use crate::reads::fetch::{FetchFrom, Fetched};
+use crate::reads::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult};
 use crate::{AccessError, PartitionOffsets};
-use cluster::ids::PartitionId;
 use cluster::peer::proto::offset_query::Find;
 use cluster::peer::proto::read_failure::Reason;
 use cluster::peer::proto::{self, FoundOffset, PartitionAnswer, ReadFailure, RecordFetch, StoredBatch};
 use partition_log::Offset;
 use partition_log::{ReadError, Slice};
 use std::time::Duration;
+use storage::ids::PartitionId;
 
 pub(super) fn size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)

@@ -2,18 +2,16 @@
 
 use super::RemoteFetchRequest;
 use super::messages::{self, PartitionResult, encode};
-use crate::batch_run::BatchQuery;
 use crate::command::from_columns;
-use crate::compaction::compacted_end;
 use crate::declare::DeclarationTarget;
-use crate::fetch::Fetched;
-use crate::offset_query::PartitionQuery;
+use crate::reads::batch_run::BatchQuery;
+use crate::reads::fetch::Fetched;
+use crate::reads::offset_query::PartitionQuery;
+use crate::upkeep::compaction::compacted_end;
 use crate::{AccessError, Declarations, LocalReader, PositionStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{AnswerSender, Forward, ForwardEndpoint, HandlerError};
-use cluster::ids::{PartitionId, TopicId};
-use cluster::machine::LogIndex;
 use cluster::peer::proto::peer_answer::Part;
 use cluster::peer::proto::peer_request::Request;
 use cluster::peer::proto::{BatchRead, BatchReads, CompactedEnds, FetchedRecords, PartitionAnswers, PositionList};
@@ -21,6 +19,8 @@ use partition_log::Offset;
 use partition_log::{Piece, ReadLimit};
 use std::io;
 use std::sync::Arc;
+use storage::ids::{PartitionId, TopicId};
+use storage::machine::LogIndex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -109,7 +109,7 @@ impl MemberServer {
             }
             Request::Chunk(query) => {
                 let logs = self.local.logs.clone();
-                let read = cluster::threads::blocking(move || read_chunk(&logs, query)).await;
+                let read = storage::threads::blocking(move || read_chunk(&logs, query)).await;
                 // No bytes mean that this copy can't be read. An error would look like a fault of the network.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
@@ -126,7 +126,7 @@ impl MemberServer {
     ) -> Result<Part, HandlerError> {
         let server = self.clone();
         let read = move || read(&server).iter().map(encode).collect();
-        let partitions = cluster::threads::blocking(read).await.map_err(failed)?;
+        let partitions = storage::threads::blocking(read).await.map_err(failed)?;
         Ok(Part::Partitions(PartitionAnswers { partitions }))
     }
 
@@ -259,7 +259,7 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, answer: &AnswerSender)
             (part, piece) = match piece {
                 Piece::Memory(_) => (next_part(&mut piece), piece),
                 // It may block on the disk.
-                _ => cluster::threads::blocking(move || (next_part(&mut piece), piece))
+                _ => storage::threads::blocking(move || (next_part(&mut piece), piece))
                     .await
                     .map_err(failed)?,
             };

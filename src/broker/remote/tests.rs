@@ -1,19 +1,19 @@
 //! Remote reads over real sockets, and round trips of their messages.
 
 use super::*;
-use crate::offset_query::OffsetQuery;
+use crate::reads::offset_query::OffsetQuery;
 use crate::testing::member::until;
 use crate::testing::spread::SpreadCluster;
 use crate::testing::store::{batch_at, content};
 use crate::{PartitionOffsets, Position, ReaderChange};
 use bytes::Bytes;
-use cluster::ids::NamespaceId;
 use cluster::peer::proto::RecordFetch;
 use cluster::peer::proto::offset_query::Find;
 use messages::{decode, encode};
 use partition_log::{Offset, ReadError, Slice};
 use proptest::prelude::*;
 use record::BatchHeader;
+use storage::ids::NamespaceId;
 
 fn from(offset: Offset) -> FetchFrom {
     FetchFrom {

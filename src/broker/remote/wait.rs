@@ -2,12 +2,12 @@
 
 use super::{FetchFrom, RemoteFetchPart, RemoteFetchRequest, RemoteReader};
 use cluster::catalog::Topic;
-use cluster::ids::{NodeId, PartitionId};
 use futures::future::{BoxFuture, FutureExt, select_all};
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, PartitionId};
 
 /// Maximum duration of one request.
 const REQUEST_WAIT: Duration = Duration::from_secs(30);

@@ -3,10 +3,10 @@
 use super::member::{MEMBERS, TestMember, until};
 use super::store;
 use cluster::catalog::{CatalogCommand, Topic, TopicSpec};
-use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::raft::{HostConfig, Start};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 pub struct ReplicatedCluster {
     members: Vec<TestMember>,

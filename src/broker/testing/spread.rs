@@ -4,10 +4,10 @@
 use super::member::{MEMBERS, TestMember, until};
 use super::store::{self, batch_at, define, partitions, to};
 use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec, Topic};
-use cluster::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use cluster::raft::Start;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 pub struct SpreadCluster {
     members: BTreeMap<u128, TestMember>,

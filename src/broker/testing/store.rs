@@ -4,18 +4,18 @@ use crate::{AppendBatch, Broker, BrokerConfig, BrokerParts, command_check, log_c
 use bytes::Bytes;
 use cluster::catalog::{Acknowledge, Catalog, CatalogCommand, CatalogMachine, CatalogReply, Topic, TopicSpec};
 use cluster::forward::{Forward, ForwardParts};
-use cluster::fs::MemoryFs;
-use cluster::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE};
-use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, RangeHost, Start};
 use cluster::routes::Routes;
-use cluster::wal::WalConfig;
 use partition_log::{LogConfig, Logs, Slice};
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::fs::MemoryFs;
+use storage::ids::{NodeId, PartitionId, RangeId, SYSTEM_RANGE};
+use storage::meta::MetaStore;
+use storage::wal::WalConfig;
 use uuid::Uuid;
 
 pub const NODE: NodeId = NodeId(7);

@@ -6,9 +6,6 @@ use crate::{
     ReaderChange,
 };
 use cluster::catalog::{CatalogError, CatalogFailure, Requester, Role, Topic, TopicSpec};
-use cluster::clock::own_ms;
-use cluster::fs::MemoryFs;
-use cluster::ids::{NamespaceId, PartitionId, UserId};
 use cluster::raft::ProposeError;
 use futures::FutureExt;
 use partition_log::Offset;
@@ -17,6 +14,9 @@ use record::{BatchBuilder, BatchHeader, TimestampType, batch_crc};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use storage::clock::own_ms;
+use storage::fs::MemoryFs;
+use storage::ids::{NamespaceId, PartitionId, UserId};
 
 /// What a query finds in the first partition.
 fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {

@@ -3,10 +3,10 @@
 use crate::command::PositionVerdict::{Changed, Moved, NoRoom};
 use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use crate::{GroupMetadata, Position, ReaderChange};
-use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use storage::ids::{NamespaceId, PartitionId, TopicId};
 
 fn partition() -> impl Strategy<Value = PartitionId> {
     any::<(u64, u32)>().prop_map(|(topic, index)| PartitionId {

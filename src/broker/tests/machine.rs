@@ -9,21 +9,21 @@ mod versions;
 
 use crate::command::{Append, AppendItem, BatchVerdict, RangeAnswer, RangeCommand};
 use crate::machine::{MachineParts, PartitionMachine};
+use crate::reads::wakeups::Wakeups;
 use crate::snapshot::BatchSource;
-use crate::wakeups::Wakeups;
 use crate::{Position, ReaderChange, log_checkpoints};
 use bytes::Bytes;
-use cluster::fs::MemoryFs;
-use cluster::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
-use cluster::machine::LogIndex;
-use cluster::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
-use cluster::meta::MetaStore;
 use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
 use partition_log::{LogConfig, Logs};
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::path::Path;
 use std::sync::Arc;
+use storage::fs::MemoryFs;
+use storage::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
+use storage::machine::LogIndex;
+use storage::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
+use storage::meta::MetaStore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -3,8 +3,8 @@
 use crate::command::PositionVerdict::Changed;
 use crate::positions::Positions;
 use crate::{GroupMetadata, Position, ReaderChange, StoredReader};
-use cluster::ids::{NamespaceId, PartitionId, TopicId};
 use partition_log::Offset;
+use storage::ids::{NamespaceId, PartitionId, TopicId};
 
 const NAMESPACE: NamespaceId = NamespaceId(1);
 

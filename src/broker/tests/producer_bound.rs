@@ -4,11 +4,11 @@ use super::machine::{DAY_MS, Node, append_bounded, batch, node, partition, verdi
 use crate::checkpoint::CheckpointRows;
 use crate::command::BatchVerdict;
 use crate::producers::{BatchSequence, ProducerTable, SequenceVerdict};
-use cluster::ids::{PartitionId, RangeId};
-use cluster::machine::Machine;
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use storage::ids::{PartitionId, RangeId};
+use storage::machine::Machine;
 
 const MAX_PRODUCERS: u32 = 2000;
 

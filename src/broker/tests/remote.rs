@@ -5,7 +5,6 @@ use super::replicated::ReplicatedCluster;
 use super::store::{batch_of, content, partitions, to};
 use crate::{AppendError, Broker, Position, ReaderChange};
 use cluster::catalog::{CatalogCommand, CatalogReply, Topic};
-use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -13,6 +12,7 @@ use record::{BatchBuilder, BatchHeader};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::PartitionId;
 use tokio_util::sync::CancellationToken;
 
 /// An idempotent producer like a Kafka client: five batches in flight. Batches that may not be stored are sent again,

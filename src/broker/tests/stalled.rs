@@ -3,10 +3,10 @@
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_at, host_config, partitions, to};
 use crate::{AppendBatch, AppendError};
-use cluster::ids::NodeId;
 use cluster::raft::{HostConfig, ProposeError};
 use std::task::Poll;
 use std::time::Duration;
+use storage::ids::NodeId;
 
 /// The disks of both followers are full. They still answer heartbeats, so the leader keeps leading, but they write
 /// nothing.

@@ -2,8 +2,8 @@
 
 use super::subscriptions::SubscriptionId;
 use crate::topics::Topics;
-use cluster::ids::{PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use storage::ids::{PartitionId, TopicId};
 
 /// With different subscriptions, a move can allow another one. The assignor stops after this many rounds.
 const MAX_ROUNDS: usize = 10;

@@ -9,9 +9,9 @@ use crate::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
 use crate::consumer_protocol::{self, CONSUMER};
 use crate::member::{AssignmentProtocol, JoinRequest, MemberClaim, Millis, NEVER, SyncRequest, Ticket};
 use crate::topics::{Subscription, TopicView};
-use cluster::ids::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// Most bytes of the subscription of a classic member. It is decoded while all groups are locked.
 const MAX_SUBSCRIPTION_BYTES: usize = 1 << 20;

@@ -7,9 +7,9 @@ use crate::consumer_protocol::{CONSUMER, encode_assignment};
 use crate::member::Client;
 use crate::topics::{Subscription, TopicView, Topics};
 use bytes::Bytes;
-use cluster::ids::{PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::{PartitionId, TopicId};
 
 /// A group in a ConsumerGroupDescribe response.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@ use crate::answer::GroupError;
 use crate::member::{Client, MEMBER_BYTES, Millis, NEVER};
 use crate::topics::{NAME_BYTES, Subscription, TopicView};
 use cluster::catalog::{GroupSetting, GroupSettings};
-use cluster::ids::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// The epoch with which a static member leaves. Its partitions stay reserved for one session timeout.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;

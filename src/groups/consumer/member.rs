@@ -4,9 +4,9 @@ use super::Assignor;
 use super::subscriptions::SubscriptionId;
 use crate::member::{AssignmentProtocol, Client, MEMBER_BYTES, Millis, NEVER, protocols_bytes};
 use crate::topics::TopicView;
-use cluster::ids::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// Partitions, each with the member epoch in which the member got it.
 pub(super) type HeldPartitions = BTreeMap<PartitionId, i32>;

@@ -10,9 +10,9 @@ use crate::consumer_protocol::{self, CONSUMER};
 use crate::member::Millis;
 use crate::topics::{Subscription, TopicView};
 use broker::GroupMetadata;
-use cluster::ids::PartitionId;
 use cluster::peer::proto::MemberRow;
 use std::collections::BTreeSet;
+use storage::ids::PartitionId;
 
 /// The assignors of Kafka's clients. librdkafka adds user data to their assignments, but does not need it.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];

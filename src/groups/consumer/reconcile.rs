@@ -5,10 +5,10 @@ use super::member::ConsumerMember;
 use super::{Assignor, ConsumerGroup};
 use crate::member::{Millis, NEVER};
 use crate::topics::TopicView;
-use cluster::ids::PartitionId;
-use cluster::planted::{self, Bug};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
+use storage::planted::{self, Bug};
 
 /// By default, the targets are computed at most once in a millisecond for each so many members and partitions. So a
 /// small group never waits, and many members that join together cause few computations.

@@ -8,9 +8,9 @@ use crate::member::{AssignmentProtocol, Client, Millis};
 use crate::topics::Subscription;
 use crate::writer::GroupWrite;
 use broker::GroupMetadata;
-use cluster::ids::PartitionId;
 use cluster::peer::proto::{MemberRow, member_row::Partition};
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 impl ConsumerGroup {
     /// The stored group. Sessions and revocations start their timeouts again.

@@ -9,7 +9,7 @@ use crate::topics::TopicView;
 use crate::writer::GroupWrite;
 use auth::topic_names::TopicNames;
 use cluster::catalog::{Acknowledge, CatalogCommand, CatalogState, GroupSettings, TopicChange, TopicSpec};
-use cluster::ids::NodeId;
+use storage::ids::NodeId;
 
 const SESSION: Millis = 45_000;
 const REBALANCE: u32 = 20_000;

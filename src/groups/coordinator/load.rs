@@ -7,8 +7,8 @@ use crate::member::NEVER;
 use crate::placement::{GroupAddress, reader_name};
 use crate::writer::GroupWriter;
 use broker::{GroupMetadata, MemberRows};
-use cluster::ids::NamespaceId;
 use std::collections::HashMap;
+use storage::ids::NamespaceId;
 
 impl Coordinator {
     /// The key of the group. If the group has members, it is in memory afterwards.

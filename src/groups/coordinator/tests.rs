@@ -12,10 +12,10 @@ use broker::testing::store::{NODE, Store, partitions};
 use broker::{Position, ReaderChange};
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, Topic};
-use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::future::Future;
+use storage::ids::{NodeId, PartitionId, SYSTEM_RANGE};
 
 /// Fails a test that would wait for ever.
 async fn soon<T>(what: impl Future<Output = T>) -> T {

@@ -6,7 +6,6 @@ use crate::errors::AdminError;
 use crate::partitions::{self, LeaderLookup};
 use auth::Action;
 use cluster::catalog::Topic;
-use cluster::ids::NodeId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_log_dirs_response::{
@@ -21,6 +20,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
+use storage::ids::NodeId;
 
 /// KIP-919 endpoint types. Each member is both.
 const BROKERS: i8 = 1;

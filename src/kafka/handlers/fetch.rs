@@ -22,7 +22,6 @@ use crate::throttle;
 use auth::Action;
 use broker::{AccessError, Fetched, ReadLimit, ReadPass};
 use cluster::catalog::Topic;
-use cluster::ids::PartitionId;
 use connections::BytePermit;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
@@ -30,6 +29,7 @@ use partition_log::{Piece, ReadError};
 use racks::ClientRack;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::PartitionId;
 use tokio::time::Instant;
 
 /// Maximum memory for records in a response when the shared budget is used up: slow clients then get less at a time.

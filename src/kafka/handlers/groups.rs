@@ -13,7 +13,6 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use auth::{AccessTarget, Action};
 use bytes::Bytes;
-use cluster::ids::NamespaceId;
 use consumer_groups::{
     AssignmentProtocol, GroupAddress, GroupError, JoinAnswer, JoinRequest, LeavingMember, MemberClaim, SyncAnswer,
     SyncRequest, consumer_protocol,
@@ -25,6 +24,7 @@ use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
+use storage::ids::NamespaceId;
 
 pub(crate) fn error(refusal: GroupError) -> ResponseError {
     match refusal {

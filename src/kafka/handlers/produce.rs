@@ -21,7 +21,6 @@ use answers::fill;
 use auth::Action;
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
-use cluster::ids::{PartitionId, RangeId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
@@ -29,6 +28,7 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{PartitionId, RangeId};
 use tokio::time::{Instant, timeout_at};
 use validate::validate;
 

@@ -1,5 +1,5 @@
 use super::*;
-use cluster::ids::UserId;
+use storage::ids::UserId;
 
 const OPEN: Result<(), NotAuthenticated> = Ok(());
 const STANDS: Result<(), NotAuthenticated> = Ok(());

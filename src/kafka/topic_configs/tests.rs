@@ -1,8 +1,8 @@
 use super::keys::*;
 use super::*;
 use cluster::catalog::{Acknowledge, CatalogCommand, Cleanup, MemberCommand, MemberSpec};
-use cluster::ids::NodeId;
 use std::time::Duration;
+use storage::ids::NodeId;
 
 fn config() -> KafkaConfig {
     KafkaConfig::new("c".into())

@@ -7,14 +7,14 @@
 //! CPU is the whole process's, in seconds per GB.
 
 use bytes::Bytes;
-use cluster::fs::{Disk, FileSystem};
-use cluster::ids::{PartitionId, TopicId};
 use partition_log::Offset;
 use partition_log::{LogCheckpoint, LogConfig, Logs, Piece, StampedBatch};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
+use storage::fs::{Disk, FileSystem};
+use storage::ids::{PartitionId, TopicId};
 
 const MIB: usize = 1 << 20;
 const CHECKPOINT: usize = 64 * MIB;

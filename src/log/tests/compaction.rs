@@ -280,7 +280,7 @@ fn a_pass_that_fails_leaves_the_log_as_it_was() {
     close(&mut store);
     let (files, pass) = (store.files("logs", ""), || store.log(0).compact(&rules(), &|_| Ok(())));
     memory.set_capacity(memory.used() + 200);
-    assert!(matches!(pass(), Err(crate::RewriteError::Failed(error)) if cluster::fs::is_full(&error)));
+    assert!(matches!(pass(), Err(crate::RewriteError::Failed(error)) if storage::fs::is_full(&error)));
     assert_eq!((rows(&store.log(0)), &store.files("logs", "")), (written, &files));
     memory.set_capacity(u64::MAX);
     memory.flip_bit(&store.files("logs", ".log")[0], 500 * 8).unwrap();

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::{DiskAccess, ReadLimit};
-use cluster::fs::MemoryFs;
 use format::{ENTRY_LEN, FILE_HEADER};
 use std::path::Path;
+use storage::fs::MemoryFs;
 
 const DIR: &str = "/logs";
 

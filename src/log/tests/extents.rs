@@ -3,8 +3,8 @@
 use super::store::{LARGE, Store, eventually};
 use super::*;
 use crate::{DiskAccess, ReadLimit};
-use cluster::fs::Disk;
 use std::path::Path;
+use storage::fs::Disk;
 
 const SIZE: usize = 40_000;
 const EXTENTS: &str = "wal/extents";
@@ -178,7 +178,7 @@ fn a_cold_extent_is_answered_from_memory_once_it_was_warmed() {
 }
 
 /// A store whose extents are on the disk only, and the result of a read of partition 0 that avoids the disk.
-fn with_cold_extents() -> (cluster::fs::MemoryFs, Store, impl Fn(&Store) -> Option<(Offset, bool)>) {
+fn with_cold_extents() -> (storage::fs::MemoryFs, Store, impl Fn(&Store) -> Option<(Offset, bool)>) {
     let (memory, mut store) = Store::in_memory(6, 16 << 20);
     fill(&mut store);
     release(&store);
@@ -237,7 +237,7 @@ fn a_list_that_a_crash_left_empty_keeps_no_file() {
 }
 
 /// Ways in which a list loses rows without a wrong checksum.
-const LIST_FAULTS: [fn(&cluster::fs::MemoryFs, &Path); 3] = [
+const LIST_FAULTS: [fn(&storage::fs::MemoryFs, &Path); 3] = [
     |memory, list| memory.open(list).unwrap().write_all_at(&[0; 64], 64).unwrap(),
     |memory, list| memory.open(list).unwrap().set_len(64).unwrap(),
     |memory, list| memory.remove(list).unwrap(),

@@ -1,9 +1,9 @@
 //! Full and failing disks.
 
 use super::*;
-use cluster::fs::MemoryFs;
 use futures::executor::block_on;
 use std::thread;
+use storage::fs::MemoryFs;
 
 const DIR: &str = "/logs";
 

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{DiskAccess, ReadLimit};
-use cluster::fs::{Disk, MemoryFs};
 use proptest::prelude::*;
+use storage::fs::{Disk, MemoryFs};
 
 const PARTITIONS: u32 = 3;
 

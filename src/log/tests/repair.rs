@@ -1,9 +1,9 @@
 //! The scrubber finds damage, and a repair fills it from another copy.
 
 use super::*;
-use cluster::fs::MemoryFs;
 use format::FILE_HEADER;
 use std::path::Path;
+use storage::fs::MemoryFs;
 
 const DIR: &str = "/logs";
 const BATCHES: i64 = 40;

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::{DiskAccess, ReadLimit};
-use cluster::fs::{Disk, MemoryFs};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use storage::fs::{Disk, MemoryFs};
 
 fn memory() -> Arc<dyn FileSystem> {
     Arc::new(MemoryFs::new(1))

@@ -1,13 +1,13 @@
 //! Partition logs on top of a real write-ahead log.
 
 use super::*;
-use cluster::fs::MemoryFs;
-use cluster::ids::RangeId;
-use cluster::machine::Payload;
-use cluster::wal::{Body, Entry, GroupLog, LogId, Wal, WalConfig};
 use futures::executor::block_on;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use storage::fs::MemoryFs;
+use storage::ids::RangeId;
+use storage::machine::Payload;
+use storage::wal::{Body, Entry, GroupLog, LogId, Wal, WalConfig};
 
 pub const WAL_SEGMENT: u64 = 256 << 10;
 /// Smaller batches are copied.

@@ -13,11 +13,11 @@
 use super::local_ranges;
 use broker::Broker;
 use cluster::catalog::{CatalogState, RangeRow, Split};
-use cluster::ids::RangeId;
-use cluster::meta::MetaError;
 use cluster::raft::RangeHost;
 use futures::future::join_all;
 use std::time::Duration;
+use storage::ids::RangeId;
+use storage::meta::MetaError;
 use tokio::time::{sleep, timeout};
 
 /// A split that takes longer is begun again.

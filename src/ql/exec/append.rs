@@ -13,12 +13,12 @@ use super::outcome::{Outcome, ResultRecord};
 use super::placement::Placement;
 use broker::{AppendBatch, AppendError, Appended, Broker};
 use cluster::catalog::Topic;
-use cluster::clock::own_ms;
-use cluster::ids::PartitionId;
 use cluster::raft::ProposeError;
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::clock::own_ms;
+use storage::ids::PartitionId;
 
 /// Bytes of text from which on a message is encoded on a blocking thread, to not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
@@ -131,7 +131,7 @@ impl MessageWriter {
             batch(&topic, partition, builder)
         };
         if large {
-            let encoded = cluster::threads::blocking(encode).await;
+            let encoded = storage::threads::blocking(encode).await;
             encoded.map_err(|error| ErrorKind::Internal(format!("the message was not encoded: {error}")))?
         } else {
             encode()

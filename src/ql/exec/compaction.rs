@@ -144,7 +144,7 @@ async fn ends_have_keys(broker: &Broker, topic: &Arc<Topic>, index: u32) -> Resu
         Ok::<_, BatchDecodeError>(true)
     };
     let failed = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
-    let checked = cluster::threads::blocking(check)
+    let checked = storage::threads::blocking(check)
         .await
         .map_err(|error| failed(&error))?;
     checked.map_err(|error| failed(&error))

@@ -12,8 +12,8 @@ use broker::Broker;
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
 };
-use cluster::clock::own_ms;
 use std::sync::Arc;
+use storage::clock::own_ms;
 use uuid::Uuid;
 
 /// The declarations since BEGIN.

@@ -11,7 +11,6 @@ use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{Namespace, Topic};
-use cluster::ids::{NamespaceId, TopicId};
 use consumer_groups::{
     Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, GroupType,
     consumer_protocol, group_of_reader, reader_name,
@@ -19,6 +18,7 @@ use consumer_groups::{
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::{NamespaceId, TopicId};
 
 /// The least size of a group in the answer of INFO FOR GROUPS, without its topics.
 const MIN_GROUP_BYTES: usize = 64;

@@ -11,7 +11,6 @@ use super::topics::RangeReplicas;
 use auth::AccessTarget;
 use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
-use cluster::ids::RangeId;
 use cluster::membership::MemberState;
 use cluster::peer::proto::MemberLoad;
 use cluster::routes::MemberStatus;
@@ -19,6 +18,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::RangeId;
 
 /// Appends that take longer on average are slow.
 const SLOW_APPEND_TIME: Duration = Duration::from_millis(500);
@@ -312,8 +312,8 @@ fn megabytes(bytes: u64) -> String {
 mod tests {
     use super::*;
     use cluster::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberSpec};
-    use cluster::ids::NodeId;
     use cluster::membership::Overview;
+    use storage::ids::NodeId;
 
     /// A declared member.
     fn two() -> Arc<Member> {

@@ -2,12 +2,12 @@
 
 use super::super::value::Value;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
-use cluster::ids::NodeId;
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
 use cluster::peer::proto::MemberLoad;
 use cluster::routes::{MemberStatus, Move, Routes};
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 
 /// A member as declared and as observed.
 pub(super) struct ObservedMember {

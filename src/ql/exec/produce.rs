@@ -10,8 +10,8 @@ use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
 use super::{MessageWriter, check_writable, too_large};
 use cluster::catalog::Topic;
-use cluster::clock::own_ms;
 use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
+use storage::clock::own_ms;
 
 /// The bytes of a record's key, value or header; `None`: null.
 fn bytes(value: &Value) -> Option<Vec<u8>> {

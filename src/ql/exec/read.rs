@@ -18,13 +18,13 @@ use crate::MessagePosition;
 use auth::{AccessTarget, Action};
 use broker::{Account, Broker, PositionError, ReaderChange};
 use cluster::catalog::Topic;
-use cluster::clock::own_ms;
-use cluster::ids::{NamespaceId, PartitionId};
 use consumer_groups::{MAX_READER_NAME, group_of_reader};
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use storage::clock::own_ms;
+use storage::ids::{NamespaceId, PartitionId};
 
 const DEFAULT_LIMIT: u64 = 100;
 /// How often a reader retries when another one of the same name moves the position.

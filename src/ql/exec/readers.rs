@@ -10,10 +10,10 @@ use super::rights::Rights;
 use auth::{AccessTarget, Action};
 use broker::{Broker, Position};
 use cluster::catalog::Topic;
-use cluster::ids::NamespaceId;
 use consumer_groups::group_of_reader;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::NamespaceId;
 
 /// Positions by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;

@@ -13,11 +13,11 @@ use crate::MessagePosition;
 use auth::{AccessTarget, Action};
 use broker::{Account, Broker, OffsetQuery, PartitionQuery, ReaderChange};
 use cluster::catalog::Topic;
-use cluster::clock::own_ms;
-use cluster::ids::{NamespaceId, PartitionId};
 use consumer_groups::reader_name;
 use partition_log::Offset;
 use std::sync::Arc;
+use storage::clock::own_ms;
+use storage::ids::{NamespaceId, PartitionId};
 
 /// Returns the old and the new position of each partition, and the messages that are then unread.
 pub(super) async fn reset(

@@ -383,7 +383,7 @@ impl Scanner {
                 }
                 Ok::<_, ErrorKind>(scan)
             };
-            let done = cluster::threads::blocking(work).await;
+            let done = storage::threads::blocking(work).await;
             scan = done.map_err(|error| ErrorKind::Internal(format!("the read failed: {error}")))??;
         }
         if scan.found.is_empty() && scan.cut.is_some() {

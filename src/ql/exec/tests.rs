@@ -19,9 +19,6 @@ use broker::{AppendBatch, Broker, BrokerConfig, BrokerParts, command_check, log_
 use bytes::Bytes;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogMachine, Topic};
 use cluster::forward::{Forward, ForwardParts};
-use cluster::fs::{FileSystem, MemoryFs};
-use cluster::ids::{NodeId, PartitionId, SYSTEM_RANGE};
-use cluster::meta::MetaStore;
 use cluster::raft::{HostConfig, HostError, RangeHost, Start};
 use cluster::routes::Routes;
 use consumer_groups::{Coordinator, GroupConfig};
@@ -30,6 +27,9 @@ use partition_log::{LogConfig, Logs};
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::path::Path;
 use std::sync::Arc;
+use storage::fs::{FileSystem, MemoryFs};
+use storage::ids::{NodeId, PartitionId, SYSTEM_RANGE};
+use storage::meta::MetaStore;
 
 /// Maximum size of a response: small, so that tests reach it easily.
 const ANSWER_BYTES: usize = 64 * 1024;

@@ -11,9 +11,9 @@ use crate::MessagePosition;
 use auth::AccessTarget;
 use broker::{AccessError, Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
 use cluster::catalog::{CatalogState, Topic};
-use cluster::ids::{NodeId, RangeId};
 use cluster::routes::Table;
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId};
 
 /// The copies of a range.
 pub(super) struct RangeReplicas {

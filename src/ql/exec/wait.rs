@@ -16,8 +16,8 @@ use super::outcome::Outcome;
 use super::rights::Rights;
 use super::start::partitions;
 use auth::{Action, access_rights};
-use cluster::ids::PartitionId;
 use std::time::Duration;
+use storage::ids::PartitionId;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two searches of a statement, so that a busy topic is not searched at each append.

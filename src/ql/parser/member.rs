@@ -4,7 +4,7 @@ use super::super::ast::{Administration, Statement};
 use super::super::error::Error;
 use super::Parser;
 use cluster::catalog::{MemberChange, MemberSpec, MoveChange, ObjectKind, Roles};
-use cluster::ids::NodeId;
+use storage::ids::NodeId;
 
 impl Parser<'_> {
     pub(super) fn define_replica(&mut self) -> Result<Administration, Error> {

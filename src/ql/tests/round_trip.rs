@@ -9,11 +9,11 @@ use cluster::catalog::{
     Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, MemberChange, MemberSpec,
     Privileges, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
-use cluster::ids::NodeId;
 use proptest::collection::{btree_map, vec};
 use proptest::option::of;
 use proptest::prelude::*;
 use std::time::Duration;
+use storage::ids::NodeId;
 
 /// Words, clause keywords, reserved words, and other valid names.
 fn name() -> impl Strategy<Value = String> {

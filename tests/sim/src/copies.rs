@@ -3,9 +3,9 @@
 use crate::node::Node;
 use crate::plan::{FIRST_MEMBERS, Plan};
 use crate::world::World;
-use cluster::ids::{PartitionId, SYSTEM_RANGE};
 use partition_log::{Offset, ReadError};
 use std::collections::BTreeMap;
+use storage::ids::{PartitionId, SYSTEM_RANGE};
 
 fn open_nodes(world: &World) -> impl Iterator<Item = &Node> {
     (0..world.endpoints.count()).filter_map(|node| world.open(node))

@@ -1,11 +1,11 @@
 //! Damage to a single file.
 
-use cluster::fs::{self, FileSystem, MemoryFs};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::io;
 use std::path::{Path, PathBuf};
+use storage::fs::{self, FileSystem, MemoryFs};
 
 /// What happens to which file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Each node is the product's `LocalStore`, with its start checks. Simulated are: the network
-//! (`Transport::Simulated` instead of gRPC over TLS), the disk (`MemoryFs`), threads (`cluster::threads`, which become
+//! (`Transport::Simulated` instead of gRPC over TLS), the disk (`MemoryFs`), threads (`storage::threads`, which become
 //! coroutines), the clock, randomness, and the client ports (clients call the broker).
 //!
 //! One seed gives one trace. All of a process runs on one thread; the clock and all randomness are taken from the
@@ -49,9 +49,9 @@ mod world;
 
 use anyhow::Context;
 use campaign::{Job, Ran};
-use cluster::planted::{Bug, plant};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use storage::planted::{Bug, plant};
 use strum::VariantArray;
 
 /// The command line.

@@ -3,8 +3,8 @@
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
 use crate::plan::{Fault, Plan, Slip, pairs};
-use cluster::planted::Bug;
 use parking_lot::Mutex;
+use storage::planted::Bug;
 use strum::VariantArray;
 
 /// Seeds tried before a bug counts as not noticed.

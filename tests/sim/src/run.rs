@@ -10,12 +10,12 @@ use crate::trace::Trace;
 use crate::workload::{Clients, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split};
 use crate::world::World;
 use cluster::catalog::Topic;
-use cluster::ids::{PartitionId, SYSTEM_RANGE};
 use partition_log::{PartitionLog, Slice};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
+use storage::ids::{PartitionId, SYSTEM_RANGE};
 use tokio::sync::watch;
 
 /// Milliseconds between two looks at all replicas.
@@ -40,7 +40,7 @@ pub struct Outcome {
 /// Runs a seed, on this thread alone. The process is the simulation's from then on.
 pub fn run(seed: u64, nodes: usize, trace: Trace, only: Option<String>) -> Outcome {
     seeded::begin(seed);
-    cluster::threads::simulate();
+    storage::threads::simulate();
     let plan = Arc::new(Plan::new(seed, nodes));
     let mut world = World::new(seed, plan.clone(), trace.clone(), only);
     let history = world.history.clone();

@@ -16,15 +16,15 @@ use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::replace;
-use cluster::fs::{FileSystem, MemoryFs};
-use cluster::ids::NodeId;
-use cluster::planted::{self, Bug};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use storage::fs::{FileSystem, MemoryFs};
+use storage::ids::NodeId;
+use storage::planted::{self, Bug};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

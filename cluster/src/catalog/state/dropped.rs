@@ -7,10 +7,10 @@
 
 use super::super::model::Topic;
 use super::MAX_PARTITIONS;
-use crate::ids::{RangeId, TopicId};
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use storage::ids::{RangeId, TopicId};
 
 /// Most names remembered. The topic dropped longest ago is forgotten first.
 const MAX_NAMES: usize = 4096;

@@ -2,8 +2,8 @@
 
 use super::CatalogState;
 use crate::catalog::{CatalogError, CatalogReply};
-use crate::ids::NamespaceId;
 use serde::{Deserialize, Serialize};
+use storage::ids::NamespaceId;
 
 /// Most groups whose namespace is recorded, and most groups with settings. Without a bound, any client that may read a
 /// topic could add groups for ever.

@@ -7,8 +7,8 @@ use super::super::member::{
 };
 use super::super::names::check_name;
 use super::{CatalogState, name_taken, unknown};
-use crate::ids::{BrokerId, NodeId, RangeId};
 use std::sync::Arc;
+use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
 
 impl CatalogState {

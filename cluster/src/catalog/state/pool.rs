@@ -4,9 +4,9 @@
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Topic};
 use super::{Candidate, CatalogState};
-use crate::ids::{NodeId, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage::ids::{NodeId, RangeId};
 
 /// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
 const RANGES_PER_MEMBER: usize = 2;

@@ -1,7 +1,7 @@
 //! Racks: sets of members that may fail together. A member without a rack counts as a rack of its own.
 
 use super::CatalogState;
-use crate::ids::NodeId;
+use storage::ids::NodeId;
 
 /// A member that may get a copy or a vote. `rank` decides among those in equally used racks: the least one first.
 pub struct Candidate<Rank> {

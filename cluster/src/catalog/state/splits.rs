@@ -3,8 +3,8 @@
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Split, Topic};
 use super::CatalogState;
-use crate::ids::{NodeId, PartitionId, RangeId};
-use crate::machine::LogIndex;
+use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::machine::LogIndex;
 
 impl CatalogState {
     /// Whether the range is the parent or the child of a split in progress.

@@ -5,8 +5,8 @@ use super::super::error::{CatalogError, ObjectKind};
 use super::super::model::{PreviousTopic, Topic};
 use super::super::names::check_name;
 use super::{CatalogState, MAX_PARTITIONS, name_taken};
-use crate::ids::TopicId;
 use std::sync::Arc;
+use storage::ids::TopicId;
 use uuid::Uuid;
 
 impl CatalogState {

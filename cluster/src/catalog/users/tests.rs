@@ -1,6 +1,6 @@
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, Requester, TopicSpec};
-use crate::ids::NodeId;
+use storage::ids::NodeId;
 use uuid::Uuid;
 
 const READ: Privileges = Privileges {

@@ -3,8 +3,8 @@ use super::super::redundancy::Replica;
 use super::super::steps::{Step, next_step};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, MemberSpec, ReportedAddresses, Roles, TopicSpec};
-use crate::ids::RangeId;
 use std::collections::BTreeMap;
+use storage::ids::RangeId;
 
 /// A store as its members see it: the catalog, and the members of each range. All members that are not away hear each
 /// other.

@@ -3,11 +3,11 @@
 use super::super::gossip::ClusterView;
 use super::spread::{Share, Spread};
 use crate::catalog::{Candidate, CatalogState, Member, RangeRow};
-use crate::ids::NodeId;
-use crate::peer::proto::RangeUsage;
 use crate::raft::DiskState;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use storage::ids::NodeId;
+use storage::machine::RangeUsage;
 
 /// A difference of so many stored bytes between a member and its even share is not worth a move.
 const BYTES_SLACK: u64 = 32 << 20;
@@ -65,7 +65,7 @@ impl Placed<'_> {
         match measure {
             Measure::Bytes => (self.usage.bytes, self.usage.largest_bytes),
             Measure::Partitions => (self.partitions, 1),
-            Measure::Traffic => (self.usage.traffic(), self.usage.largest_traffic),
+            Measure::Traffic => (self.usage.traffic.unwrap_or(0), self.usage.largest_traffic),
         }
     }
 }
@@ -187,7 +187,15 @@ impl<'s> Layout<'s> {
     fn leaders(&self) -> Spread<5> {
         self.spread(
             |range| Vec::from_iter(range.leader),
-            |range| [1, range.partitions, range.namespaces, range.usage.traffic(), 1],
+            |range| {
+                [
+                    1,
+                    range.partitions,
+                    range.namespaces,
+                    range.usage.traffic.unwrap_or(0),
+                    1,
+                ]
+            },
             |site| site.row.coordinates() && site.row.holds_data() && !site.is_absent && site.row.leads.is_none(),
             |site, [_, partitions, namespaces, traffic, ranges]| {
                 let leads = site
@@ -381,7 +389,7 @@ impl<'s> Layout<'s> {
     pub fn split(&mut self, range: usize, partitions: u64) {
         let parent = &mut self.ranges[range];
         let share = |weight: u64| (u128::from(weight) * u128::from(partitions) / u128::from(parent.partitions)) as u64;
-        let (bytes, traffic) = (share(parent.usage.bytes), share(parent.usage.traffic()));
+        let (bytes, traffic) = (share(parent.usage.bytes), share(parent.usage.traffic.unwrap_or(0)));
         let usage = RangeUsage {
             bytes,
             traffic: Some(traffic),
@@ -395,7 +403,7 @@ impl<'s> Layout<'s> {
         };
         parent.partitions -= partitions;
         parent.usage.bytes -= bytes;
-        parent.usage.traffic = Some(parent.usage.traffic() - traffic);
+        parent.usage.traffic = Some(parent.usage.traffic.unwrap_or(0) - traffic);
         self.ranges.push(child);
     }
 }

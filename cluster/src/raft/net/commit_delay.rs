@@ -38,8 +38,8 @@ pub(super) fn delay_commits(requests: impl Stream<Item = Request> + Unpin) -> im
 mod tests {
     use super::super::super::{Entry, LogId, Vote};
     use super::*;
-    use crate::ids::NodeId;
     use openraft::EntryPayload;
+    use storage::ids::NodeId;
 
     const COMMIT: usize = 0;
     const ENTRIES: usize = 1;

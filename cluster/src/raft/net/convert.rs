@@ -2,15 +2,15 @@
 
 use super::super::store::{decode, encode};
 use super::super::{LogId, SnapshotMeta, Types, Vote, from_raft, to_raft, vote};
-use crate::ids::RangeId;
-use crate::machine::Payload;
 use crate::peer::proto::{self, append_response::Outcome, entry::Body};
-use crate::wal;
 use bytes::Bytes;
 use openraft::Snapshot;
 use openraft::alias::SnapshotOf;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse};
 use std::io;
+use storage::ids::RangeId;
+use storage::machine::Payload;
+use storage::wal;
 use tonic::Status;
 
 fn missing(what: &'static str) -> Status {

@@ -3,18 +3,18 @@
 use super::super::checkpoint::ReplicaState;
 use super::super::{LogId, SnapshotMeta};
 use super::{FetchPace, MAX_MESSAGE, convert};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::BulkFetcher;
 use crate::peer::proto::FetchRequest;
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::{Class, PeerError, Peers};
-use crate::threads;
-use crate::wal::Wal;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::BulkFetcher;
+use storage::threads;
+use storage::wal::Wal;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 

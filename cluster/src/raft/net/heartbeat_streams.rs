@@ -4,7 +4,6 @@
 //! Answers come in any order, so a busy range delays no other. A heartbeat is a call of its own while the stream opens,
 //! and if the member's build has no such stream.
 
-use crate::ids::NodeId;
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::proto::{AppendRequest, AppendResponse, NumberedHeartbeat};
 use crate::peer::{Class, PeerError, Peers};
@@ -13,6 +12,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;

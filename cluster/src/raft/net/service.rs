@@ -5,8 +5,6 @@ use super::super::synthetic::{install_snapshot_from, learn_commit};
 use super::super::{Entry, Raft, Range, Types};
 use super::heartbeat_streams::MAX_HEARTBEATS;
 use super::{MAX_MESSAGE, convert};
-use crate::ids::RangeId;
-use crate::machine::Payload;
 use crate::peer::proto::raft_server::{Raft as RaftRpc, RaftServer};
 use crate::peer::{CallingNode, PeerServer, proto};
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
@@ -14,6 +12,8 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;
+use storage::ids::RangeId;
+use storage::machine::Payload;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -220,7 +220,7 @@ impl RaftRpc for Service {
             tokio::spawn(learn_commit(raft, committed));
         }
         let _turn = self.turns.acquire().await.map_err(stopped)?;
-        let read = crate::threads::blocking(move || bulk.read(&chunk));
+        let read = storage::threads::blocking(move || bulk.read(&chunk));
         let data = read.await.map_err(stopped)?.map_err(stopped)?;
         Ok(Response::new(proto::FetchReply { data }))
     }

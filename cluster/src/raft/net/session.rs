@@ -2,7 +2,6 @@
 
 use super::super::Types;
 use super::{convert, invalid_message, unreachable};
-use crate::ids::RangeId;
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::proto::{AppendRequest, AppendResponse, entry::Body};
 use crate::peer::{PeerChannel, PeerError};
@@ -13,6 +12,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use std::collections::VecDeque;
 use std::future::ready;
 use std::time::Duration;
+use storage::ids::RangeId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -170,7 +170,7 @@ fn size(request: &AppendRequest) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::NodeId;
+    use storage::ids::NodeId;
 
     #[tokio::test]
     async fn an_unreachable_peer_is_reported_after_the_first_request_was_made() {

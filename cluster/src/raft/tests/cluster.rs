@@ -2,9 +2,6 @@
 
 use super::{MachineHistory, small};
 use crate::forward::{Forward, ForwardParts};
-use crate::fs::MemoryFs;
-use crate::ids::{NodeId, RangeId};
-use crate::machine::Payload;
 use crate::peer::tests::Authority;
 use crate::peer::{NodeStatus, PeerServer, Peers, Serving, Transport};
 use crate::raft::{ChangeError, HostConfig, ProposeError, Range, RangeHost, Start};
@@ -15,6 +12,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::fs::MemoryFs;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::Payload;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;

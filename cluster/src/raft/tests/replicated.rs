@@ -2,12 +2,12 @@
 
 use super::MachineHistory;
 use super::cluster::{RANGE, RaftCluster, Way, config, numbers, until};
-use crate::ids::{NodeId, RangeId};
-use crate::machine::Payload;
 use crate::peer::tests::Authority;
 use crate::raft::{ChangeError, HostConfig, ProposeError, RangeHost, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use storage::machine::Payload;
 use uuid::Uuid;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::GroupMetadata;
-use cluster::meta::Change;
 use partition_log::Offset;
+use storage::meta::Change;
 
 #[test]
 fn a_checkpoint_waits_while_the_disk_is_full_unless_the_node_stops() {

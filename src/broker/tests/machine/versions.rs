@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::command_check;
-use cluster::ids::SYSTEM_RANGE;
 use cluster::raft::ProposeError;
+use storage::ids::SYSTEM_RANGE;
 
 /// A command of version 3, of a kind with the number 15.
 const NEW_KIND: &[u8] = &[8, 4, 122, 0];

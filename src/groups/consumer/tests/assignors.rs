@@ -4,9 +4,9 @@ use crate::consumer::Assignor;
 use crate::consumer::assignor::Subscriber;
 use crate::consumer::subscriptions::Subscriptions;
 use crate::topics::{SubscribedTopic, Subscription, Topics};
-use cluster::ids::{PartitionId, TopicId};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
+use storage::ids::{PartitionId, TopicId};
 
 type Targets = Vec<BTreeSet<PartitionId>>;
 

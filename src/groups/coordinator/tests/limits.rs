@@ -43,7 +43,7 @@ async fn committed_offsets_have_a_memory_limit() {
         max_position_bytes: 1800,
         ..Default::default()
     };
-    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
+    let store = Store::open(storage::fs::MemoryFs::new(1), config).await;
     let topic = store.topic("orders", partitions(2)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
     let no_member = claim("", -1);
@@ -155,7 +155,7 @@ async fn other_readers_leave_room_for_new_groups() {
         max_position_bytes: 10_000,
         ..Default::default()
     };
-    let store = Store::open(cluster::fs::MemoryFs::new(1), config).await;
+    let store = Store::open(storage::fs::MemoryFs::new(1), config).await;
     let topic = store.topic("orders", partitions(1)).await;
     let set = ReaderChange::Set(
         PartitionId {

@@ -3,10 +3,10 @@
 use super::SCARCE_MEMORY_LIMIT;
 use crate::call::KafkaCall;
 use broker::{AccessError, FetchFrom, Fetched, RemoteFetch, RemoteFetchPart, RemoteFetchRequest};
-use cluster::ids::{NodeId, PartitionId};
 use connections::{BytePermit, ResponseMemory};
 use futures::future::select_all;
 use std::time::Duration;
+use storage::ids::{NodeId, PartitionId};
 use tokio::time::timeout;
 
 /// A leader that does not answer within this time counts as lost. Reading from disk does not count.
@@ -161,9 +161,9 @@ pub(super) async fn next_of_any(leaders: &mut [RemoteLeader]) -> (usize, LeaderM
 mod tests {
     use super::*;
     use broker::PartitionOffsets;
-    use cluster::ids::TopicId;
     use partition_log::Offset;
     use partition_log::Slice;
+    use storage::ids::TopicId;
 
     /// The leader of one partition, of which 1,000 bytes are requested.
     fn leader() -> RemoteLeader {

@@ -6,9 +6,9 @@ use crate::call::KafkaCall;
 use crate::partitions::LeaderLookup;
 use broker::{AccessError, DiskAccess, FetchFrom, Fetched, ReadLimit};
 use cluster::catalog::Topic;
-use cluster::ids::{PartitionId, RangeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage::ids::{PartitionId, RangeId};
 use tokio::time::{Instant, sleep_until};
 
 /// A member learns within this time that the process of another one has ended.

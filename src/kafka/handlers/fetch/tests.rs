@@ -7,8 +7,6 @@ use broker::testing::member::until;
 use broker::testing::spread::SpreadCluster;
 use broker::testing::store::batch_at;
 use cluster::catalog::Topic;
-use cluster::fs::FileSystem;
-use cluster::ids::{NodeId, PartitionId};
 use connections::{MemoryBudget, PortLimits};
 use consumer_groups::{Coordinator, GroupConfig};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -19,6 +17,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::fs::FileSystem;
+use storage::ids::{NodeId, PartitionId};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 const VERSION: i16 = 17;

@@ -15,11 +15,11 @@
 use super::leader::{RemoteLeader, next_of_any};
 use super::{FetchLimits, FetchPass, Fetcher, answer, failed, in_turn, refusal};
 use broker::{AccessError, Fetched, RemoteFetchRequest, Subscription};
-use cluster::ids::{NodeId, PartitionId};
 use connections::BytePermit;
 use futures::future::{OptionFuture, join_all};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use storage::ids::{NodeId, PartitionId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

@@ -6,7 +6,6 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
-use cluster::ids::{NamespaceId, TopicId};
 use consumer_groups::{GroupAddress, GroupType};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -17,6 +16,7 @@ use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponseParti
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeSet, HashSet};
+use storage::ids::{NamespaceId, TopicId};
 
 pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());

@@ -7,7 +7,6 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
-use cluster::ids::PartitionId;
 use consumer_groups::{
     Assignor, ConsumerHeartbeat, DescribedConsumer, GroupError, NamedPartitions, STATIC_LEAVE_EPOCH, check_pattern,
 };
@@ -19,6 +18,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// Most bytes of a member id, an instance id or a rack, as in Kafka.
 const MAX_TEXT: usize = i16::MAX as usize;

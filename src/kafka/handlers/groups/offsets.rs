@@ -6,7 +6,6 @@ use crate::call::KafkaCall;
 use crate::partitions;
 use auth::{AccessTarget, Action};
 use broker::Position;
-use cluster::ids::{PartitionId, TopicId};
 use consumer_groups::{GroupError, PartitionCommit};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -18,6 +17,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use partition_log::Offset;
 use std::collections::BTreeMap;
+use storage::ids::{PartitionId, TopicId};
 
 /// Finds a partition and checks the right to read it. An invalid topic name is treated like an unknown one.
 pub(super) fn partition(access: &Access<'_>, topic: &str, index: i32) -> Result<PartitionId, ResponseError> {

@@ -7,10 +7,10 @@ use crate::call::KafkaCall;
 use crate::refused_batches::Sequenced;
 use broker::AppendBatch;
 use cluster::catalog::{CatalogState, PreviousTopic};
-use cluster::ids::TopicId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 use record::BatchHeader;
+use storage::ids::TopicId;
 
 pub(super) struct SubmittedBatch {
     pub target: Target,

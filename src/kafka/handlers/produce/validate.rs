@@ -6,9 +6,9 @@ use crate::call::KafkaCall;
 use crate::topic_configs::MAX_AHEAD_MS;
 use broker::AppendBatch;
 use bytes::Bytes;
-use cluster::clock::own_ms;
 use kafka_protocol::ResponseError;
 use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFault, TimestampType, restamp_time};
+use storage::clock::own_ms;
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;

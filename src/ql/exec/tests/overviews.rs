@@ -111,7 +111,7 @@ async fn health_names_partitions_without_a_leader_to_those_who_see_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_names_a_stuck_operation() {
     let store = Store::with_topic().await;
-    let split = cluster::routes::Operation::Split(cluster::ids::RangeId(2));
+    let split = cluster::routes::Operation::Split(storage::ids::RangeId(2));
     store.broker.routes().set_members(cluster::routes::MemberStatus {
         stuck: [(split, std::time::Duration::from_secs(310))].into(),
         ..Default::default()
@@ -124,7 +124,7 @@ async fn health_names_a_stuck_operation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_leader_counts_as_none() {
     let store = Store::with_topic().await;
-    let (routes, away) = (store.broker.routes(), cluster::ids::NodeId(99));
+    let (routes, away) = (store.broker.routes(), storage::ids::NodeId(99));
     for range in &store.topic("orders").partitions {
         routes.hear(*range, 1_000_000, Some(away));
     }

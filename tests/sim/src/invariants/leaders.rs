@@ -1,8 +1,8 @@
 //! A (range, term), and so a (partition, epoch), has one leader for ever.
 
 use super::{Checked, check};
-use cluster::ids::{NodeId, RangeId};
 use std::collections::BTreeMap;
+use storage::ids::{NodeId, RangeId};
 
 const NAME: &str = "leaders";
 

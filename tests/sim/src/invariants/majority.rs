@@ -1,8 +1,8 @@
 //! No repair, move or drain takes a majority away: a member gives up a vote or a folder only if most voters still write.
 
 use super::{Checked, check};
-use cluster::ids::{NodeId, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{NodeId, RangeId};
 
 const NAME: &str = "majority";
 

@@ -1,9 +1,9 @@
 //! A member that starts again under its id has every committed entry that it has confirmed.
 
 use super::{Checked, check};
-use cluster::ids::{NodeId, RangeId};
 use cluster::raft::{RangeHost, RangeProgress};
 use std::collections::BTreeMap;
+use storage::ids::{NodeId, RangeId};
 
 const NAME: &str = "promises";
 

@@ -1,11 +1,11 @@
 //! Replicas of a partition hold the same bytes, as far as both hold any.
 
 use super::{Checked, check};
-use cluster::ids::{NodeId, RangeId};
 use partition_log::Offset;
 use partition_log::PartitionLog;
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{NodeId, RangeId};
 
 const NAME: &str = "replicas";
 

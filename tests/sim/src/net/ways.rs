@@ -2,8 +2,8 @@
 
 use super::Inner;
 use super::calls::Event;
-use cluster::ids::NodeId;
 use rand::Rng;
+use storage::ids::NodeId;
 
 /// A connection on which nothing comes for so long is given up, in milliseconds.
 pub const SILENCE: u64 = 5000;

@@ -3,8 +3,8 @@
 
 use super::{Clients, is_retriable};
 use broker::{Position, PositionError, ReaderChange};
-use cluster::ids::PartitionId;
 use partition_log::Offset;
+use storage::ids::PartitionId;
 
 /// Commits until the faults are over.
 pub async fn run(clients: Clients, group: u32) {

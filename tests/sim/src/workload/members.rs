@@ -3,7 +3,6 @@
 
 use super::Clients;
 use bytes::Bytes;
-use cluster::ids::PartitionId;
 use consumer_groups::{
     AssignmentProtocol, Client, ConsumerHeartbeat, Coordinator, GroupAddress, GroupError, GroupType, JoinRequest,
     LeavingMember, MemberClaim, PartitionCommit, SyncRequest,
@@ -11,6 +10,7 @@ use consumer_groups::{
 use partition_log::Offset;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 use uuid::Uuid;
 
 /// The members of each group.

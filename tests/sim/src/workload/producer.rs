@@ -5,9 +5,9 @@ use crate::endpoints::Gone;
 use broker::{AppendBatch, AppendError, Appended};
 use bytes::Bytes;
 use cluster::catalog::Topic;
-use cluster::ids::PartitionId;
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::VecDeque;
+use storage::ids::PartitionId;
 
 /// A batch that is not acknowledged.
 #[derive(Clone)]
@@ -118,7 +118,7 @@ impl Sends {
 
     fn batch(&self, first: u64, count: u64) -> Batch {
         let mut builder = BatchBuilder::new().producer(self.id, 0, first as i32);
-        let now = cluster::clock::own_ms();
+        let now = storage::clock::own_ms();
         for number in first..first + count {
             let value = format!("{} {number}", self.producer);
             let record = NewRecord {

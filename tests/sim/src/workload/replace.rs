@@ -3,9 +3,9 @@
 use crate::endpoints::{Endpoints, Life};
 use crate::node::address_of;
 use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec};
-use cluster::ids::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use storage::ids::NodeId;
 
 /// Drops the member, waits until nothing is left on it, says so by `left`, and declares a member at the same address.
 pub async fn replace(endpoints: Endpoints, node: usize, id: NodeId, left: Arc<AtomicBool>) {

@@ -4,8 +4,8 @@ use super::{Alive, World};
 use crate::history::Violation;
 use crate::invariants::LIVENESS;
 use crate::node::{Launch, Node};
-use cluster::ids::SYSTEM_RANGE;
 use std::sync::atomic::Ordering;
+use storage::ids::SYSTEM_RANGE;
 use tessaridb::node::StopReason;
 
 /// Milliseconds between two looks at the progress of followers.

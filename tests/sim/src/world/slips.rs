@@ -3,9 +3,9 @@
 use super::World;
 use crate::node::{DATA, Launch};
 use crate::plan::Slip;
-use cluster::fs::{self, FileSystem, MemoryFs};
 use std::io;
 use std::path::Path;
+use storage::fs::{self, FileSystem, MemoryFs};
 
 /// Milliseconds in which a running member reports the end of its log. The others notice an old folder only by that.
 const REPORTED_AFTER: u64 = 2_000;

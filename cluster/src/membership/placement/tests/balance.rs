@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::catalog::{MoveChange, TopicSpec};
-use crate::ids::RangeId;
-use crate::peer::proto::{MemberLoad, RangeUsage};
+use crate::peer::proto::MemberLoad;
 use crate::raft::DiskState;
+use storage::ids::RangeId;
+use storage::machine::RangeUsage;
 
 const GB: u64 = 1_000_000_000;
 
@@ -88,7 +89,7 @@ impl Store {
             |sum, (_, (bytes, traffic))| RangeUsage {
                 bytes: sum.bytes + bytes,
                 largest_bytes: sum.largest_bytes.max(*bytes),
-                traffic: Some(sum.traffic() + traffic),
+                traffic: Some(sum.traffic.unwrap_or(0) + traffic),
                 largest_traffic: sum.largest_traffic.max(*traffic),
             },
         )
@@ -145,7 +146,7 @@ impl Store {
                 self.apply(MemberCommand::FinishSplit {
                     range,
                     child,
-                    index: crate::machine::LogIndex(1),
+                    index: storage::machine::LogIndex(1),
                 });
             }
         }
@@ -285,7 +286,7 @@ fn a_member_with_much_more_traffic_is_relieved() {
     }
     store.settle();
     store.assert_even();
-    let traffic = store.loads(true, |row| store.usage(row.id).traffic());
+    let traffic = store.loads(true, |row| store.usage(row.id).traffic.unwrap_or(0));
     assert!(traffic.iter().all(|own| own * 2 <= traffic.iter().sum()), "{traffic:?}");
 }
 

@@ -5,9 +5,9 @@ use broker::testing::member::until;
 use broker::testing::replicated::ReplicatedCluster;
 use broker::testing::store::batch_at;
 use cluster::catalog::{CatalogCommand, MemberCommand, MemberSpec, Topic};
-use cluster::ids::{NodeId, RangeId};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use storage::ids::{NodeId, RangeId};
 
 pub(in crate::handlers) struct KafkaCluster {
     pub(in crate::handlers) many: ReplicatedCluster,

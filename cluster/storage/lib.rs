@@ -1,0 +1,18 @@
+//! A node's durable storage, and the parts that the simulation replaces. It knows neither Raft's algorithm nor the network.
+//!
+//! ```text
+//!   wal: one write-ahead log for all ranges      meta: the database of checkpoints
+//!                       |                                    |
+//!   fs: the only code that touches files (real, and faulty in memory for tests)
+//! ```
+
+mod anchor;
+pub mod clock;
+pub mod fs;
+pub mod histogram;
+pub mod ids;
+pub mod machine;
+pub mod meta;
+pub mod planted;
+pub mod threads;
+pub mod wal;

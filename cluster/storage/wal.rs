@@ -1,0 +1,443 @@
+//! The node's write-ahead log. All Raft groups share it, and one fdatasync serves all waiting writes.
+//!
+//! ```text
+//!   GroupLog::append / save_vote / purge ...     (any thread; fixes the order, returns at once)
+//!        |  index + cache in memory                         ^ read: cache, else disk
+//!        v                                                  |
+//!   queue ---> writer thread: one write, one fdatasync, then `done(Ok)` for every job
+//!                    |
+//!                    v
+//!   segments: preallocated files, overwritten in turn (see `format`)
+//! ```
+//!
+//! A group's log exists twice: in memory, where each call takes effect at once, and on disk, which follows in the order
+//! of the queue. Each job has the group's state after it. Recovery therefore finds the state at some point of that
+//! order, which is not before any job that was reported as durable. Only appends of records to different groups may
+//! change places (`priority`).
+//!
+//! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for
+//! the disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups. Large parts of
+//! payloads may stay in their segment for good: see [`Extents`].
+//!
+//! * A lone small append may run on the caller's thread. This saves two wake-ups. See [`GroupLog::append_inline`].
+//! * Large commands wait for their turn, so that small ones find a short queue. See [`Wal::enter_window`].
+//! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`] for work
+//!   that was admitted before. An append that meets a full disk nevertheless waits for space.
+//! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
+//!   get it.
+
+mod disk_group;
+mod extents;
+mod format;
+mod group;
+mod memory_log;
+mod priority;
+mod queue;
+mod read;
+mod recover;
+mod segment;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod window;
+mod writer;
+
+pub use extents::{Claim, Extent, Extents, Pinned};
+pub use group::GroupLog;
+pub use recover::{reset_anchor, salvage_extents};
+pub use segment::Space;
+pub use window::{ReplicationHold, hold_for_replication};
+
+use crate::anchor::{Anchor, AnchorPoint};
+use crate::fs::{self, FileSystem, WriteTimer};
+use crate::histogram::DurationHistogram;
+use crate::ids::{NodeId, RangeId};
+use crate::machine::Payload;
+use crate::threads::{self, Thread, WakeSignal};
+use bytes::Bytes;
+use memory_log::SharedLog;
+use parking_lot::{Mutex, RwLock};
+use queue::WriteQueue;
+use recover::Recovered;
+use segment::Segments;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use window::WriteWindow;
+use writer::Writer;
+
+/// The longest entry, in bytes.
+pub const MAX_RECORD: u64 = 1 << 30;
+
+/// The position of an entry in a group's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogId {
+    /// Term of the leader that created the entry.
+    pub term: u64,
+    /// Index of the entry.
+    pub index: u64,
+}
+
+/// The node's vote in a term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Vote {
+    /// The term.
+    pub term: u64,
+    /// The candidate.
+    pub node: NodeId,
+    /// Whether a quorum granted the same vote.
+    pub committed: bool,
+}
+
+/// The content of an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Body {
+    /// Nothing.
+    Blank,
+    /// A command.
+    Normal(Payload),
+    /// A membership of the group, in the caller's encoding.
+    Membership(Bytes),
+}
+
+impl Body {
+    /// The head, then the parts.
+    fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        let (head, parts): (&[u8], &[Bytes]) = match self {
+            Body::Blank => (&[], &[]),
+            Body::Normal(payload) => (&payload.head, &payload.parts),
+            Body::Membership(bytes) => (bytes, &[]),
+        };
+        std::iter::once(head).chain(parts.iter().map(|part| &part[..]))
+    }
+
+    fn size(&self) -> usize {
+        self.slices().map(<[u8]>::len).sum()
+    }
+}
+
+/// One entry of a group's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Its position.
+    pub id: LogId,
+    /// Its content.
+    pub body: Body,
+}
+
+/// The state of a group's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupLogState {
+    /// The last vote.
+    pub vote: Option<Vote>,
+    /// The last purged entry.
+    pub purged: Option<LogId>,
+    /// The last entry, or `purged` if the log is empty.
+    pub last: Option<LogId>,
+    /// The last committed entry that was reported. After a restart it may be an earlier one.
+    pub committed: Option<LogId>,
+    /// Index of the first entry, or of the next one if the log is empty.
+    pub first: u64,
+}
+
+impl GroupLogState {
+    /// Adds an entry to the end of the log. An empty log that nothing was purged from may begin at any index.
+    fn append(&mut self, id: LogId) {
+        if self.last.is_none() {
+            self.first = id.index;
+        }
+        self.last = Some(id);
+    }
+
+    /// The index after the last entry.
+    fn next(&self) -> u64 {
+        self.last.map_or(self.first, |last| last.index + 1)
+    }
+}
+
+/// Settings of the log. Sizes are in bytes.
+#[derive(Clone, Debug)]
+pub struct WalConfig {
+    /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
+    pub segment_bytes: u64,
+    /// Fewest segments kept for reuse. With 0, none is prepared ahead of its use either. Default 4.
+    pub spare_segments: usize,
+    /// With more segments in use, entries of idle groups are copied forward to release old segments. Default 32.
+    pub live_segments: usize,
+    /// Bytes of entries cached per group, although they could be read from disk. Default 16 MiB.
+    pub cache_bytes: usize,
+    /// Free disk space below which new work is refused. Default 256 MiB.
+    pub headroom: u64,
+    /// The node's other folders, which may be on other disks. The least free space counts. Default: none.
+    pub other_dirs: Vec<PathBuf>,
+    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 32 KiB.
+    pub extent_bytes: usize,
+}
+
+impl Default for WalConfig {
+    fn default() -> Self {
+        Self {
+            segment_bytes: 16 << 20,
+            spare_segments: 4,
+            live_segments: 32,
+            cache_bytes: 16 << 20,
+            headroom: 256 << 20,
+            other_dirs: Vec::new(),
+            extent_bytes: 32 << 10,
+        }
+    }
+}
+
+/// Why a call to the log failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum WalError {
+    /// Fatal: the disk failed. The log refuses everything until the node restarts.
+    #[error("the write-ahead log failed: {0}")]
+    Failed(Arc<str>),
+    /// Fatal: the log was closed.
+    #[error("the write-ahead log is closed")]
+    Closed,
+    /// Invalid: damaged bytes where data was once durable.
+    #[error("the write-ahead log is damaged: {0}")]
+    Corrupt(String),
+    /// Invalid: the call violates the order of the log, or the entry is too long.
+    #[error("invalid write to the write-ahead log: {0}")]
+    Invalid(&'static str),
+}
+
+impl From<WalError> for io::Error {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Failed(_) | WalError::Closed => io::Error::other(error),
+            WalError::Corrupt(_) => io::Error::new(io::ErrorKind::InvalidData, error),
+            WalError::Invalid(_) => io::Error::new(io::ErrorKind::InvalidInput, error),
+        }
+    }
+}
+
+/// Called when the effect of a call is durable, or never will be. Runs on the writing thread, so it must be quick.
+pub type OnDurable = Box<dyn FnOnce(Result<(), WalError>) + Send>;
+
+/// How long the log's writes and syncs take. Clones share the measurements.
+#[derive(Clone, Debug, Default)]
+pub struct WalTimes {
+    /// Writes of batches, without their syncs. While the disk is full, they include the wait for space.
+    pub writes: Arc<DurationHistogram>,
+    /// Syncs (fdatasync), one for each batch.
+    pub syncs: Arc<DurationHistogram>,
+}
+
+/// The log of one node.
+pub struct Wal {
+    shared: Arc<WalShared>,
+    thread: Mutex<Option<Thread>>,
+}
+
+struct WalShared {
+    config: WalConfig,
+    segments: Arc<Segments>,
+    groups: RwLock<BTreeMap<RangeId, SharedLog>>,
+    queue: Mutex<WriteQueue>,
+    wake: WakeSignal,
+    /// Whether the queue has jobs. Can be read without its lock.
+    ready: AtomicBool,
+    /// The thread that locks the writer writes the queue. `None` before the start, after an error and after the end.
+    writer: Mutex<Option<Writer>>,
+    /// Number of jobs in the last write, and its duration.
+    last_write: Mutex<(usize, Duration)>,
+    window: WriteWindow,
+    /// Notified after each sync.
+    synced: Notify,
+    times: WalTimes,
+    timer: WriteTimer,
+    fatal: watch::Sender<Option<WalError>>,
+}
+
+impl Wal {
+    /// Begins a new log in the empty folder `dir`, durably. From now on, [`Self::check_exists`] notices if all of it is
+    /// lost.
+    pub fn create(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+        files.create_dir(dir)?;
+        Anchor::create(files, dir, AnchorPoint::first()).map(drop)
+    }
+
+    /// Checks that [`Self::open`] would not take the log in `dir` for a new one.
+    ///
+    /// # Errors
+    /// [`OpenError::Corrupt`] if its anchor or its folder is missing.
+    pub fn check_exists(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
+        for path in [dir, &Anchor::path(dir)] {
+            if !fs::exists(files, path)? {
+                return Err(OpenError::Corrupt(format!("{} is missing", path.display())));
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the log in `dir`, creating it if missing, and recovers all groups. Blocks while reading.
+    pub fn open(files: Arc<dyn FileSystem>, dir: &Path, config: WalConfig) -> Result<Self, OpenError> {
+        if !(64 << 10..2 << 30).contains(&config.segment_bytes) {
+            return Err(OpenError::Config(
+                "the segment size must be at least 64 KiB and below 2 GiB",
+            ));
+        }
+        files.create_dir(dir)?;
+        let Recovered {
+            segments,
+            tail,
+            anchor,
+            groups,
+        } = recover::recover(files, dir, &config)?;
+        let shared = Arc::new(WalShared {
+            config,
+            segments: Arc::new(segments),
+            groups: RwLock::new(groups.iter().map(|(id, group)| (*id, group.log.clone())).collect()),
+            queue: Mutex::default(),
+            wake: WakeSignal::default(),
+            ready: AtomicBool::new(false),
+            writer: Mutex::new(None),
+            // The disk counts as slow until it was measured.
+            last_write: Mutex::new((0, Duration::MAX)),
+            window: WriteWindow::new(),
+            synced: Notify::new(),
+            times: WalTimes::default(),
+            timer: WriteTimer::default(),
+            fatal: watch::channel(None).0,
+        });
+        *shared.writer.lock() = Some(Writer::new(shared.clone(), tail, anchor, groups)?);
+        let writing = shared.clone();
+        let thread = threads::spawn("wal", move || writing.run_writer())?;
+        Ok(Self {
+            shared,
+            thread: Mutex::new(Some(thread)),
+        })
+    }
+
+    /// The log of one group; empty if there is no data of it.
+    pub fn group(&self, id: RangeId) -> GroupLog {
+        let log = self.shared.groups.write().entry(id).or_default().clone();
+        GroupLog::new(id, log, self.shared.clone())
+    }
+
+    /// Writes the commit indexes that have moved, and does not wait for it. A copy that loses its vote while its node is
+    /// down hears from no leader again. It can apply its log, and serve repairs, only up to the written index.
+    pub fn write_commit_indexes(&self) {
+        // A removal locks the list while it holds the group's lock.
+        let groups = self.shared.groups.read().clone();
+        for (id, log) in groups {
+            GroupLog::new(id, log, self.shared.clone()).write_new_commit();
+        }
+    }
+
+    /// Groups with data in the log.
+    pub fn groups(&self) -> Vec<RangeId> {
+        self.shared.groups.read().keys().copied().collect()
+    }
+
+    /// Whether the disk has space for records. Cheap.
+    pub fn admits_records(&self) -> bool {
+        self.shared.segments.full_space().is_none()
+    }
+
+    /// The space of a full disk; `None` if it is not full. Cheap in that case.
+    pub fn full_space(&self) -> Option<Space> {
+        self.shared.segments.full_space()
+    }
+
+    /// Waits until a leader may propose a command, at most half a second. Only a large command waits, and only while
+    /// small records are written, too. Cancel-safe.
+    pub async fn enter_window(&self, command: &mut Payload) {
+        self.shared.window.enter(command).await;
+    }
+
+    /// The free space of the disk.
+    pub fn space(&self) -> Space {
+        self.shared.segments.space()
+    }
+
+    /// Whether the disk hangs, or takes very long for each write.
+    pub fn is_slow(&self) -> bool {
+        self.shared.timer.is_slow()
+    }
+
+    /// The large batches that stay in the log's files.
+    pub fn extents(&self) -> Arc<Extents> {
+        self.shared.segments.extents.clone()
+    }
+
+    /// How long writes and syncs take.
+    pub fn times(&self) -> WalTimes {
+        self.shared.times.clone()
+    }
+
+    /// Resolves when the disk becomes full next. Unneeded log should then be purged.
+    pub async fn filled(&self) {
+        self.shared.segments.filled.notified().await;
+    }
+
+    /// The error that ended the log, if any.
+    pub fn fatal(&self) -> watch::Receiver<Option<WalError>> {
+        self.shared.fatal.subscribe()
+    }
+
+    /// Size of all segments that hold needed data.
+    pub fn span(&self) -> u64 {
+        self.shared.segments.live_bytes()
+    }
+
+    /// Writes the queue and ends the writer. Later calls get [`WalError::Closed`].
+    pub fn close(&self) {
+        {
+            let mut queue = self.shared.queue.lock();
+            queue.closed = true;
+            self.shared.ready.store(true, Ordering::Release);
+            self.shared.wake.notify_one();
+        }
+        if let Some(thread) = self.thread.lock().take() {
+            // A panic of the writer was already reported through `fatal`.
+            let _ = thread.join();
+        }
+        self.shared.segments.close();
+    }
+}
+
+impl Drop for Wal {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// Why the log could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The file system failed.
+    #[error("cannot open the write-ahead log: {0}")]
+    Io(#[from] io::Error),
+    /// Data that was once durable is damaged.
+    #[error("the write-ahead log is damaged: {0}")]
+    Corrupt(String),
+    /// The files have another format version.
+    #[error("{file} is of format version {version}, this program reads version {supported}", supported = format::VERSION)]
+    Version {
+        /// The file.
+        file: String,
+        /// Its version.
+        version: u32,
+    },
+    /// A setting is out of bounds.
+    #[error("{0}")]
+    Config(&'static str),
+}
+
+impl From<OpenError> for io::Error {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Io(inner) => inner,
+            other => io::Error::new(io::ErrorKind::InvalidData, other),
+        }
+    }
+}

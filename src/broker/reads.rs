@@ -1,0 +1,10 @@
+//! Reads of records and offsets, and waits for new ones. `remote` has those from other members.
+
+pub(super) mod batch_run;
+pub(super) mod fetch;
+pub(super) mod follower;
+pub(super) mod local;
+pub(super) mod offset_query;
+pub(super) mod queries;
+pub(super) mod record_watch;
+pub(super) mod wakeups;

@@ -1,0 +1,40 @@
+//! Fetches that a follower serves, for consumers in its rack (KIP-392).
+//!
+//! A copy has only committed records, so whatever it returns is right. But it may be behind, so it never decides that
+//! an offset is out of range or that an epoch diverges: either would reset the consumer. The leader answers those.
+
+use crate::reads::fetch::check_epochs;
+use crate::reads::local::ServedPartition;
+use crate::{AccessError, DiskAccess, FetchFrom, Fetched, LocalReader, ReadLimit};
+use storage::ids::PartitionId;
+
+impl LocalReader {
+    fn followed(&self, id: PartitionId, from: &FetchFrom) -> Option<ServedPartition> {
+        let held = self.ranges.followed(id).filter(|_| !self.logs.is_damaged(id))?;
+        let partition = ServedPartition::new(self.logs.get(id), held.leadership().term);
+        let offsets = partition.offsets();
+        let has_offset = (offsets.log_start..=offsets.log_end).contains(&from.offset);
+        (has_offset && matches!(check_epochs(&partition, from), Ok(None))).then_some(partition)
+    }
+
+    /// Whether this node follows the partition's leader, and can serve this fetch in its place.
+    pub fn follows(&self, id: PartitionId, from: &FetchFrom) -> bool {
+        self.followed(id, from).is_some()
+    }
+
+    /// Like [`Self::fetch`], from a follower's copy.
+    ///
+    /// # Errors
+    /// Only [`AccessError::NotLeader`]: the leader must answer.
+    pub fn fetch_followed(
+        &self,
+        id: PartitionId,
+        from: &FetchFrom,
+        limit: ReadLimit,
+        disk: DiskAccess,
+    ) -> Result<Option<Fetched>, AccessError> {
+        let partition = self.followed(id, from).ok_or(AccessError::NotLeader)?;
+        self.fetch_records(&partition, from, limit, disk)
+            .or(Err(AccessError::NotLeader))
+    }
+}

@@ -1,0 +1,185 @@
+//! Reads stored bytes and a partition's offsets, and finds the ends of epochs.
+
+use crate::machine::MachineParts;
+use crate::ranges::Ranges;
+use crate::reads::fetch::{MAX_COLD_READS, MAX_READ_AHEADS};
+use crate::reads::wakeups::{Subscription, Wakeups};
+use crate::{AccessError, DiskAccess, PartitionOffsets, ReadLimit};
+use cluster::catalog::Topic;
+use metrics::BrokerMetrics;
+use partition_log::{Logs, Offset, PartitionLog, ReadError, Slice};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use storage::ids::PartitionId;
+use tokio::sync::Semaphore;
+
+/// A partition that this node may serve.
+pub(crate) struct ServedPartition {
+    /// `None`: the partition never stored a record.
+    pub log: Option<Arc<PartitionLog>>,
+    leader_epoch: i32,
+}
+
+impl ServedPartition {
+    pub fn new(log: Option<Arc<PartitionLog>>, term: u64) -> Self {
+        let leader_epoch = i32::try_from(term).unwrap_or(i32::MAX);
+        Self { log, leader_epoch }
+    }
+
+    /// See [`LocalReader::epoch_end`].
+    pub fn epoch_end(&self, epoch: i32) -> Option<(i32, Offset)> {
+        let log_end = self.offsets().log_end;
+        if epoch >= self.leader_epoch {
+            // The current epoch may have no record yet. Later epochs are unknown.
+            return (epoch == self.leader_epoch).then_some((epoch, log_end));
+        }
+        let log = self.log.as_ref()?;
+        match log.latest_epoch() {
+            Some(latest) if latest <= epoch => Some((latest, log_end)),
+            _ => log.epoch_end(epoch),
+        }
+    }
+
+    pub fn offsets(&self) -> PartitionOffsets {
+        // Only committed entries are appended, so the high watermark is the log end.
+        let (log_start, log_end) = self.log.as_ref().map(|log| log.bounds()).unwrap_or_default();
+        PartitionOffsets {
+            log_start,
+            high_watermark: log_end,
+            log_end,
+            leader_epoch: self.leader_epoch,
+            size: self.log.as_ref().map_or(0, |log| log.size()),
+        }
+    }
+}
+
+/// Reads the partitions that this node leads. An unknown partition number counts as one that it does not lead.
+pub struct LocalReader {
+    pub(crate) ranges: Arc<Ranges>,
+    pub(crate) logs: Arc<Logs>,
+    metrics: Arc<BrokerMetrics>,
+    wakeups: Arc<Wakeups>,
+    pub(crate) cold_reads: Semaphore,
+    pub(crate) read_aheads: Arc<Semaphore>,
+}
+
+impl LocalReader {
+    pub(crate) fn new(ranges: Arc<Ranges>, machines: &MachineParts) -> Self {
+        Self {
+            ranges,
+            logs: machines.logs.clone(),
+            metrics: machines.metrics.clone(),
+            wakeups: machines.wakeups.clone(),
+            cold_reads: Semaphore::new(MAX_COLD_READS),
+            read_aheads: Arc::new(Semaphore::new(MAX_READ_AHEADS)),
+        }
+    }
+
+    /// A subscription that resolves when any of `partitions` may have changed since it was created. Subscribe, check
+    /// again, then wait: so no wake-up is lost. An idle subscription costs nothing.
+    pub fn subscribe(&self, partitions: &[PartitionId]) -> Subscription {
+        self.wakeups.subscribe(partitions)
+    }
+
+    /// Number of waiting subscriptions. One to few partitions counts once per partition.
+    pub fn waiting(&self) -> usize {
+        self.wakeups.waiting()
+    }
+
+    pub(crate) fn leads(&self, topic: &Topic, index: u32) -> bool {
+        self.led_partition(topic, index).is_ok()
+    }
+
+    pub(crate) fn led_partition(&self, topic: &Topic, index: u32) -> Result<ServedPartition, AccessError> {
+        let term = self.ranges.led_term(topic, index).ok_or(AccessError::NotLeader)?;
+        Ok(ServedPartition::new(
+            self.logs.get(PartitionId { topic: topic.id, index }),
+            term,
+        ))
+    }
+
+    /// Stored bytes from `from` up to the high watermark: whole batches, beginning with the one that contains `from`,
+    /// at most `max_bytes`, but at least one batch. May block on the disk.
+    pub fn read(
+        &self,
+        topic: &Topic,
+        index: u32,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<(PartitionOffsets, Slice), AccessError> {
+        let led = self.led_partition(topic, index)?;
+        let read = self.read_within(&led, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
+        // `DiskAccess::Wait` always gives a result.
+        let (offsets, slice) = read.ok_or(AccessError::NotLeader)?;
+        self.count_sent(PartitionId { topic: topic.id, index }, slice.bytes);
+        Ok((offsets, slice))
+    }
+
+    /// Adds bytes of a fetch to the metrics and to the range's load. Call it when they are sent: a fetch that waits reads
+    /// the same batches several times.
+    pub fn count_sent(&self, id: PartitionId, bytes: usize) {
+        if bytes > 0
+            && let Some(log) = self.logs.get(id)
+        {
+            self.metrics.read_bytes.inc_by(bytes as u64);
+            log.traffic.read_bytes.fetch_add(bytes as u64, Relaxed);
+        }
+    }
+
+    /// Like [`Self::read`], but counts nothing. `None`: with [`DiskAccess::Avoid`], the read would block on the disk.
+    pub(crate) fn read_within(
+        &self,
+        led: &ServedPartition,
+        from: Offset,
+        limit: ReadLimit,
+        disk: DiskAccess,
+    ) -> Result<Option<(PartitionOffsets, Slice)>, AccessError> {
+        // Take the offsets first. A read that ends below their high watermark was then ended by its size limit.
+        let mut offsets = led.offsets();
+        let slice = match &led.log {
+            Some(log) => log.read_within(from, limit, disk)?,
+            None if from == Offset(0) => Some(Slice::default()),
+            None => return Err(offsets.out_of_range(from)),
+        };
+        let Some(slice) = slice else { return Ok(None) };
+        if slice.bytes > 0 {
+            offsets.high_watermark = offsets.high_watermark.max(slice.next);
+            offsets.log_end = offsets.log_end.max(slice.next);
+        }
+        Ok(Some((offsets, slice)))
+    }
+
+    /// The partition's offsets and size.
+    pub fn offsets(&self, topic: &Topic, index: u32) -> Result<PartitionOffsets, AccessError> {
+        Ok(self.led_partition(topic, index)?.offsets())
+    }
+
+    /// Bytes of a partition on this node, whether it leads it or not. `None` if it does not hold the partition's range.
+    pub fn replica_size(&self, topic: &Topic, index: u32) -> Option<u64> {
+        self.ranges.get(*topic.partitions.get(index as usize)?)?;
+        let log = self.logs.get(PartitionId { topic: topic.id, index });
+        Some(log.map_or(0, |log| log.size()))
+    }
+
+    /// Append time of the batch that contains `offset`, in milliseconds since the epoch. Does not read the batch.
+    /// `None` outside of the log, and if the index with the time was lost.
+    pub fn append_ms(&self, topic: &Topic, index: u32, offset: Offset) -> Result<Option<i64>, AccessError> {
+        let log = self.led_partition(topic, index)?.log;
+        Ok(log
+            .and_then(|log| log.append_ms(offset))
+            .filter(|append_ms| *append_ms != partition_log::UNKNOWN_TIME))
+    }
+
+    /// KIP-320: (largest epoch not above `epoch`, its end offset); `None` for an unknown epoch.
+    pub fn epoch_end(&self, topic: &Topic, index: u32, epoch: i32) -> Result<Option<(i32, Offset)>, AccessError> {
+        Ok(self.led_partition(topic, index)?.epoch_end(epoch))
+    }
+}
+
+pub(crate) fn storage(offset: Offset, why: impl std::fmt::Display) -> ReadError {
+    ReadError::Storage {
+        file: format!("the batch at offset {offset}"),
+        position: 0,
+        why: why.to_string(),
+    }
+}

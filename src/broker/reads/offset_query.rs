@@ -1,0 +1,177 @@
+//! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader.
+
+use crate::reads::local::storage;
+use crate::{AccessError, LocalReader, PartitionOffsets};
+use bytes::Bytes;
+use cluster::catalog::Topic;
+use partition_log::{Offset, PartitionLog, ReadError};
+use record::{BatchHeader, BatchLimits, find_by_timestamp};
+use std::sync::Arc;
+
+/// What to find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetQuery {
+    /// Only the partition's own offsets.
+    Offsets,
+    /// The log start, and the epoch of its record.
+    Earliest,
+    /// The first record at or after a timestamp.
+    ByTimestamp(i64),
+    /// The record with the largest timestamp.
+    MaxTimestamp,
+    /// The largest epoch not above this one, and the first offset after it (KIP-320).
+    EpochEnd(i32),
+    /// The record at this offset or, if it is not stored, the nearest one. Its timestamp is the append time. Nothing is
+    /// found if the index has lost that.
+    AppendTime(Offset),
+    /// The first record appended at this time or later, in milliseconds since the epoch.
+    Since(i64),
+}
+
+impl OffsetQuery {
+    /// Whether it may read from disk and decompress a batch.
+    pub(crate) fn is_slow(self) -> bool {
+        match self {
+            Self::Offsets | Self::Earliest | Self::EpochEnd(_) => false,
+            Self::ByTimestamp(_) | Self::MaxTimestamp | Self::AppendTime(_) | Self::Since(_) => true,
+        }
+    }
+}
+
+/// The result of an [`OffsetQuery`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetQueryResult {
+    /// The partition's own offsets, taken before the search.
+    pub offsets: PartitionOffsets,
+    /// What the search has found.
+    pub found: Option<OffsetMatch>,
+}
+
+/// An offset that a search has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetMatch {
+    /// The offset.
+    pub offset: Offset,
+    /// Milliseconds since the epoch. Only searches by time have it.
+    pub timestamp: Option<i64>,
+    /// Searches by append time don't have it.
+    pub leader_epoch: Option<i32>,
+}
+
+impl OffsetMatch {
+    fn in_epoch(offset: Offset, epoch: i32) -> Self {
+        Self {
+            offset,
+            timestamp: None,
+            leader_epoch: Some(epoch),
+        }
+    }
+
+    fn at_time(offset: Offset, timestamp: i64) -> Self {
+        Self {
+            offset,
+            timestamp: Some(timestamp),
+            leader_epoch: None,
+        }
+    }
+}
+
+/// An [`OffsetQuery`] for one partition.
+#[derive(Clone, Debug)]
+pub struct PartitionQuery {
+    /// The partition's topic.
+    pub topic: Arc<Topic>,
+    /// The partition's number.
+    pub index: u32,
+    /// What to find.
+    pub query: OffsetQuery,
+}
+
+impl PartitionQuery {
+    /// A query for the partition `index` of `topic`.
+    pub fn new(topic: &Arc<Topic>, index: u32, query: OffsetQuery) -> Self {
+        let topic = topic.clone();
+        Self { topic, index, query }
+    }
+}
+
+impl LocalReader {
+    /// Runs a query on a partition that this node leads.
+    pub(crate) fn query_offset(&self, partition: &PartitionQuery) -> Result<OffsetQueryResult, AccessError> {
+        let PartitionQuery { topic, index, query } = partition;
+        let led = self.led_partition(topic, *index)?;
+        let offsets = led.offsets();
+        let found = match (*query, &led.log) {
+            (OffsetQuery::Earliest, log) => {
+                let epoch = log.as_ref().and_then(|log| log.first_epoch());
+                Some(OffsetMatch::in_epoch(
+                    offsets.log_start,
+                    epoch.unwrap_or(offsets.leader_epoch),
+                ))
+            }
+            (OffsetQuery::EpochEnd(epoch), _) => {
+                let end = self.epoch_end(topic, *index, epoch)?;
+                end.map(|(epoch, offset)| OffsetMatch::in_epoch(offset, epoch))
+            }
+            (OffsetQuery::Offsets, _) | (_, None) => None,
+            (OffsetQuery::ByTimestamp(timestamp), Some(log)) => match log.batch_by_timestamp(timestamp)? {
+                Some(offset) => find(log, offset, timestamp)?,
+                None => None,
+            },
+            (OffsetQuery::MaxTimestamp, Some(log)) => {
+                if let Some(offset) = log.batch_with_max_timestamp()?
+                    && let Some((header, _)) = read_batch(log, offset)?
+                {
+                    find(log, offset, header.max_timestamp)?
+                } else {
+                    None
+                }
+            }
+            (OffsetQuery::AppendTime(offset), Some(_)) => {
+                let offset = offset.min(offsets.high_watermark - 1).max(offsets.log_start);
+                let append_ms = self.append_ms(topic, *index, offset)?;
+                append_ms.map(|append_ms| OffsetMatch::at_time(offset, append_ms))
+            }
+            (OffsetQuery::Since(append_ms), Some(log)) => log
+                .offset_since(append_ms)?
+                .map(|at| OffsetMatch::at_time(at, append_ms)),
+        };
+        Ok(OffsetQueryResult { offsets, found })
+    }
+}
+
+/// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses up to a limit.
+fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<OffsetMatch>, ReadError> {
+    let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
+    // A second batch is needed only if the matching records of the first lie below the log start.
+    while let Some((header, batch)) = read_batch(log, offset)? {
+        let found = find_by_timestamp(&batch, log.log_start(), timestamp, limit);
+        if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {
+            return Ok(Some(OffsetMatch {
+                offset,
+                timestamp: Some(timestamp),
+                leader_epoch: Some(header.leader_epoch),
+            }));
+        }
+        offset = header.base_offset + header.offset_count();
+    }
+    Ok(None)
+}
+
+/// The batch that contains `offset`, or the first stored one if that was deleted. `None` at the end of the log.
+fn read_batch(log: &PartitionLog, mut offset: Offset) -> Result<Option<(BatchHeader, Bytes)>, ReadError> {
+    offset = offset.max(log.log_start());
+    let slice = loop {
+        match log.read(offset, 0) {
+            Err(ReadError::OutOfRange { log_start, .. }) if offset < log_start => offset = log_start,
+            Err(ReadError::OutOfRange { .. }) => return Ok(None),
+            slice => break slice?,
+        }
+    };
+    let batch = slice.load().map_err(|e| storage(offset, e))?;
+    if batch.is_empty() {
+        return Ok(None);
+    }
+    let header = BatchHeader::parse(&batch).map_err(|e| storage(offset, e))?;
+    Ok(Some((header, batch)))
+}

@@ -1,0 +1,8 @@
+//! Background work on the partition logs.
+
+pub(super) mod compaction;
+pub(super) mod pace;
+pub(super) mod repair;
+pub(super) mod retention;
+pub(super) mod scrub;
+pub(super) mod space;

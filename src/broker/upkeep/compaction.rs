@@ -1,0 +1,238 @@
+//! Schedules the compaction of this node's partitions, one at a time.
+//!
+//! Every member compacts its own copy, so copies may have different gaps. Only tombstones need coordination. A member
+//! that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the deleted
+//! key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
+//! that has left the range and not yet deleted it, because that member may return.
+//!
+//! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
+//! they were written, which a read barrier on the catalog proves.
+//!
+//! The same task repairs damaged segments and relocates extents, because all three replace segments.
+
+use crate::RemoteReader;
+use crate::ranges::{LocalRange, Ranges, partitions_of};
+use crate::upkeep::pace::Pace;
+use crate::upkeep::repair::Repairer;
+use crate::upkeep::retention::MIN_SEGMENTS;
+use cluster::catalog::{Catalog, Cleanup, Topic};
+use metrics::BrokerMetrics;
+use partition_log::{Compaction, Logs, Offset, PartitionLog, RewriteError, RewriteResult};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::Clock;
+use storage::ids::{PartitionId, RangeId};
+use storage::planted::{self, Bug};
+use storage::threads;
+use tokio::time::{Instant, sleep};
+
+/// Longest pause between two runs.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Pause before a partition whose compaction failed is tried again.
+const BACKOFF: Duration = Duration::from_secs(30);
+
+/// Keys in one pass. Their table takes 25 MiB, and 38 MiB while it grows.
+const MAX_KEYS: usize = 900_000;
+
+/// The answer for [`PartitionLog::compacted_end`] of a member without a copy.
+const NO_COPY: Offset = Offset(-1);
+
+/// Compacts the copies on this member.
+pub(crate) struct Compactor {
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
+    pub remote: RemoteReader,
+    pub clock: Arc<Clock>,
+    pub metrics: Arc<BrokerMetrics>,
+    pub pace: Pace,
+}
+
+impl Compactor {
+    /// Runs until it is dropped.
+    pub async fn run(self, interval: Duration, mut repairer: Repairer) {
+        let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
+        loop {
+            sleep(interval.min(INTERVAL)).await;
+            repairer.run().await;
+            failed.retain(|_, at| at.elapsed() < BACKOFF);
+            for (range, held) in self.ranges.all().iter() {
+                self.compact_range(*range, held, &mut failed).await;
+            }
+            self.relocate_extents(&mut failed).await;
+        }
+    }
+
+    async fn compact_range(&self, range: RangeId, held: &Arc<LocalRange>, failed: &mut HashMap<PartitionId, Instant>) {
+        let catalog = self.catalog.view();
+        let compacted = partitions_of(&catalog, range, |topic| topic.cleanup.policy.compacts());
+        let logs: Vec<_> = compacted.filter_map(|(_, id)| Some((id, self.logs.get(id)?))).collect();
+        let expired = logs
+            .iter()
+            .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
+        let expired = expired.map(|(id, _)| *id).collect();
+        let everywhere = self.compacted_everywhere(held, expired).await;
+        // On a full disk, all records count, and any saving is worth a pass.
+        let is_full = !logs.is_empty() && held.range.space().full;
+        let rules = |id: PartitionId, up_to| {
+            let topic = self.compacted_topic(id)?;
+            let mut rules = self.compaction_rules(&topic, up_to, everywhere.get(&id).copied().unwrap_or(Offset(0)));
+            if is_full {
+                rules.min_dirty_ratio = 0.0;
+            }
+            if planted::has(Bug::DeletesAlone) {
+                rules.compacted_everywhere = compacted_end(&self.logs, id);
+            }
+            Some(rules)
+        };
+        let mut due = Vec::new();
+        for (id, log) in logs.into_iter().filter(|(id, _)| !failed.contains_key(id)) {
+            let Some(topic) = self.compacted_topic(id) else {
+                continue;
+            };
+            let cleanup = &topic.cleanup;
+            let segment_ms = cleanup.segment_ms.unwrap_or(Cleanup::SEGMENT_MS);
+            let max_age_ms = segment_ms.min(cleanup.max_lag_ms.unwrap_or(u64::MAX));
+            log.roll_if(
+                self.clock.now_ms(),
+                Some(max_age_ms),
+                if is_full { Some(0) } else { cleanup.segment_bytes },
+            );
+            let up_to = log.log_end();
+            let Some(rules) = rules(id, up_to).filter(|rules| log.may_compact(rules)) else {
+                continue;
+            };
+            let planned = log.clone();
+            if threads::blocking(move || planned.is_compaction_due(&rules))
+                .await
+                .unwrap_or(false)
+            {
+                due.push((id, log, up_to));
+            }
+        }
+        if !due.is_empty()
+            && let Err(error) = self.catalog.read_barrier().await
+        {
+            return tracing::info!(%range, %error, "compaction waits for the catalog");
+        }
+        for (id, log, up_to) in due {
+            // Read after the barrier, and again for each partition, because a pass takes time.
+            let Some(rules) = rules(id, up_to) else { continue };
+            match self.compact(log, rules, held).await {
+                Ok(removed) => drop(self.metrics.compaction_removed_bytes.inc_by(removed)),
+                Err(RewriteError::Interrupted) => {}
+                Err(error) => {
+                    tracing::warn!(partition = %id, %error, "compaction failed, will retry");
+                    self.metrics.compaction_failures.inc();
+                    // The space that the pass has freed so far returns in a moment.
+                    if !is_full {
+                        failed.insert(id, Instant::now());
+                    }
+                }
+            }
+        }
+    }
+
+    /// The topic of a partition, if it is compacted now.
+    fn compacted_topic(&self, id: PartitionId) -> Option<Arc<Topic>> {
+        let topic = self.catalog.view().topic_by_id(id.topic).cloned();
+        topic.filter(|topic| topic.cleanup.policy.compacts())
+    }
+
+    async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> RewriteResult<u64> {
+        let pace = self.pace.yielding(held);
+        threads::blocking(move || log.compact(&rules, &pace)).await?
+    }
+
+    /// Copies the extents that keep files of the write-ahead log alive for little use. That frees no space, so it waits
+    /// while the disk is full.
+    async fn relocate_extents(&self, failed: &mut HashMap<PartitionId, Instant>) {
+        if self.ranges.is_disk_full() {
+            return;
+        }
+        let logs = self.logs.clone();
+        for (log, offsets) in threads::blocking(move || logs.plan_relocations())
+            .await
+            .unwrap_or_default()
+        {
+            let id = log.id();
+            let Some((topic, held)) = self.ranges.holder_of(id).filter(|_| !failed.contains_key(&id)) else {
+                continue;
+            };
+            let (rules, pace) = (
+                self.compaction_rules(&topic, offsets.end, Offset(0)),
+                self.pace.yielding(&held),
+            );
+            let relocated = threads::blocking(move || log.relocate(offsets, rules, &pace)).await;
+            if let Ok(Err(RewriteError::Failed(error))) = relocated {
+                tracing::warn!(partition = %id, %error, "can't copy records out of the write-ahead log, will retry");
+                failed.insert(id, Instant::now());
+            }
+        }
+    }
+
+    fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {
+        let cleanup = &topic.cleanup;
+        // Retention deletes whole segments, so merging must not make them too large for it.
+        let share = |limit: Option<u64>| {
+            limit
+                .filter(|_| cleanup.policy.deletes())
+                .map(|limit| limit / MIN_SEGMENTS)
+        };
+        let tombstone_ms = cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
+        Compaction {
+            now_ms: self.clock.surely_passed_ms(),
+            up_to,
+            min_dirty_ratio: cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO),
+            min_lag_ms: cleanup.min_lag_ms.unwrap_or(0),
+            max_lag_ms: cleanup.max_lag_ms,
+            // Timestamps are stored as differences to the horizon, which must not overflow.
+            delete_horizon_ms: self
+                .clock
+                .now_ms()
+                .saturating_add_unsigned(tombstone_ms)
+                .min(i64::MAX / 2),
+            compacted_everywhere,
+            merge_bytes: share(topic.retain_bytes),
+            merge_ms: share(topic.retain_ms),
+            max_keys: MAX_KEYS,
+        }
+    }
+
+    /// The offsets up to which all copies of these partitions are compacted. Empty if a member does not
+    /// answer.
+    async fn compacted_everywhere(
+        &self,
+        held: &LocalRange,
+        partitions: Vec<PartitionId>,
+    ) -> HashMap<PartitionId, Offset> {
+        if partitions.is_empty() {
+            return HashMap::new();
+        }
+        let replicas = self.ranges.other_replicas(held);
+        let queried = &replicas | &self.ranges.other_members();
+        let mut least: Vec<Offset> = partitions.iter().map(|id| compacted_end(&self.logs, *id)).collect();
+        for node in queried {
+            let Some(ends) = self.remote.compacted_ends(node, &partitions).await else {
+                return HashMap::new();
+            };
+            for (least, end) in least.iter_mut().zip(ends) {
+                // A replica without a copy is about to fetch one.
+                if end != NO_COPY || replicas.contains(&node) {
+                    *least = end.min(*least);
+                }
+            }
+        }
+        if self.ranges.other_replicas(held) != replicas {
+            return HashMap::new();
+        }
+        partitions.into_iter().zip(least).collect()
+    }
+}
+
+/// See [`PartitionLog::compacted_end`]. [`NO_COPY`] without a log.
+pub(crate) fn compacted_end(logs: &Logs, id: PartitionId) -> Offset {
+    logs.get(id).map_or(NO_COPY, |log| log.compacted_end())
+}

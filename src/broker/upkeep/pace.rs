@@ -1,0 +1,48 @@
+//! Limits the work that replaces segments: compaction, relocation and repair.
+
+use crate::ranges::LocalRange;
+use partition_log::{Logs, RewriteError, RewriteResult};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::threads;
+use tokio_util::sync::CancellationToken;
+
+/// Most bytes read per second, so that clients keep most of the disk.
+const BYTES_PER_SECOND: f64 = 200e6;
+
+#[derive(Clone)]
+pub(crate) struct Pace {
+    pub logs: Arc<Logs>,
+    pub stop: CancellationToken,
+}
+
+impl Pace {
+    /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
+    pub fn yielding(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Send + use<> {
+        let (pace, logs) = (self.steady(held), self.logs.clone());
+        let known = logs.damage_found();
+        move |bytes| {
+            if logs.damage_found() != known {
+                return Err(RewriteError::Interrupted);
+            }
+            pace(bytes)
+        }
+    }
+
+    /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when the
+    /// node stops or disk space runs out.
+    pub fn steady(&self, held: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
+        let (stop, logs) = (self.stop.clone(), self.logs.clone());
+        // The headroom is there to make room. Commands that free space need its last quarter.
+        let reserve = held.range.space().headroom / 4;
+        move |bytes: usize| {
+            threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
+            match logs.free_bytes()? {
+                _ if stop.is_cancelled() => Err(RewriteError::Interrupted),
+                free if free < reserve => Err(RewriteError::Failed(io::ErrorKind::StorageFull.into())),
+                _ => Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Repairs the damaged segments of this member from the other copies, and serves batches for their repairs.
+//!
+//! `Compactor::run` calls [`Repairer::run`] before each of its rounds, because both replace segments.
+//!
+//! ```text
+//!   a read or the scrubber notes damage --> Repairer::run --> begin --> own sound batches --> chunks of another copy --> commit
+//! ```
+
+use crate::ranges::{LocalRange, Ranges};
+use crate::snapshot::CHUNK_BYTES;
+use crate::upkeep::pace::Pace;
+use bytes::Bytes;
+use cluster::catalog::Catalog;
+use cluster::forward::Forward;
+use cluster::peer::proto::{ChunkQuery, peer_answer::Part, peer_request::Request};
+use metrics::BrokerMetrics;
+use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult};
+use std::collections::HashMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::{NodeId, PartitionId};
+use storage::planted::{self, Bug};
+use storage::threads;
+use tokio::time::Instant;
+
+/// Pause before a repair that failed is tried again.
+const BACKOFF: Duration = Duration::from_secs(15);
+
+/// How long another member may take to send a chunk.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Repairs the copies on this member.
+pub(crate) struct Repairer {
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
+    pub forward: Forward,
+    pub metrics: Arc<BrokerMetrics>,
+    pub pace: Pace,
+    /// When the repair at an offset failed.
+    pub failed: HashMap<(PartitionId, Offset), Instant>,
+}
+
+/// How an attempt to replace a segment has ended.
+#[derive(PartialEq, Eq)]
+enum Attempt {
+    Replaced,
+    /// A checkpoint was requested. The next run tries again.
+    NeedsCheckpoint,
+    /// Nothing has changed. The other copy is compacted further, so its batches must not join this copy's earlier ones.
+    Overtaken,
+}
+
+impl Repairer {
+    /// Tries to repair each segment that is known to be damaged. Must not overlap with a compaction.
+    pub async fn run(&mut self) {
+        self.failed.retain(|_, at| at.elapsed() < BACKOFF);
+        for (log, offset) in self.logs.damaged() {
+            let partition = log.id();
+            if self.failed.contains_key(&(partition, offset)) {
+                continue;
+            }
+            match self.repair(log, offset).await {
+                Ok(()) | Err(RewriteError::Interrupted) => {}
+                Err(error) => {
+                    tracing::warn!(%partition, %offset, %error, "can't repair a damaged segment yet");
+                    self.failed.insert((partition, offset), Instant::now());
+                }
+            }
+        }
+    }
+
+    /// Repairs the segment with `offset`, or prepares that for the next run. A single node changes nothing.
+    async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
+        let (partition, examined) = (log.id(), log.clone());
+        if !threads::blocking(move || examined.is_still_damaged(offset)).await? {
+            return Ok(());
+        }
+        let holder = self.ranges.holder_of(partition);
+        let Some((_, held)) = holder.filter(|(_, held)| !self.sources(held).is_empty()) else {
+            return Ok(());
+        };
+        let mut attempt = match begin(&log, &held, offset).await? {
+            Some(repair) => self.complete(repair, partition, &held).await?,
+            None => Attempt::NeedsCheckpoint,
+        };
+        if attempt == Attempt::Overtaken {
+            attempt = self.replace_up_to(&log, &held, offset).await?;
+        }
+        if attempt == Attempt::Replaced {
+            tracing::info!(%partition, %offset, "repaired a damaged segment from another copy");
+            self.metrics.repaired_segments.inc();
+        }
+        Ok(())
+    }
+
+    /// Replaces all segments up to the one with `offset` by the batches of other copies. The oldest goes first, so that
+    /// the damage is still there if this is interrupted.
+    async fn replace_up_to(
+        &self,
+        log: &Arc<PartitionLog>,
+        held: &LocalRange,
+        offset: Offset,
+    ) -> RewriteResult<Attempt> {
+        let mut from = log.log_start();
+        while from <= offset {
+            let Some(mut repair) = begin(log, held, from).await? else {
+                return Ok(Attempt::NeedsCheckpoint);
+            };
+            from = repair.distrust_own();
+            self.complete(repair, log.id(), held).await?;
+        }
+        Ok(Attempt::Replaced)
+    }
+
+    /// Fills the new segment with this copy's sound batches and with those of other copies, and puts it in place.
+    async fn complete(
+        &self,
+        mut repair: Box<Repair>,
+        partition: PartitionId,
+        held: &LocalRange,
+    ) -> RewriteResult<Attempt> {
+        loop {
+            let pace = self.pace.steady(held);
+            let (copied, lacking) = step(repair, move |repair| repair.copy_sound(&pace)).await?;
+            if lacking.is_empty() {
+                threads::blocking(move || copied.commit()).await??;
+                return Ok(Attempt::Replaced);
+            }
+            let query = chunk_query(partition, lacking);
+            let (chunk, pace) = (self.fetch(held, query).await?, self.pace.steady(held));
+            self.metrics.repair_fetched_bytes.inc_by(chunk.len() as u64);
+            let add = move |repair: &mut Repair| {
+                pace(chunk.len())?;
+                if repair.is_overtaken_by(chunk.clone())? {
+                    return Ok(Some(Attempt::Overtaken));
+                }
+                repair.add_chunk(chunk).map(|()| None)
+            };
+            match step(copied, add).await? {
+                (_, Some(attempt)) => return Ok(attempt),
+                (added, None) => repair = added,
+            }
+        }
+    }
+
+    /// The members that may have a copy: those of the range first. Any other member may still have one from before a
+    /// move. Compaction keeps tombstones for such a copy, so its batches revive no deleted key.
+    fn sources(&self, held: &LocalRange) -> Vec<NodeId> {
+        let replicas = self.ranges.other_replicas(held);
+        let others = &self.ranges.other_members() - &replicas;
+        replicas.into_iter().chain(others).collect()
+    }
+
+    /// The answer of the first member that has the batches. Members that can't open their folders are asked last.
+    async fn fetch(&self, held: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
+        let (mut refusals, mut absent) = (Vec::new(), Vec::new());
+        for node in self.sources(held) {
+            match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {
+                Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
+                    refusals.push(format!("node {node} can't read it either"))
+                }
+                Ok(Part::Chunk(chunk)) => return Ok(chunk),
+                Ok(_) => refusals.push(format!("node {node}: an unexpected answer")),
+                Err(error) => {
+                    refusals.push(format!("node {node}: {error}"));
+                    absent.push(node);
+                }
+            }
+        }
+        let store = self.catalog.view().incarnation().unwrap_or_default();
+        for node in absent {
+            match self.forward.salvage(store, node, query, CHUNK_TIMEOUT).await {
+                Ok(chunk) => return Ok(chunk),
+                Err(error) => tracing::debug!(%node, %error, "can't read from a damaged folder"),
+            }
+        }
+        Err(io::Error::other(format!(
+            "no other copy has offset {}: {}",
+            query.from,
+            refusals.join("; ")
+        )))
+    }
+}
+
+/// Begins the repair of the segment with `offset`. `None`: a checkpoint must cover the segment first, and is requested.
+async fn begin(log: &Arc<PartitionLog>, held: &LocalRange, offset: Offset) -> RewriteResult<Option<Box<Repair>>> {
+    let log = log.clone();
+    let RepairStart::Begun(repair) = threads::blocking(move || log.begin_repair(offset)).await?? else {
+        held.range.request_checkpoint().await;
+        return Ok(None);
+    };
+    if planted::has(Bug::RepairsWithoutCopy) {
+        return Ok(Some(step(repair, Repair::skip_damaged).await?.0));
+    }
+    Ok(Some(repair))
+}
+
+/// Runs a step of a repair on a blocking thread.
+async fn step<T: Send + 'static>(
+    mut repair: Box<Repair>,
+    step: impl FnOnce(&mut Repair) -> RewriteResult<T> + Send + 'static,
+) -> RewriteResult<(Box<Repair>, T)> {
+    threads::blocking(move || step(&mut repair).map(|result| (repair, result))).await?
+}
+
+/// Answers another member's [`ChunkQuery`]. Blocks.
+///
+/// # Errors
+/// These logs don't have the batches, or can't read them.
+pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
+    let log = logs.get(PartitionId::new(query.topic, query.index));
+    let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
+    // A copy that is behind may still have the first batches.
+    let to = Offset(query.to)
+        .min(log.log_end())
+        .max(Offset(query.from.saturating_add(1)));
+    log.read_chunk(Offset(query.from), to, CHUNK_BYTES)
+}
+
+/// A request for these offsets of a partition.
+pub(crate) fn chunk_query(partition: PartitionId, offsets: Range<Offset>) -> ChunkQuery {
+    ChunkQuery {
+        topic: partition.topic.0,
+        index: partition.index,
+        from: offsets.start.0,
+        to: offsets.end.0,
+    }
+}

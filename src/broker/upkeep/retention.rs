@@ -1,0 +1,101 @@
+//! Retention: periodically trims old records in the ranges that this node leads. It also finishes the removal of
+//! dropped topics that a crash or an unreachable range interrupted.
+
+use crate::ranges::{Ranges, partitions_of};
+use cluster::catalog::{Catalog, CatalogState, Topic};
+use partition_log::{Logs, Offset, PartitionLog};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::Clock;
+use storage::ids::{PartitionId, RangeId};
+use tokio::time::MissedTickBehavior;
+
+/// Maximal number of partitions that one command trims.
+const MAX_TRIMS: usize = 1000;
+
+/// Minimal number of segments in a topic's retention time and bytes.
+pub(crate) const MIN_SEGMENTS: u64 = 8;
+
+/// Deletes the records that are too old or too many.
+pub(crate) struct Retention {
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
+}
+
+impl Retention {
+    /// Runs until it is dropped.
+    pub async fn run(self, interval: Duration, clock: Arc<Clock>) {
+        let mut ticks = tokio::time::interval(interval.max(Duration::from_millis(1)));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.apply(clock.surely_passed_ms()).await;
+        }
+    }
+
+    /// One retention run at time `now_ms`.
+    pub async fn apply(&self, now_ms: i64) {
+        let catalog = self.catalog.view();
+        // Only whole segments are deleted. Every member closes its active one before it outlives its records by far.
+        for range in self.ranges.all().keys() {
+            for (_, log, ms, bytes) in with_retention(&catalog, &self.logs, *range) {
+                // The time is 0 while it is unknown.
+                let age = ms.filter(|_| now_ms > 0).map(|ms| ms / MIN_SEGMENTS);
+                log.roll_if(now_ms, age, bytes.map(|bytes| bytes / MIN_SEGMENTS));
+            }
+        }
+        for (range, held) in self.ranges.led_here() {
+            let mut topics = held.view.topics.lock().clone();
+            topics.extend(held.view.positions.lock().topics());
+            // Dropped topics that still have data in the range.
+            for topic in topics.into_iter().filter(|topic| catalog.was_dropped(*topic)) {
+                self.ranges.drop_in_range(range, topic).await;
+            }
+            if self.expired(range, now_ms).await.is_empty() {
+                continue;
+            }
+            // This node may not know yet that a retention was raised.
+            if let Err(error) = self.catalog.read_barrier().await {
+                tracing::info!(%range, %error, "retention waits for the catalog");
+                continue;
+            }
+            for trims in self.expired(range, now_ms).await.chunks(MAX_TRIMS) {
+                if let Err(error) = self.ranges.trim(range, trims.to_vec()).await {
+                    tracing::info!(%range, %error, "retention failed, will retry");
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn expired(&self, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
+        let (catalog, logs) = (self.catalog.view(), self.logs.clone());
+        // Reads index files, so run it on a blocking thread.
+        let expired = storage::threads::blocking(move || expired(&catalog, &logs, range, now_ms));
+        expired.await.unwrap_or_default()
+    }
+}
+
+/// The range's partitions that have a log and a limit, with the limits in milliseconds and bytes.
+fn with_retention(
+    catalog: &CatalogState,
+    logs: &Logs,
+    range: RangeId,
+) -> impl Iterator<Item = (PartitionId, Arc<PartitionLog>, Option<u64>, Option<u64>)> {
+    let has_limit = |topic: &Topic| topic.cleanup.policy.deletes() && topic.retain_ms.or(topic.retain_bytes).is_some();
+    partitions_of(catalog, range, has_limit)
+        .filter_map(|(topic, id)| Some((id, logs.get(id)?, topic.retain_ms, topic.retain_bytes)))
+}
+
+/// The range's partitions with expired records, and their new log starts.
+fn expired(catalog: &CatalogState, logs: &Logs, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
+    let mut trims = Vec::new();
+    for (id, log, ms, bytes) in with_retention(catalog, logs, range) {
+        let to = log.retention_point(now_ms, ms, bytes);
+        if to > log.log_start() {
+            trims.push((id, to));
+        }
+    }
+    trims
+}

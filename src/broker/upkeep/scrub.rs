@@ -1,0 +1,166 @@
+//! The scrubber reads all records of this member at a low rate, followers' too. It finds damage while the other copies
+//! can still repair it.
+
+use metrics::BrokerMetrics;
+use partition_log::{Logs, Offset, PartitionLog, RewriteResult};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage::planted::{self, Bug};
+use storage::threads;
+use tokio::time::{Instant, sleep};
+
+/// A step counts as at least this many bytes: opening its files costs as much CPU time as verifying these.
+const MIN_STEP_BYTES: usize = 256 << 10;
+
+/// With many partitions, a step counts as this many bytes for each, up to [`SLOWEST_STEP_BYTES`]. Their round is long,
+/// and must not cost an idle member much CPU time meanwhile.
+const STEP_BYTES_PER_PARTITION: usize = 256;
+const SLOWEST_STEP_BYTES: usize = 4 << 20;
+
+/// Steps are taken together until they count as this many bytes. A pause after each small one would cost more than it.
+const BYTES_BETWEEN_PAUSES: usize = 8 << 20;
+
+/// The pause after a round is this many times its duration, up to [`MAX_PAUSE_FACTOR`] times the least pause.
+const PAUSE_FACTOR: u32 = 10;
+const MAX_PAUSE_FACTOR: u32 = 180;
+
+/// The pace of a scrubber.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubConfig {
+    /// At least 1. Default 8 MB, at which a terabyte takes a day and a half.
+    pub bytes_per_second: u64,
+    /// The least pause between two rounds. Default 20 s. The first round begins after half of it: ranges replay their
+    /// logs first, which deletes the records of missing files.
+    pub pause: Duration,
+}
+
+impl Default for ScrubConfig {
+    fn default() -> Self {
+        Self {
+            bytes_per_second: 8_000_000,
+            pause: Duration::from_secs(20),
+        }
+    }
+}
+
+impl ScrubConfig {
+    /// Waits after a step that has read this many bytes.
+    pub async fn pace(&self, bytes: usize) {
+        let seconds = bytes.max(MIN_STEP_BYTES) as f64 / self.bytes_per_second as f64;
+        sleep(Duration::from_secs_f64(seconds)).await;
+    }
+
+    /// Waits after a round.
+    pub async fn rest(&self, begun: Instant) {
+        sleep((begun.elapsed() * PAUSE_FACTOR).clamp(self.pause, self.pause * MAX_PAUSE_FACTOR)).await;
+    }
+}
+
+/// The scrubber's progress in its current round, or in the last one.
+#[derive(Debug, Default)]
+pub struct ScrubProgress {
+    done: AtomicU64,
+    total: AtomicU64,
+}
+
+impl ScrubProgress {
+    /// The bytes that it has verified, and about how many the round has.
+    pub fn bytes(&self) -> (u64, u64) {
+        let total = self.total.load(Relaxed);
+        (self.done.load(Relaxed).min(total), total)
+    }
+}
+
+pub(crate) struct Scrubber {
+    pub logs: Weak<Logs>,
+    pub config: ScrubConfig,
+    pub metrics: Arc<BrokerMetrics>,
+    pub progress: Arc<ScrubProgress>,
+}
+
+impl Scrubber {
+    /// Scrubs until it is dropped.
+    pub async fn run(self) {
+        sleep(self.config.pause / 2).await;
+        while let Some(logs) = self.logs.upgrade() {
+            let (begun, mut all) = (Instant::now(), logs.all());
+            if let Ok(Err(error)) = threads::blocking(move || check_extent_files(&logs)).await {
+                tracing::warn!(%error, "can't rebuild a damaged list of extents yet");
+            }
+            // A node that restarts often would otherwise never reach its last partitions.
+            let first = rand::random_range(0..=all.len());
+            all.rotate_left(first);
+            self.progress.done.store(0, Relaxed);
+            self.progress
+                .total
+                .store(all.iter().map(|log| log.size()).sum(), Relaxed);
+            if !planted::has(Bug::IdleScrubber) {
+                self.scrub(all).await;
+            }
+            self.progress.done.store(self.progress.total.load(Relaxed), Relaxed);
+            self.metrics.scrub_rounds.inc();
+            self.config.rest(begun).await;
+        }
+    }
+
+    async fn scrub(&self, logs: Vec<Arc<PartitionLog>>) {
+        let mut round = Round {
+            min_step_bytes: (logs.len() * STEP_BYTES_PER_PARTITION).clamp(MIN_STEP_BYTES, SLOWEST_STEP_BYTES),
+            logs,
+            offsets: Offset(0)..Offset(0),
+            current: None,
+        };
+        while round.current.is_some() || !round.logs.is_empty() {
+            // The panic hook has logged a panic.
+            let Ok(((bytes, cost), rest)) = threads::blocking(move || (round.next_steps(), round)).await else {
+                return;
+            };
+            round = rest;
+            self.metrics.scrubbed_bytes.inc_by(bytes as u64);
+            self.progress.done.fetch_add(bytes as u64, Relaxed);
+            self.config.pace(cost).await;
+        }
+    }
+}
+
+/// What is left of a round.
+struct Round {
+    min_step_bytes: usize,
+    logs: Vec<Arc<PartitionLog>>,
+    current: Option<Arc<PartitionLog>>,
+    /// Those of `current`.
+    offsets: Range<Offset>,
+}
+
+impl Round {
+    /// Returns the bytes that the steps have verified, and those that they count as. Blocks.
+    fn next_steps(&mut self) -> (usize, usize) {
+        let (mut bytes, mut cost) = (0, 0);
+        while cost < BYTES_BETWEEN_PAUSES {
+            if let Some(log) = self.current.as_ref().filter(|_| !self.offsets.is_empty()) {
+                let step = log.scrub(self.offsets.start);
+                self.offsets.start = step.next;
+                bytes += step.bytes;
+                cost += step.bytes.max(self.min_step_bytes);
+                continue;
+            }
+            self.current = self.logs.pop();
+            let Some((start, end)) = self.current.as_ref().map(|log| log.bounds()) else {
+                break;
+            };
+            self.offsets = start..end;
+        }
+        (bytes, cost)
+    }
+}
+
+fn check_extent_files(logs: &Logs) -> RewriteResult<()> {
+    logs.close_extent_files();
+    let lists = logs.rebuild_extent_lists()?;
+    if lists > 0 {
+        tracing::warn!(lists, "rebuilt damaged lists of extents");
+    }
+    Ok(())
+}

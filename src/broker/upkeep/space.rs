@@ -1,0 +1,72 @@
+//! Frees space on a full disk at once.
+//!
+//! Deletions reach a copy through its range's log, and its files go after the next checkpoint. But a follower with a
+//! full disk takes no records, so it never gets to the deletions behind them. It therefore deletes what is known to be
+//! deleted for good: the topics that its catalog lists as dropped, and the records below its leaders' log starts.
+
+use crate::{OffsetQuery, PartitionQuery, Queries, Ranges};
+use cluster::catalog::Catalog;
+use partition_log::{Logs, Offset};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::next_tick;
+use tokio::time::timeout_at;
+
+/// Longest pause between two looks at the disk.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Most partitions in one query.
+const MAX_QUERIES: usize = 1000;
+
+/// Watches the disk of this member.
+pub(crate) struct SpaceWatch {
+    pub catalog: Catalog,
+    pub ranges: Arc<Ranges>,
+    pub logs: Arc<Logs>,
+    pub queries: Queries,
+}
+
+impl SpaceWatch {
+    /// Runs until it is dropped. Also tells the logs which topics are compacted, which keeps room for their compaction.
+    pub async fn run(self, interval: Duration) {
+        let (mut changed, mut known) = (self.catalog.changed(), Arc::default());
+        loop {
+            let view = self.catalog.view();
+            if !view.has_topics_of(&known) {
+                let compacted = view.topics().filter(|topic| topic.cleanup.policy.compacts());
+                self.logs.set_compacted(compacted.map(|topic| topic.id).collect());
+                known = view;
+            }
+            if self.ranges.is_disk_full() {
+                self.delete_ahead().await;
+            }
+            if let Ok(Err(_)) = timeout_at(next_tick(interval.min(INTERVAL)), changed.changed()).await {
+                return;
+            }
+        }
+    }
+
+    async fn delete_ahead(&self) {
+        let (catalog, mut followed) = (self.catalog.view(), Vec::new());
+        for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
+            let id = log.id();
+            match catalog.topic_by_id(id.topic) {
+                Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Offsets))),
+                None if catalog.was_dropped(id.topic) => log.trim(Offset::MAX),
+                None => {}
+            }
+        }
+        for partitions in followed.chunks(MAX_QUERIES) {
+            let answers = self
+                .queries
+                .query_offsets(partitions.iter().map(|(_, query)| query.clone()).collect())
+                .await;
+            for ((log, _), answer) in partitions.iter().zip(answers) {
+                // A partition without a leader waits for the next look.
+                if let Ok(answer) = answer {
+                    log.trim(answer.offsets.log_start);
+                }
+            }
+        }
+    }
+}

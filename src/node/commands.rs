@@ -1,0 +1,6 @@
+//! The commands that work on the folder of a stopped node.
+
+pub(super) mod check;
+pub(super) mod give_up;
+pub(super) mod recover;
+pub(super) mod script;

@@ -1,0 +1,109 @@
+//! `tessaridb check`: verifies the folder of a stopped node. It runs the node's own recovery on a copy-on-write view, so
+//! nothing is changed.
+
+use crate::config::Config;
+use crate::node::folder::adoption;
+use crate::node::folder::open::{Damaged, Storage, is_disk_error, mark_damage};
+use crate::node::folder::{Folder, existing_node_id};
+use crate::node::{StoreSettings, runtime, settings};
+use broker::replay_trims;
+use cluster::catalog::{CatalogMachine, CatalogState};
+use partition_log::PartitionLog;
+use std::path::Path;
+use std::sync::Arc;
+use storage::fs::{FileSystem, Overlay};
+use storage::ids::SYSTEM_RANGE;
+
+/// Verifies every file of a folder. Returns one line for each fault.
+///
+/// # Errors
+/// The folder is in use, has no store or another format, or can't be read.
+pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
+    let folder = Folder::claim_existing(dir)?;
+    runtime()?.block_on(async {
+        let store_file = adoption::verify(&*folder.files, dir).map_err(|error| error.to_string());
+        let mut faults = Vec::from_iter(store_file.err());
+        match open_view(&folder, &settings::store(config, dir)).await {
+            Ok(storage) => {
+                let found = stored_faults(&storage);
+                storage.close().await;
+                faults.extend(found?);
+            }
+            Err(error) if error.is::<Damaged>() => faults.push(format!("{error:#}")),
+            Err(error) => return Err(error),
+        }
+        Ok(faults)
+    })
+}
+
+/// Whether a start would find the folder damaged.
+pub(in crate::node) async fn is_damaged(folder: &Folder, settings: &StoreSettings) -> bool {
+    match open_view(folder, settings).await {
+        Ok(storage) => {
+            storage.close().await;
+            false
+        }
+        Err(error) => error.is::<Damaged>(),
+    }
+}
+
+async fn open_view(folder: &Folder, settings: &StoreSettings) -> anyhow::Result<Storage> {
+    let opened = open_files(Arc::new(Overlay::new(folder.files.clone())), &folder.dir, settings).await;
+    // The view writes nothing, so the disk has failed a read.
+    opened.map_err(|error| {
+        if is_disk_error(&error) {
+            error.context(Damaged)
+        } else {
+            error
+        }
+    })
+}
+
+/// Opens the files of a node that does not run.
+pub(in crate::node) async fn open_files(
+    files: Arc<dyn FileSystem>,
+    dir: &Path,
+    settings: &StoreSettings,
+) -> anyhow::Result<Storage> {
+    let node = existing_node_id(&*files, dir).map_err(mark_damage)?;
+    Storage::open(files, dir, node, settings, None).await
+}
+
+/// The catalog with all of the node's log applied. Also repeats the deletions of records since the last checkpoints.
+pub(in crate::node) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
+    let mut catalog = CatalogMachine::open(meta.clone())?;
+    host.apply_all(SYSTEM_RANGE, &mut catalog)?;
+    replay_trims(host, meta, logs)?;
+    Ok(catalog.state().clone())
+}
+
+/// The faults that do not prevent a start.
+fn stored_faults(storage: &Storage) -> anyhow::Result<Vec<String>> {
+    let catalog = stored_catalog(storage)?;
+    let damaged_lists = storage.host.extents().verify_lists();
+    let mut faults: Vec<String> = damaged_lists.values().map(ToString::to_string).collect();
+    for log in storage.logs.all() {
+        faults.extend(partition_faults(&log, &catalog));
+    }
+    Ok(faults)
+}
+
+fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
+    let (id, (mut from, end), mut faults) = (log.id(), log.bounds(), Vec::new());
+    // The files of a dropped topic are about to be deleted.
+    let Some(topic) = catalog.topic_by_id(id.topic) else {
+        return faults;
+    };
+    while from < end {
+        let step = log.scrub(from);
+        if let Some(damage) = step.damage {
+            let (name, last) = (topic.full_name(), step.next - 1);
+            faults.push(format!(
+                "{name}, partition {}, offsets {from} to {last}: {damage}",
+                id.index
+            ));
+        }
+        from = step.next;
+    }
+    faults
+}

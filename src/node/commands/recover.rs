@@ -1,0 +1,397 @@
+//! `tessaridb unsafe-recover`: continues a store from a single node after a majority was lost for good.
+//!
+//! ```text
+//!   folder -> local state of each range: voters, last entry
+//!     --lost A,B -> every range without a majority or another surviving voter: continue with this node alone
+//! ```
+//!
+//! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
+//! continued alone, there would be two stores.
+//!
+//! The operator may be wrong, and the folder may be a copy beside a running store. So forced ranges never meet the lost
+//! members:
+//!
+//! * If the catalog continues alone, the store begins a new incarnation, which members of the old one refuse.
+//! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
+
+mod pending;
+
+pub(in crate::node) use pending::finish_pending;
+
+use crate::config::UnsafeRecover;
+use crate::node::folder::adoption;
+use crate::node::folder::{Folder, META, existing_node_id, metadata_store};
+use crate::node::runtime;
+use anyhow::{Context, anyhow, bail, ensure};
+use broker::{range_marker, recover_child};
+use cluster::catalog::{CatalogCommand, CatalogMachine, CatalogState, KafkaAddress, MemberCommand, RangeRow};
+use cluster::raft::{HostConfig, RangeHost, SurvivingReplica};
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::Path;
+use std::sync::Arc;
+use storage::fs::{FileSystem, Overlay};
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use storage::machine::Machine;
+use storage::meta::{self, MetaStore};
+use storage::planted::{self, Bug};
+use storage::wal;
+use uuid::Uuid;
+
+/// Carries out the request and returns a report with one line per range.
+///
+/// # Errors
+/// The folder is in use, has no node, or can't be read or written; a member is unknown; this node is listed as lost; or
+/// a range without a majority has another surviving voter.
+pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
+    let folder = Folder::claim_existing(&what.path)?;
+    runtime()?.block_on(async {
+        if what.accept_files {
+            // The anchors are reset before anything can be checked, so try it on a view first.
+            recover_in(
+                Arc::new(Overlay::new(folder.files.clone())),
+                what,
+                HostConfig::default(),
+            )
+            .await?;
+        }
+        recover_in(folder.files.clone(), what, HostConfig::default()).await
+    })
+}
+
+/// Like [`recover`], for a folder on any file system. The caller holds its lock.
+pub async fn recover_in(
+    files: Arc<dyn FileSystem>,
+    what: &UnsafeRecover,
+    config: HostConfig,
+) -> anyhow::Result<String> {
+    let dir = &what.path;
+    if what.accept_files {
+        wal::reset_anchor(&*files, &dir.join("wal"))?;
+        meta::reset_anchor(&files, &dir.join(META)).context(META)?;
+    }
+    let node = existing_node_id(&*files, dir)?;
+    let host = RangeHost::open(files.clone(), &dir.join("wal"), node, config).await?;
+    let report = async {
+        let meta = metadata_store(files.clone(), dir, &host, node)?;
+        let mut catalog = CatalogMachine::open(meta.clone())?;
+        let marker = catalog.recovered();
+        host.apply_all(SYSTEM_RANGE, &mut catalog)?;
+        let recovery = Recovery {
+            files: &*files,
+            dir,
+            host: &host,
+            node,
+            meta: &meta,
+            catalog,
+            marker,
+        };
+        let report = recovery.continue_alone(what).await?;
+        if what.accept_files {
+            recovery.raise_terms().await?;
+        }
+        Ok(report)
+    };
+    let report = report.await;
+    host.shutdown().await;
+    report
+}
+
+struct Recovery<'a> {
+    files: &'a dyn FileSystem,
+    dir: &'a Path,
+    host: &'a RangeHost,
+    node: NodeId,
+    meta: &'a MetaStore,
+    /// The catalog as this node knows it.
+    catalog: CatalogMachine,
+    /// The marker of the catalog's last checkpoint.
+    marker: Option<Vec<u8>>,
+}
+
+impl Recovery<'_> {
+    fn lost(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
+        let mut lost = BTreeSet::new();
+        for member in members {
+            let id = match self.catalog.state().member_named(member) {
+                Some(row) => row
+                    .node
+                    .with_context(|| format!("{member} is declared, but has no node"))?,
+                None => member
+                    .parse()
+                    .with_context(|| format!("{member} is neither a member nor a node id"))?,
+            };
+            ensure!(id != self.node, "{member} is this node");
+            lost.insert(id);
+        }
+        Ok(lost)
+    }
+
+    /// The lost end of the log may have had votes. Terms are leader epochs, so none may be used twice.
+    ///
+    /// # Errors
+    /// A range has another voter. This node must not return to it with writes forgotten.
+    async fn raise_terms(&self) -> anyhow::Result<()> {
+        for range in self.host.ranges_in_log() {
+            let marker = self.marker(range)?;
+            let voters = self.host.surviving_replica(range, marker.as_deref())?.voters;
+            if let Some(other) = voters.iter().flatten().find(|voter| **voter != self.node) {
+                bail!(
+                    "{} also has a replica on {}, so this is not the last copy. Start this node on an empty folder, or \
+                     name the members that are lost for good with --lost. Nothing was changed",
+                    title(range),
+                    self.name(*other)
+                );
+            }
+            if voters.iter().any(|set| !set.is_empty()) {
+                self.host.force_sole_voter(range, marker.as_deref()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn continue_alone(&self, request: &UnsafeRecover) -> anyhow::Result<String> {
+        let lost = &self.lost(&request.lost)?;
+        let mut report = format!("node {}\n", self.node);
+        let mut ranges = Vec::new();
+        for range in self.host.ranges_in_log() {
+            ranges.push(self.host.surviving_replica(range, self.marker(range)?.as_deref())?);
+        }
+        let state = self.catalog.state();
+        let votes = |id| {
+            ranges
+                .iter()
+                .flat_map(|range| &range.voters)
+                .any(|set| set.contains(id))
+        };
+        if let Some(stranger) = lost.iter().find(|id| !votes(*id) && state.member(**id).is_none()) {
+            bail!("this node knows no member with node id {stranger}");
+        }
+        // The catalog of the incarnation to join has been recovered already.
+        ranges.retain(|range| range.range != SYSTEM_RANGE || request.incarnation.is_none());
+        let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {
+            let others: Vec<String> = others.into_iter().map(|other| self.name(other)).collect();
+            anyhow!(
+                "{} also has a replica on {}. Recover on the node with its latest entry, list the other nodes there with --lost, and give them \
+                 empty folders. Nothing was changed",
+                title(range),
+                others.join(" and "),
+            )
+        })?;
+        for range in &ranges {
+            let what = match (lost.is_empty(), alone.contains(&range.range)) {
+                (false, true) => "goes on with this node alone",
+                (false, false) if range.has_quorum_without(lost) => "is left as it is: a majority lives",
+                (false, false) => "is left as it is: this node has no vote",
+                (true, _) => "is held",
+            };
+            let last = range
+                .last
+                .map_or_else(|| "nothing".to_owned(), |(term, index)| format!("{term}.{index}"));
+            let voters: BTreeSet<NodeId> = range.voters.iter().flatten().copied().collect();
+            let voters: Vec<String> = voters.into_iter().map(|voter| self.name(voter)).collect();
+            writeln!(
+                report,
+                "{} {what}; last entry {last}; voters {}",
+                title(range.range),
+                voters.join(", ")
+            )?;
+        }
+        let here: BTreeSet<RangeId> = ranges.iter().map(|range| range.range).collect();
+        for row in self.catalog.state().ranges().filter(|row| !here.contains(&row.id)) {
+            let what = if follows_parent(state, row, &alone) {
+                "is being split off, and goes on with this node alone"
+            } else {
+                "is not held by this node"
+            };
+            writeln!(report, "{} {what}", title(row.id))?;
+        }
+        let is_lost = |node| node == self.node || lost.contains(&node);
+        let is_last = state.members().filter_map(|member| member.node).all(is_lost);
+        let is_new = !alone.is_empty() || lost.iter().any(|node| !state.is_excluded(*node));
+        if let Some(incarnation) = request.incarnation {
+            adoption::record(self.files, self.dir, incarnation)?;
+            writeln!(report, "this node joins incarnation {incarnation} of the store")?;
+        } else if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
+            return Ok(report + &self.begin_incarnation(lost, &alone).await?);
+        }
+        if !lost.is_empty() && !alone.is_empty() {
+            if request.incarnation.is_none() && !request.give_up_only_copies {
+                self.check_other_copies(lost, &alone)?;
+            }
+            pending::set(self.meta, lost)?;
+            writeln!(
+                report,
+                "this takes effect at the next start, unless a lost member still answers"
+            )?;
+        }
+        Ok(report)
+    }
+
+    /// Refuses to ban the members that have the only copies of a range: their folders could never return.
+    fn check_other_copies(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
+        let state = self.catalog.state();
+        let at_risk: Vec<String> = state
+            .ranges()
+            .filter(|row| !row.lost && !row.is_empty() && !recovered.contains(&row.id))
+            .filter(|row| row.voters.iter().all(|voter| lost.contains(voter)))
+            .map(|row| title(row.id))
+            .collect();
+        ensure!(
+            at_risk.is_empty(),
+            "only the lost members have a copy of {}, and the store would refuse their folders for good. If these \
+             folders can't return, add --give-up-only-copies. Nothing was changed",
+            at_risk.join(", ")
+        );
+        Ok(())
+    }
+
+    /// Continues `ranges` and the catalog with this node alone, in a new incarnation. Returns the operator's next steps.
+    async fn begin_incarnation(&self, lost: &BTreeSet<NodeId>, ranges: &BTreeSet<RangeId>) -> anyhow::Result<String> {
+        let state = self.catalog.state();
+        if planted::has(Bug::KeepsIncarnation) {
+            self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
+            force_data_ranges(self.host, self.meta, state, ranges).await?;
+            return Ok(String::new());
+        }
+        let id = Uuid::new_v4();
+        // First, so that an interrupted recovery can't reach the old incarnation either.
+        adoption::record(self.files, self.dir, id)?;
+        pending::set(self.meta, &BTreeSet::new())?;
+        force_data_ranges(self.host, self.meta, state, ranges).await?;
+        self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
+        let nodes = lost.iter().copied().collect();
+        for command in [
+            MemberCommand::BeginIncarnation { id },
+            MemberCommand::DeclareLost { nodes },
+        ] {
+            self.host
+                .force_command(SYSTEM_RANGE, CatalogCommand::Member(command).encode()?)
+                .await?;
+        }
+
+        let mut steps = format!("the store begins incarnation {id}, which members of the old one refuse\n");
+        for member in state.members() {
+            let Some(name) = &member.name else { continue };
+            if member
+                .node
+                .is_some_and(|node| node != self.node && !lost.contains(&node))
+            {
+                writeln!(
+                    steps,
+                    "to keep {name}, stop it and run this command there with --incarnation {id}"
+                )?;
+            }
+            if let KafkaAddress::At((host, port)) = &member.kafka {
+                writeln!(
+                    steps,
+                    "KAFKA AT of {name} is removed; it had host {host} and port {port}"
+                )?;
+            }
+        }
+        Ok(steps)
+    }
+
+    fn marker(&self, range: RangeId) -> anyhow::Result<Option<Vec<u8>>> {
+        Ok(match range {
+            SYSTEM_RANGE => self.marker.clone(),
+            range => range_marker(self.meta, range)?,
+        })
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        let name = self.catalog.state().member_name(node);
+        if node == self.node {
+            format!("{name} (this node)")
+        } else {
+            name
+        }
+    }
+}
+
+/// Makes this node the only voter of the data ranges among `ranges`, and of the children that they are splitting off.
+async fn force_data_ranges(
+    host: &RangeHost,
+    meta: &MetaStore,
+    state: &CatalogState,
+    ranges: &BTreeSet<RangeId>,
+) -> anyhow::Result<()> {
+    let here = host.ranges_in_log();
+    for row in state
+        .ranges()
+        .filter(|row| !here.contains(&row.id) && follows_parent(state, row, ranges))
+    {
+        recover_child(meta, row.id)?;
+    }
+    for range in ranges.iter().copied().filter(|range| *range != SYSTEM_RANGE) {
+        host.force_sole_voter(range, range_marker(meta, range)?.as_deref())
+            .await?;
+    }
+    Ok(())
+}
+
+/// Whether a range is being split off from one of `parents`.
+fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<RangeId>) -> bool {
+    row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
+}
+
+/// The ranges that must continue with this node alone. An error if one of them has other surviving voters, with these.
+fn alone(
+    node: NodeId,
+    ranges: &[SurvivingReplica],
+    lost: &BTreeSet<NodeId>,
+) -> Result<BTreeSet<RangeId>, (RangeId, BTreeSet<NodeId>)> {
+    let without = ranges.iter().filter(|range| !range.has_quorum_without(lost));
+    // A range that moved to other members is left to its voters, if one survives.
+    let is_voter = |range: &&SurvivingReplica| range.voters.iter().any(|voters| voters.contains(&node));
+    without
+        .filter(|range| is_voter(range) || range.survivors(lost).is_empty())
+        .map(|range| {
+            let mut others = range.survivors(lost);
+            others.remove(&node);
+            if others.is_empty() {
+                Ok(range.range)
+            } else {
+                Err((range.range, others))
+            }
+        })
+        .collect()
+}
+
+fn title(range: RangeId) -> String {
+    match range {
+        SYSTEM_RANGE => "the catalog".to_owned(),
+        range => format!("range {range}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_survivors_cannot_both_recover_alone() {
+        let nodes = |nodes: &[u128]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
+        let remains = |range, voters: &[u128]| SurvivingReplica {
+            range: RangeId(range),
+            voters: vec![nodes(voters)],
+            last: None,
+        };
+        let ranges = [
+            remains(0, &[1, 2, 3, 4, 5]),
+            remains(1, &[1, 3, 4]),
+            remains(2, &[1, 2, 3]),
+        ];
+        let refused = alone(NodeId(1), &ranges, &nodes(&[3, 4, 5])).unwrap_err();
+        assert_eq!(refused, (RangeId(0), nodes(&[2])));
+        let all = alone(NodeId(1), &ranges, &nodes(&[2, 3, 4, 5]));
+        assert_eq!(all, Ok(BTreeSet::from([RangeId(0), RangeId(1), RangeId(2)])));
+        let one = alone(NodeId(1), &ranges, &nodes(&[3, 4]));
+        assert_eq!(one, Ok(BTreeSet::from([RangeId(1)])), "the others have a majority");
+
+        let moved = [remains(3, &[2, 3])];
+        assert_eq!(alone(NodeId(1), &moved, &nodes(&[3])), Ok(BTreeSet::new()));
+        let last = alone(NodeId(1), &moved, &nodes(&[2, 3]));
+        assert_eq!(last, Ok(BTreeSet::from([RangeId(3)])), "no voter survives");
+    }
+}

@@ -1,0 +1,103 @@
+//! A forced recovery of single ranges, in a store whose catalog still has a majority.
+//!
+//! ```text
+//!   unsafe-recover   notes the lost nodes in the checkpoint
+//!   the next start   gets the catalog --> no lost node answers --> the catalog bans them --> the ranges continue alone
+//! ```
+//!
+//! The catalog's leader sends its entries only to the member's address, so a copy of the folder never gets that far.
+
+use super::{alone, force_data_ranges};
+use broker::range_marker;
+use cluster::catalog::{CatalogCommand, CatalogFailure, MemberCommand};
+use cluster::membership::StoreHandles;
+use cluster::peer::FolderState;
+use http_api::NotReadyReason;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use storage::ids::{NodeId, SYSTEM_RANGE};
+use storage::meta::{Change, MetaError, MetaStore};
+
+/// The table and the key of the row with the lost nodes, 16 bytes each.
+const LOST: &str = "lost";
+/// Pause while the catalog has no leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Replaces the nodes that the next start continues without.
+pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaError> {
+    let ids: Vec<u8> = lost.iter().flat_map(|node| node.0.to_be_bytes()).collect();
+    meta.write(vec![Change::put(LOST, LOST, ids)])
+}
+
+/// Carries out or cancels a noted recovery, if there is one. Call it before the data ranges start. Like any start, it
+/// waits until the catalog has a majority.
+pub(in crate::node) async fn finish_pending(
+    store: &StoreHandles,
+    meta: &MetaStore,
+    reason: &NotReadyReason,
+) -> anyhow::Result<()> {
+    let ids = meta.get(LOST, LOST.as_bytes())?.unwrap_or_default();
+    let lost: BTreeSet<NodeId> = ids
+        .as_chunks()
+        .0
+        .iter()
+        .map(|id| NodeId(u128::from_be_bytes(*id)))
+        .collect();
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let running = loop {
+        match ban_unless_running(store, &lost).await {
+            Ok(running) => break running,
+            Err(error) => reason.set(format!("a forced recovery waits for the catalog: {error}")),
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    };
+    let state = store.catalog.view();
+    if let Some(node) = running {
+        tracing::error!(
+            "the forced recovery is cancelled: {} is not lost",
+            state.member_name(node)
+        );
+    } else {
+        let mut ranges = Vec::new();
+        for range in store
+            .host
+            .ranges_in_log()
+            .into_iter()
+            .filter(|range| *range != SYSTEM_RANGE)
+        {
+            ranges.push(
+                store
+                    .host
+                    .surviving_replica(range, range_marker(meta, range)?.as_deref())?,
+            );
+        }
+        // The command has checked this, and the ranges have not run since.
+        let ranges = alone(store.peers.node(), &ranges, &lost).unwrap_or_default();
+        tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
+        force_data_ranges(&store.host, meta, &state, &ranges).await?;
+    }
+    Ok(set(meta, &BTreeSet::new())?)
+}
+
+/// Bans the lost nodes, or returns one of them that answers.
+async fn ban_unless_running(store: &StoreHandles, lost: &BTreeSet<NodeId>) -> Result<Option<NodeId>, CatalogFailure> {
+    store.catalog.read_barrier().await?;
+    let state = store.catalog.view();
+    for node in lost.iter().copied().filter(|node| !state.is_excluded(*node)) {
+        if let Some(at) = state.member(node).and_then(|member| member.at.as_ref())
+            && let Ok(greeting) = store.peers.hello(at, Some(node)).await
+            && greeting.folder != FolderState::Empty
+        {
+            return Ok(Some(node));
+        }
+    }
+    let nodes = lost.iter().copied().collect();
+    store
+        .catalog
+        .propose(CatalogCommand::Member(MemberCommand::DeclareLost { nodes }))
+        .await?;
+    store.catalog.read_barrier().await?;
+    Ok(None)
+}

@@ -1,0 +1,204 @@
+//! The `cluster` file: it stores the incarnation of the store that a node's folder belongs to. Also empties a folder for an
+//! adoption.
+//!
+//! A member must know its store before it has the catalog: peers answer only members of their store, and after a crash
+//! the catalog comes from them.
+//!
+//! The file is one line of text: magic, version, state (`joining` until the folder is empty, then `joined`), the
+//! store's id, and the CRC-32C of the text before it.
+
+use crate::node::folder::open::damage;
+use crate::node::folder::{META, META_ANCHOR, with_checksum};
+use anyhow::Context;
+use cluster::catalog::{Catalog, CatalogState};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use storage::fs::{self, FileSystem};
+use storage::ids::NodeId;
+use storage::wal::Wal;
+use uuid::Uuid;
+
+const MAGIC: &str = "tessaridb-cluster 1";
+pub(in crate::node) const CLUSTER: &str = "cluster";
+const JOINING: &str = "joining";
+const JOINED: &str = "joined";
+/// The folders with records.
+const DATA: [&str; 2] = ["wal", "topics"];
+
+fn line(step: &str, store: Uuid) -> String {
+    with_checksum(format!("{MAGIC} {step} {}", store.simple()))
+}
+
+/// The store with other members that this folder belongs to; `None` for a single-node store. Completes an interrupted
+/// adoption. A damaged file counts as a missing one: the catalog knows the store, too, and [`record_store`] writes it
+/// again.
+pub(in crate::node) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
+    match read(files, dir) {
+        Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),
+        Ok(found) => Ok(found.map(|(_, store)| store)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(%error, "ignoring the file with the store's id");
+            Ok(None)
+        }
+        Err(error) => Err(error).with_context(|| dir.join(CLUSTER).display().to_string()),
+    }
+}
+
+/// Fails if the file is damaged.
+pub(in crate::node) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    read(files, dir).map(drop)
+}
+
+/// The state and the store in the file. `None` if it is missing.
+fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, Uuid)>> {
+    let path = dir.join(CLUSTER);
+    let text = match fs::read(files, &path, 256) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        text => String::from_utf8_lossy(&text?).into_owned(),
+    };
+    let store = text.rsplit(' ').nth(1).and_then(|store| Uuid::try_parse(store).ok());
+    let mut lines = store.into_iter().flat_map(|store| [(JOINED, store), (JOINING, store)]);
+    let found = lines.find(|(step, store)| line(step, *store) == text);
+    found
+        .map(Some)
+        .ok_or_else(|| damage(format!("{} is damaged", path.display())))
+}
+
+/// Whether the folder contains a store, or the remains of one.
+pub(in crate::node) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
+    let entries = files.list(dir).with_context(|| dir.display().to_string())?;
+    let has_files = |name| {
+        files
+            .list(&dir.join(name))
+            .is_ok_and(|found| found.iter().any(|entry| !entry.is_dir))
+    };
+    Ok(DATA.into_iter().any(has_files) || entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
+}
+
+/// Empties a folder, so that its node can join `store`. No process may have the folder open.
+pub(in crate::node) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::Result<()> {
+    fs::replace(files, &dir.join(CLUSTER), line(JOINING, store).as_bytes())?;
+    for folder in DATA {
+        empty(files, &dir.join(folder))?;
+    }
+    Wal::create(files, &dir.join("wal"))?;
+    for name in [META, META_ANCHOR] {
+        fs::remove_if_exists(files, &dir.join(name))?;
+    }
+    files.sync_dir(dir)?;
+    Ok(record(files, dir, store)?)
+}
+
+/// Deletes the records of a damaged folder. Needs no free space, and makes room for [`adopt`]. Until that, the folder
+/// stays damaged and keeps its ids.
+pub(in crate::node) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
+    files.sync_dir(dir)?;
+    DATA.iter().try_for_each(|folder| empty(files, &dir.join(folder)))
+}
+
+/// Writes down that the folder belongs to `store`.
+pub(in crate::node) fn record(files: &dyn FileSystem, dir: &Path, store: Uuid) -> io::Result<()> {
+    fs::replace(files, &dir.join(CLUSTER), line(JOINED, store).as_bytes())
+}
+
+/// Removes the content of a folder, durably. The folder stays, because it may be a mount point or a link to another
+/// disk.
+fn empty(files: &dyn FileSystem, folder: &Path) -> io::Result<()> {
+    let entries = match files.list(folder) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(e) if e.kind() == io::ErrorKind::NotADirectory => return files.remove(folder),
+        entries => entries?,
+    };
+    for entry in entries.iter().filter(|entry| entry.name != "lost+found") {
+        let path = folder.join(&entry.name);
+        if entry.is_dir {
+            files.remove_dir(&path)
+        } else {
+            files.remove(&path)
+        }?;
+    }
+    files.sync_dir(folder)
+}
+
+/// Writes the `cluster` file of a node that created its store, once the store has other members. Run it in its own
+/// task.
+pub(in crate::node) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catalog: Catalog, node: NodeId) {
+    let has_others = |view: &CatalogState| view.members().any(|member| member.node != Some(node));
+    let store = catalog
+        .wait_for(|view| view.incarnation().filter(|_| has_others(view)))
+        .await;
+    let recorded = storage::threads::blocking(move || record(&*files, &dir, store));
+    if let Err(error) = recorded.await.map_err(io::Error::other).flatten() {
+        tracing::error!(%error, "can't write the store's id to the node's folder");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::fs::MemoryFs;
+
+    const STORE: Uuid = Uuid::from_u128(7);
+
+    fn folder() -> MemoryFs {
+        let files = MemoryFs::new(1);
+        let dyn_files: &dyn FileSystem = &files;
+        for dir in ["/d", "/d/wal", "/d/topics"] {
+            dyn_files.create_dir(Path::new(dir)).unwrap();
+        }
+        for name in ["/d/wal/1", "/d/meta.redb", "/d/node"] {
+            fs::replace(dyn_files, Path::new(name), b"x").unwrap();
+        }
+        files
+    }
+
+    fn names(files: &MemoryFs) -> Vec<String> {
+        let mut names: Vec<String> = FileSystem::list(files, Path::new("/d"))
+            .unwrap()
+            .into_iter()
+            .map(|entry| entry.name)
+            .collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn an_adopted_folder_keeps_the_node_id_and_has_an_empty_log() {
+        let files = folder();
+        assert_eq!(adopted(&files, Path::new("/d")).unwrap(), None);
+        adopt(&files, Path::new("/d"), STORE).unwrap();
+        assert_eq!(names(&files), ["cluster", "node", "topics", "wal", "wal.anchor"]);
+        assert_eq!(adopted(&files, Path::new("/d")).unwrap(), Some(STORE));
+    }
+
+    #[test]
+    fn an_interrupted_adoption_is_completed_on_the_next_start() {
+        let files = folder();
+        fs::replace(&files, Path::new("/d/cluster"), line(JOINING, STORE).as_bytes()).unwrap();
+        assert_eq!(adopted(&files, Path::new("/d")).unwrap(), Some(STORE));
+        assert_eq!(names(&files), ["cluster", "node", "topics", "wal", "wal.anchor"]);
+    }
+
+    #[test]
+    fn a_log_on_another_disk_stays_there() {
+        let (dir, other_disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(other_disk.path(), dir.path().join("wal")).unwrap();
+        std::fs::write(other_disk.path().join("00000000.wal"), "old").unwrap();
+        adopt(&fs::Disk, dir.path(), STORE).unwrap();
+        assert_eq!(dir.path().join("wal").read_link().unwrap(), other_disk.path());
+        assert_eq!(other_disk.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_damaged_file_empties_nothing() {
+        let files = folder();
+        let mut bad = line(JOINED, STORE);
+        bad.replace_range(30..31, "z");
+        fs::replace(&files, Path::new("/d/cluster"), bad.as_bytes()).unwrap();
+        assert!(verify(&files, Path::new("/d")).is_err());
+        assert_eq!(adopted(&files, Path::new("/d")).unwrap(), None);
+        assert_eq!(names(&files).len(), 5, "nothing is removed");
+    }
+}

@@ -1,0 +1,159 @@
+//! Decides whether a node with an empty folder creates a store or waits to join one. The node may be a member that lost
+//! its disk. If it created a store, clients could write data to it that is lost later.
+//!
+//! ```text
+//!   members of another store treat this node as their own         --> wait for that store
+//!   --cluster-members: one of them has declarations, or damage    --> wait for its store
+//!                      one of them does not answer                --> ask again
+//!                      all are as empty                           --> create a store, as they do
+//!   without the flag:  no such call for a while                   --> create a store
+//! ```
+
+use crate::node::folder::adoption;
+use crate::node::folder::{Folder, identify};
+use crate::node::peering::{PeerPort, wait_for_store};
+use cluster::peer::{FolderState, Greeting, PeerError, Peers};
+use futures::future::join_all;
+use http_api::NotReadyReason;
+use std::time::Duration;
+use storage::ids::NodeId;
+use tokio::time::sleep;
+
+/// Interval between rounds of requests to the other members.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node without `--cluster-members` waits for calls from members. They retry a broken connection within 300
+/// ms, and abandon an attempt after 2 s.
+const CLAIM_WAIT: Duration = Duration::from_millis(2500);
+
+/// Returns once the node may open its folder: empty for a new store, or prepared for the store that adopts the node.
+pub(in crate::node) async fn settle(
+    folder: &Folder,
+    node_id: Option<NodeId>,
+    port: &PeerPort,
+    reason: &NotReadyReason,
+) -> anyhow::Result<()> {
+    let (files, dir) = (&*folder.files, &*folder.dir);
+    if adoption::adopted(files, dir)?.is_some() || (port.claimed.is_none() && adoption::has_begun(files, dir)?) {
+        return Ok(());
+    }
+    let id = identify(files, dir, node_id)?;
+    let waiting = port.serve_unjoined(id, FolderState::Empty, |server| server)?;
+    let claim = async {
+        match port.claimed {
+            Some(store) => store,
+            None => wait_for_store(waiting.claimed.clone()).await,
+        }
+    };
+    let empty = async {
+        match &port.seeds[..] {
+            [] => sleep(CLAIM_WAIT).await,
+            members => contact(&waiting.peers, members, reason).await,
+        }
+    };
+    let store = tokio::select! {
+        biased;
+        store = wait_for_store(waiting.membership.wanted()) => Some(store),
+        store = claim => {
+            reason.set(format!(
+                "store {store} has this node as a member, but the node's folder is empty. It waits to join the store"
+            ));
+            Some(wait_for_store(waiting.membership.wanted()).await)
+        }
+        () = empty => None,
+    };
+    match store {
+        Some(store) => {
+            tracing::info!(%store, "joining a store");
+            adoption::adopt(files, dir, store)?;
+        }
+        None => tracing::info!("creating a store"),
+    }
+    waiting.serving.stop().await;
+    Ok(())
+}
+
+/// Returns once all members have answered and none has declarations.
+async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
+    loop {
+        let answers = members
+            .iter()
+            .map(|at| async move { (&**at, peers.hello(at, None).await) });
+        match obstacle(&join_all(answers).await) {
+            Some(why) => reason.set(why),
+            None => return,
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Why a node with an empty folder may not create a store, given the answers from the members' addresses.
+fn obstacle(answers: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
+    let mut silent = Vec::new();
+    for (at, answer) in answers {
+        match answer {
+            Ok(greeting) if greeting.folder == FolderState::Empty => {}
+            Ok(greeting) if greeting.folder == FolderState::Unchecked => silent.push(format!("{at} (it is starting)")),
+            Ok(greeting) => {
+                let former = greeting.folder.former_ids().and_then(|ids| ids.store);
+                let store = greeting.store.or(former).unwrap_or_default();
+                return Some(format!(
+                    "{at} is a member of store {store}. This node has an empty folder and waits to join the store; INFO FOR NODE on a member says \
+                     what prevents it"
+                ));
+            }
+            Err(PeerError::Dropped(why)) => {
+                return Some(format!(
+                    "{at} refuses this node ({why}): start it with an empty folder, which gives it a new id"
+                ));
+            }
+            Err(error) => silent.push(format!("{at} ({error})")),
+        }
+    }
+    (!silent.is_empty()).then(|| {
+        format!(
+            "this node has an empty folder. It waits for all members, to find out whether it belongs to a store: no answer from {}",
+            silent.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uuid::Uuid;
+
+    fn greeting(store: Option<u128>, occupied: bool) -> Result<Greeting, PeerError> {
+        Ok(Greeting {
+            version: 1,
+            node: NodeId(1),
+            store: store.map(Uuid::from_u128),
+            build: "test".into(),
+            folder: if occupied {
+                FolderState::Occupied
+            } else {
+                FolderState::Empty
+            },
+            caller_log_end: 0,
+            supported_store_version: 1,
+        })
+    }
+
+    #[test]
+    fn an_empty_node_creates_a_store_only_if_all_members_are_empty() {
+        let silent = || Err(PeerError::Unreachable("refused".into()));
+        let empty = [("a:1", greeting(None, false)), ("b:1", greeting(Some(7), false))];
+        assert_eq!(obstacle(&empty), None);
+        for (answer, why) in [
+            (greeting(Some(7), true), "c:1 is a member of store"),
+            (silent(), "no answer from c:1"),
+            (Err(PeerError::Dropped("dropped".into())), "gives it a new id"),
+        ] {
+            let [a, b] = [("a:1", greeting(None, false)), ("b:1", greeting(Some(7), false))];
+            let message = obstacle(&[a, b, ("c:1", answer)]).unwrap();
+            assert!(message.contains(why), "{message}");
+        }
+        // An answer with a store is more important than a missing answer.
+        let message = obstacle(&[("a:1", silent()), ("b:1", greeting(Some(7), true))]).unwrap();
+        assert!(message.contains("b:1 is a member"), "{message}");
+    }
+}

@@ -1,0 +1,98 @@
+//! A member that can't open its folder returns as a new node, like one that lost its disk.
+//!
+//! ```text
+//!   damage --> answer peers under a new id --> the others ban the old id --> they adopt the new one --> empty the folder
+//!              the folder stays as it is        only if the folder is theirs, and may be given up
+//! ```
+//!
+//! It may have forgotten records and votes, so it never again acts under its old id. If the folder may have the last
+//! copy of anything, the others do not adopt the node, and the folder stays as it is. Meanwhile they may read its
+//! sound batches to repair their own.
+
+use crate::node::StoreSettings;
+use crate::node::folder::adoption::{self, CLUSTER};
+use crate::node::folder::{Folder, META, former_node_id, replace_node_id};
+use crate::node::peering::{PeerPort, wait_for_store};
+use broker::read_chunk;
+use cluster::catalog::CatalogMachine;
+use cluster::forward::serve_salvage;
+use cluster::peer::{FolderState, FormerIds};
+use http_api::NotReadyReason;
+use partition_log::Logs;
+use std::io;
+use std::sync::Arc;
+use storage::fs::{self, Overlay};
+use storage::ids::NodeId;
+use storage::meta::MetaStore;
+use storage::threads::blocking;
+use storage::wal::salvage_extents;
+use uuid::Uuid;
+
+/// Returns once the store has adopted the node, and its folder is empty. Writes nothing before that.
+///
+/// # Errors
+/// `damage`, unless the folder shows that it belongs to a store with other members.
+pub(in crate::node) async fn rejoin(
+    folder: &Folder,
+    settings: &StoreSettings,
+    port: &PeerPort,
+    damage: anyhow::Error,
+    reason: &NotReadyReason,
+) -> anyhow::Result<()> {
+    let Some(former) = former_ids(folder)? else {
+        return Err(damage);
+    };
+    let waits = format!(
+        "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it from \
+         them. INFO FOR NODE on a member says what prevents it"
+    );
+    tracing::error!("{waits}");
+    reason.set(waits);
+    let logs = open_damaged(folder, settings)
+        .inspect_err(|error| tracing::warn!(%error, "the other members can't read records from the damaged folder"));
+    let readable = logs.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let source = move |caller: Uuid, query| match readable.upgrade() {
+        Some(logs) if former.store == Some(caller) => read_chunk(&logs, query),
+        _ => Err(io::Error::other("the folder has no records of this store")),
+    };
+    let id = NodeId::random();
+    let waiting = port.serve_unjoined(id, FolderState::Damaged(former), |server| {
+        serve_salvage(server, Arc::new(source))
+    })?;
+    let store = wait_for_store(waiting.membership.wanted()).await;
+    tracing::warn!(%store, node = %id, "emptying the damaged folder to join the store again");
+    // Open files would keep their space.
+    blocking(move || drop(logs)).await?;
+    let Folder { files, dir, .. } = folder;
+    adoption::delete_records(&**files, dir)?;
+    replace_node_id(&**files, dir, id, settings.node_id)?;
+    adoption::adopt(&**files, dir, store)?;
+    waiting.serving.stop().await;
+    Ok(())
+}
+
+/// The ids in a damaged folder. Each is in a file of its own and in the checkpoint. `None` if nothing shows that the
+/// store has other members.
+fn former_ids(Folder { files, dir, .. }: &Folder) -> anyhow::Result<Option<FormerIds>> {
+    let view = Arc::new(Overlay::new(files.clone()));
+    let meta = MetaStore::open(view, &dir.join(META)).ok().map(Arc::new);
+    let catalog = meta.clone().and_then(|meta| CatalogMachine::open(meta).ok());
+    let state = catalog.map(|catalog| catalog.state().clone()).unwrap_or_default();
+    let ids = FormerIds {
+        store: adoption::adopted(&**files, dir)?.or_else(|| state.incarnation()),
+        node: former_node_id(&**files, dir, meta.as_deref()),
+    };
+    let is_member = fs::exists(&**files, &dir.join(CLUSTER))? || state.members().count() > 1;
+    Ok(is_member.then_some(ids))
+}
+
+/// Opens the partition logs on a view that changes no file.
+fn open_damaged(folder: &Folder, settings: &StoreSettings) -> io::Result<Arc<Logs>> {
+    let files = Arc::new(Overlay::new(folder.files.clone()));
+    let mut log_config = settings.log.clone();
+    // Without the write-ahead log, only the large batches are missing.
+    log_config.extents = salvage_extents(files.clone(), &folder.dir.join("wal"))
+        .ok()
+        .map(Arc::new);
+    Logs::salvage(files, log_config)
+}

@@ -1,0 +1,125 @@
+//! Checks that a folder which opens may also take part in its store. They run before any range starts.
+//!
+//! | the folder | evidence | result |
+//! |---|---|---|
+//! | is a member's, and the cluster flags are missing | its catalog | the start fails |
+//! | is that of a dropped or lost node | another member | the start fails |
+//! | is an old copy | another member has seen a longer write-ahead log | it counts as damaged |
+
+use crate::node::folder::open::{Damaged, Storage};
+use crate::node::join::{CATALOG_WAIT, NO_CATALOG, dropped};
+use crate::node::peering::Peering;
+use anyhow::{anyhow, ensure};
+use cluster::catalog::{CatalogMachine, MemberPhase};
+use cluster::peer::{FolderState, Greeting, PeerError};
+use futures::future::join_all;
+use http_api::NotReadyReason;
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+use storage::ids::{NodeId, SYSTEM_RANGE};
+use storage::machine::Machine;
+use storage::planted::{self, Bug};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// Pause before the members are asked again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What each address has answered to Hello.
+type Answers = Vec<(String, Result<Greeting, PeerError>)>;
+
+/// Runs the checks, and gives `peering` the store and the addresses that the folder has.
+pub(in crate::node) async fn run(
+    storage: &Storage,
+    node: NodeId,
+    adopted: Option<Uuid>,
+    peering: Option<&Peering>,
+    reason: &NotReadyReason,
+) -> anyhow::Result<()> {
+    let mut catalog = CatalogMachine::open(storage.meta.clone())?;
+    let marker = catalog.recovered();
+    storage.host.apply_all(SYSTEM_RANGE, &mut catalog)?;
+    let state = catalog.state();
+    let voters = storage.host.surviving_replica(SYSTEM_RANGE, marker.as_deref())?.voters;
+    let has_other_voters = voters.iter().flatten().any(|voter| *voter != node);
+    if let Some(peering) = peering {
+        peering.identity.expect(state);
+        let answers = ask_members(peering, has_other_voters, reason).await?;
+        return check_answers(peering, answers, storage.host.wal().durable_end());
+    }
+    let has_other_members = state
+        .members()
+        .any(|member| member.phase == MemberPhase::Joined && member.node != Some(node));
+    let is_joining = adopted.is_some() && state.member(node).is_none();
+    let advice = if state.members().any(|member| member.is_lost) {
+        "To run it without them later, remove the other members with DROP REPLICA"
+    } else {
+        "To use a copy of it as a separate store, run `tessaridb unsafe-recover` on the copy first"
+    };
+    ensure!(
+        !is_joining && !has_other_members && !has_other_voters,
+        "this folder belongs to {}, a member of a store with several members. Start it with --cluster-address and the \
+         other cluster flags. {advice}",
+        state.member_name(node)
+    );
+    Ok(())
+}
+
+/// Asks all members. One that does not answer proves nothing, and delays the start by three seconds at most.
+///
+/// A node that `needs_others` for a majority asks again, until another node answers or calls. Otherwise a start without a
+/// network would skip the check.
+async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyReason) -> io::Result<Answers> {
+    let Peering {
+        port, peers, identity, ..
+    } = peering;
+    let declared = identity.addresses().borrow().clone();
+    let addresses: BTreeSet<&String> = declared.values().chain(&port.seeds).collect();
+    if addresses.is_empty() || identity.node_status().borrow().store.is_none() {
+        return Ok(Answers::new());
+    }
+    // Members that start at the same time ask this node, too.
+    let unchecked = port.serve_unjoined(peers.node(), FolderState::Unchecked, |server| server)?;
+    let started = Instant::now();
+    loop {
+        let was_called = unchecked.claimed.borrow().is_some();
+        let answers = join_all(addresses.iter().map(|at| peers.hello(at, None))).await;
+        let was_answered = answers.iter().any(|answer| match answer {
+            Ok(greeting) => greeting.node != peers.node(),
+            Err(error) => matches!(error, PeerError::Dropped(_)),
+        });
+        if was_answered || was_called || !needs_others {
+            unchecked.serving.stop().await;
+            return Ok(addresses.into_iter().cloned().zip(answers).collect());
+        }
+        if started.elapsed() >= CATALOG_WAIT {
+            reason.set(format!("{NO_CATALOG} (no other member answers)"));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+fn check_answers(peering: &Peering, answers: Answers, log_end: u64) -> anyhow::Result<()> {
+    let bugs = [
+        Bug::StartsOutdated,
+        Bug::ForgetsQuietly,
+        Bug::OldIdReturns,
+        Bug::KeepsIncarnation,
+    ];
+    if bugs.into_iter().any(planted::has) {
+        return Ok(());
+    }
+    let store = peering.identity.node_status().borrow().store;
+    for (at, answer) in answers {
+        match answer {
+            Err(PeerError::Dropped(_)) => return Err(dropped(peering.peers.node())),
+            Ok(greeting) if greeting.store == store && greeting.caller_log_end > log_end => {
+                let outdated = anyhow!("it is an old copy: the member at {at} has seen later writes of this node");
+                return Err(outdated.context(Damaged));
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(())
+}

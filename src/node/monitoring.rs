@@ -1,0 +1,7 @@
+//! Collects the metrics, and measures the node's load.
+
+pub(super) mod cluster_metrics;
+pub(super) mod collector;
+pub(super) mod group_metrics;
+pub(super) mod load;
+pub(super) mod topic_metrics;

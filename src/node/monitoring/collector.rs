@@ -1,0 +1,86 @@
+//! Registers the metrics of the modules below the protocol servers, with their present values.
+
+use crate::node::Node;
+use crate::node::monitoring::cluster_metrics;
+use crate::node::monitoring::group_metrics::LagMonitor;
+use crate::node::monitoring::topic_metrics;
+use connections::MemoryBudget;
+use metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
+use tokio::time::Instant;
+
+impl Node {
+    /// Registers all metrics except those by topic and group.
+    pub(in crate::node) fn collector(&self, budget: &MemoryBudget) -> Collector {
+        let (broker, auth, host) = (self.broker.clone(), self.auth.clone(), self.store.host.clone());
+        let (logs, groups, budget) = (self.store.logs.clone(), self.groups.clone(), budget.clone());
+        let (meter, times) = (self.load.clone(), host.wal().times());
+        let node = NodeMetrics {
+            write_ahead_log_write_seconds: Durations(times.writes),
+            write_ahead_log_sync_seconds: Durations(times.syncs),
+            ..NodeMetrics::default()
+        };
+        let (members, started) = (ClusterMetrics::default(), Instant::now());
+        let version = [("version", env!("CARGO_PKG_VERSION"))];
+        node.build_info.get_or_create(&version).set(1);
+        Box::new(move |to| {
+            let space = host.space();
+            node.uptime_seconds.set(started.elapsed().as_secs_f64());
+            node.disk_free_bytes.set(space.free as i64);
+            node.disk_headroom_bytes.set(space.headroom as i64);
+            node.disk_full.set(space.full.into());
+            let load = meter.measure();
+            node.disk_slow.set(load.disk_slow.into());
+            node.damaged_segments.set(load.damaged_segments as i64);
+            node.damaged_folder.set((!load.damaged_folder.is_empty()).into());
+            node.scrub_remaining_bytes
+                .set((load.scrub_total_bytes - load.scrub_done_bytes) as i64);
+            members.catalog_lags.set(load.catalog_lags.into());
+            for (peers, expiry) in meter.certificates() {
+                node.certificate_expiry_timestamp_seconds
+                    .get_or_create(&[("for", peers)])
+                    .set(expiry.seconds());
+            }
+            node.write_ahead_log_bytes.set(host.wal().span() as i64);
+            let [arriving, requests, responses] = budget.usage();
+            for (name, (used, limit)) in [
+                ("arriving_requests", arriving),
+                ("requests", requests),
+                ("responses", responses),
+                ("unwritten_records", logs.unwritten_bytes()),
+                ("groups", groups.memory()),
+            ] {
+                let label = [("budget", name)];
+                node.memory_used_bytes.get_or_create(&label).set(used as i64);
+                node.memory_limit_bytes.get_or_create(&label).set(limit as i64);
+            }
+            node.register(to);
+            cluster_metrics::update(&members, &broker, &host);
+            members.register(to);
+            broker.metrics().register(to);
+            auth.metrics.register(to);
+        })
+    }
+
+    /// Registers the metrics by topic and group; with `by_partition`, each partition gets its own. Needs a tokio
+    /// runtime.
+    pub(in crate::node) fn named_collector(&self, by_partition: bool) -> Collector {
+        let (broker, logs, groups) = (self.broker.clone(), self.store.logs.clone(), self.groups.clone());
+        let lag = LagMonitor::start(broker.clone(), by_partition);
+        Box::new(move |to| {
+            topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
+            let mut metrics = lag.latest();
+            // Clones of the measurement share their series.
+            metrics.groups = Default::default();
+            for (group_type, state) in groups.states() {
+                let labels = vec![("type", group_type.name().into()), ("state", state.name().into())];
+                metrics.groups.get_or_create(&labels).inc();
+            }
+            metrics.register(to);
+        })
+    }
+}
+
+/// Most series of one metric by topic or group. Each takes memory in Prometheus.
+pub(in crate::node) fn max_series(by_partition: bool) -> usize {
+    if by_partition { 10_000 } else { 1_000 }
+}

@@ -1,0 +1,271 @@
+//! The lag of the consumer groups that this member coordinates.
+//!
+//! ```text
+//!   /metrics --> LagMonitor::latest     returns the last measurement
+//!                       ^
+//!                 measure, every 15 s while /metrics is read:
+//!                   ends of the partitions, from their leaders - committed offsets, which this member has
+//! ```
+
+use crate::node::monitoring::collector::max_series;
+use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery};
+use cluster::catalog::CatalogState;
+use consumer_groups::group_of_reader;
+use metrics::{GroupMetrics, escape};
+use parking_lot::Mutex;
+use partition_log::Offset;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::{PartitionId, TopicId};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+/// Interval between two measurements.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
+/// Measuring pauses if the metrics were not read for this long. Prometheus reads them every two minutes at least.
+const READ_TIMEOUT: Duration = Duration::from_secs(180);
+/// Most offsets that a measurement looks at.
+const MAX_OFFSETS: usize = 50_000;
+
+/// Measures the lag of groups in the background. Dropping it ends that.
+pub struct LagMonitor {
+    latest: Arc<Mutex<GroupMetrics>>,
+    /// When the metrics were last read.
+    read: watch::Sender<Option<Instant>>,
+    _task: JoinSet<()>,
+}
+
+/// The offsets of a group in all partitions of the topics in which it has committed. `None`: no commit, so all is lag.
+struct CommittedOffsets {
+    group: Arc<str>,
+    offsets: Vec<(PartitionId, Option<Offset>)>,
+}
+
+impl LagMonitor {
+    /// Needs a tokio runtime. Costs nothing until the metrics are read.
+    pub fn start(broker: Arc<Broker>, by_partition: bool) -> Self {
+        let (latest, read) = (Arc::<Mutex<GroupMetrics>>::default(), watch::Sender::new(None));
+        let mut task = JoinSet::new();
+        task.spawn(run(broker, by_partition, latest.clone(), read.subscribe()));
+        Self {
+            latest,
+            read,
+            _task: task,
+        }
+    }
+
+    /// The last measurement; empty if the metrics are read for the first time after a pause.
+    pub fn latest(&self) -> GroupMetrics {
+        let latest = self.latest.lock().clone();
+        self.read.send_replace(Some(Instant::now()));
+        latest
+    }
+}
+
+async fn run(
+    broker: Arc<Broker>,
+    by_partition: bool,
+    latest: Arc<Mutex<GroupMetrics>>,
+    mut read: watch::Receiver<Option<Instant>>,
+) {
+    while read.changed().await.is_ok() {
+        while read.borrow_and_update().is_some_and(|at| at.elapsed() < READ_TIMEOUT) {
+            let measured = measure(&broker, by_partition).await;
+            *latest.lock() = measured;
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+        }
+        *latest.lock() = GroupMetrics::default();
+    }
+}
+
+/// Measures the lag of all groups that this node coordinates. A topic is left out while the leader of one of its
+/// partitions does not answer.
+async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
+    // There may be many groups. If the task panicked, the panic hook has logged it.
+    let committed = storage::threads::blocking({
+        let broker = broker.clone();
+        move || committed(&broker, by_partition)
+    });
+    let (groups, left_out) = committed.await.unwrap_or_default();
+    let catalog = broker.catalog().view();
+    let ends = ends(broker, &catalog, &groups).await;
+    let metrics = GroupMetrics::default();
+    metrics.groups_left_out.set(left_out as i64);
+    for group in &groups {
+        let mut lags: BTreeMap<(TopicId, Option<u32>), Option<i64>> = BTreeMap::new();
+        for (id, offset) in &group.offsets {
+            let lag = ends.get(id).map(|ends| ends.unread(*offset));
+            let sum = lags
+                .entry((id.topic, by_partition.then_some(id.index)))
+                .or_insert(Some(0));
+            *sum = sum.zip(lag).map(|(sum, lag)| sum + lag);
+        }
+        for ((topic, partition), lag) in lags {
+            let (Some(topic), Some(lag)) = (catalog.topic_by_id(topic), lag) else {
+                continue;
+            };
+            let mut names = vec![("group", group.group.clone()), ("topic", topic.full_name().into())];
+            if let Some(index) = partition {
+                names.push(("partition", index.to_string().into()));
+            }
+            // Another namespace may have a group of the same name.
+            metrics.group_lag_records.get_or_create(&names).inc_by(lag);
+        }
+    }
+    metrics
+}
+
+/// The groups that this node coordinates, by name, and the number of those that exceed a limit.
+fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
+    let (mut groups, mut left_out, mut series, mut count) = (Vec::new(), 0, 0, 0);
+    let catalog = broker.catalog().view();
+    for (namespace, reader) in broker.positions.led_readers() {
+        let Some(group) = group_of_reader(&reader) else {
+            continue;
+        };
+        let commits: HashMap<PartitionId, Offset> =
+            broker.positions.led_offsets(namespace, &reader).into_iter().collect();
+        let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
+        let size = |topic| catalog.topic_by_id(topic).map_or(0, |topic| topic.partitions.len());
+        let partitions: usize = topics.iter().copied().map(size).sum();
+        let more = if by_partition { partitions } else { topics.len() };
+        if series + more > max_series(by_partition) || count + partitions > MAX_OFFSETS {
+            left_out += 1;
+            continue;
+        }
+        series += more;
+        count += partitions;
+        let ids = |topic| (0..size(topic) as u32).map(move |index| PartitionId { topic, index });
+        let offsets = topics
+            .into_iter()
+            .flat_map(ids)
+            .map(|id| (id, commits.get(&id).copied()))
+            .collect();
+        let group = escape(group);
+        groups.push(CommittedOffsets { group, offsets });
+    }
+    (groups, left_out)
+}
+
+/// The ends of the groups' partitions, as far as their leaders answer. Each leader gets one request.
+async fn ends(
+    broker: &Arc<Broker>,
+    catalog: &CatalogState,
+    groups: &[CommittedOffsets],
+) -> HashMap<PartitionId, PartitionOffsets> {
+    let committed = groups.iter().flat_map(|group| &group.offsets);
+    let partitions: BTreeSet<PartitionId> = committed.map(|(id, _)| *id).collect();
+    let query = |id: PartitionId| {
+        let topic = catalog.topic_by_id(id.topic)?;
+        Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Offsets)))
+    };
+    let (ids, queries): (Vec<PartitionId>, Vec<PartitionQuery>) = partitions.into_iter().filter_map(query).unzip();
+    let answers = ids.into_iter().zip(broker.queries.query_offsets(queries).await);
+    answers
+        .filter_map(|(id, answer)| Some((id, answer.ok()?.offsets)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker::testing::member::until;
+    use broker::testing::spread::SpreadCluster;
+    use broker::testing::store::{Store, partitions};
+    use broker::{Position, ReaderChange};
+    use metrics::Names;
+
+    /// The series of the metrics: names and lag.
+    async fn lags(broker: &Arc<Broker>, by_partition: bool) -> Vec<String> {
+        let metrics = measure(broker, by_partition).await;
+        let text = metrics::print(&[Box::new(move |to| metrics.register(to))]);
+        let series = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("tessaridb_group_lag_records"));
+        let mut series: Vec<String> = series.map(str::to_owned).collect();
+        series.sort();
+        series
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_coordinator_of_a_group_knows_its_lag_in_all_partitions_with_or_without_a_commit() {
+        let cluster = SpreadCluster::new().await;
+        let topic = cluster.topic("paid").await;
+        // Each member leads one of them.
+        let indexes = [1, 2, 3].map(|id| cluster.partition_of(&topic, id));
+        for index in indexes {
+            cluster.append(&topic, index, &[5; 4]).await;
+        }
+        let commit = |index, offset| {
+            let partition = PartitionId { topic: topic.id, index };
+            let position = Position {
+                offset,
+                ..Position::default()
+            };
+            ReaderChange::Set(partition, position)
+        };
+        let broker = &cluster.get(1).broker;
+        let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
+        broker
+            .positions
+            .change(topic.namespace, "kafka:billing", changes)
+            .await
+            .unwrap();
+        let other = vec![commit(indexes[0], 0)];
+        broker
+            .positions
+            .change(topic.namespace, "no group", other)
+            .await
+            .unwrap();
+
+        let coordinator = broker
+            .catalog()
+            .view()
+            .namespace_by_id(topic.namespace)
+            .unwrap()
+            .coordinator;
+        for id in [1, 2, 3] {
+            let broker = &cluster.get(id).broker;
+            let labels = r#"group="billing",topic="shop.orders.paid""#;
+            if broker.ranges.leadership(coordinator).is_none() {
+                assert_eq!(lags(broker, false).await, [""; 0]);
+                continue;
+            }
+            assert_eq!(lags(broker, false).await, [format!("{{{labels}}} 10")]);
+            let each = lags(broker, true).await;
+            assert_eq!(each.len(), topic.partitions.len());
+            for (index, lag) in indexes.into_iter().zip([3, 3, 4]) {
+                assert!(
+                    each.contains(&format!("{{{labels},partition=\"{index}\"}} {lag}")),
+                    "{each:?}"
+                );
+            }
+            broker
+                .positions
+                .change(topic.namespace, "kafka:billing", vec![ReaderChange::DeleteAll])
+                .await
+                .unwrap();
+            assert_eq!(lags(broker, false).await, [""; 0]);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn reading_the_metrics_starts_a_measurement() {
+        let store = Store::new().await;
+        let topic = store.topic("paid", partitions(1)).await;
+        let partition = PartitionId {
+            topic: topic.id,
+            index: 0,
+        };
+        let change = vec![ReaderChange::Set(partition, Position::default())];
+        let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
+        changed.await.unwrap();
+        let monitor = LagMonitor::start(store.broker.clone(), false);
+        let names: Names = vec![("group", "billing".into()), ("topic", "shop.orders.paid".into())];
+        let is_measured = || monitor.latest().group_lag_records.get(&names).is_some();
+        assert!(!is_measured());
+        until("the lag is measured", is_measured).await;
+    }
+}

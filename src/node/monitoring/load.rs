@@ -1,0 +1,225 @@
+//! Measures what this node does and uses, for INFO FOR NODE and for the reports to the other members.
+
+use crate::node::folder::scrub::FolderDamage;
+use broker::{AppendTotals, Broker, ScrubProgress};
+use cluster::catalog::Catalog;
+use cluster::membership::LoadSource;
+use cluster::peer::proto::MemberLoad;
+use cluster::raft::RangeHost;
+use connections::TrafficMeter;
+use metrics::BrokerMetrics;
+use parking_lot::Mutex;
+use partition_log::Logs;
+use std::fs::File;
+use std::io::Read;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage::clock::Clock;
+use tls::Expiry;
+use tokio::time::Instant;
+
+/// Recent appends are those of at least this time.
+const AVERAGING_TIME: Duration = Duration::from_secs(10);
+
+/// Members of a store ask it once or twice a second.
+pub struct LoadMeter {
+    started: Instant,
+    host: RangeHost,
+    logs: Weak<Logs>,
+    clock: Arc<Clock>,
+    appends: Arc<AppendTotals>,
+    /// Shared with the broker, so that the load agrees with `/metrics`.
+    metrics: BrokerMetrics,
+    catalog: Catalog,
+    scrub: Arc<ScrubProgress>,
+    folder_damage: FolderDamage,
+    kafka_flags: Option<String>,
+    /// Each certificate, with the peers that it is shown to: clients or members.
+    certificates: Mutex<Vec<(&'static str, Expiry)>>,
+    ports: Mutex<Vec<TrafficMeter>>,
+    recent: Mutex<RecentAppends>,
+}
+
+/// The number of appends and their duration in microseconds, at two earlier times.
+struct RecentAppends {
+    older: (Instant, u64, u64),
+    newer: (Instant, u64, u64),
+}
+
+impl RecentAppends {
+    fn new(started: Instant) -> Self {
+        Self {
+            older: (started, 0, 0),
+            newer: (started, 0, 0),
+        }
+    }
+
+    /// The average duration of an append since the older time; 0 without appends.
+    fn average(&mut self, now: Instant, appends: u64, micros: u64) -> u64 {
+        if now - self.newer.0 >= AVERAGING_TIME {
+            self.older = self.newer;
+            self.newer = (now, appends, micros);
+        }
+        let (_, appends_before, micros_before) = self.older;
+        (micros - micros_before)
+            .checked_div(appends - appends_before)
+            .unwrap_or(0)
+    }
+}
+
+impl LoadMeter {
+    /// Needs a tokio runtime.
+    pub fn start(
+        host: RangeHost,
+        logs: &Arc<Logs>,
+        clock: Arc<Clock>,
+        broker: &Broker,
+        folder_damage: FolderDamage,
+        kafka_flags: Option<String>,
+    ) -> Arc<Self> {
+        let started = Instant::now();
+        let meter = Arc::new(Self {
+            started,
+            host,
+            logs: Arc::downgrade(logs),
+            clock,
+            appends: broker.appender.totals.clone(),
+            metrics: broker.metrics().clone(),
+            catalog: broker.catalog().clone(),
+            scrub: broker.scrub_progress(),
+            folder_damage,
+            kafka_flags,
+            certificates: Mutex::default(),
+            ports: Mutex::default(),
+            recent: Mutex::new(RecentAppends::new(started)),
+        });
+        let weak = Arc::downgrade(&meter);
+        // A node without other members may be asked once a day. Its answer is about the last seconds, too.
+        tokio::spawn(async move {
+            while let Some(meter) = weak.upgrade() {
+                meter.append_times();
+                drop(meter);
+                tokio::time::sleep(AVERAGING_TIME).await;
+            }
+        });
+        meter
+    }
+
+    /// Adds the traffic of a client port.
+    pub fn add_port(&self, port: TrafficMeter) {
+        self.ports.lock().push(port);
+    }
+
+    /// Sets the node's certificates, each labelled with its peers: clients or members.
+    pub fn set_certificates(&self, certificates: Vec<(&'static str, Expiry)>) {
+        *self.certificates.lock() = certificates;
+    }
+
+    pub fn certificates(&self) -> Vec<(&'static str, Expiry)> {
+        self.certificates.lock().clone()
+    }
+
+    pub fn source(self: &Arc<Self>) -> LoadSource {
+        let meter = self.clone();
+        Arc::new(move || meter.measure())
+    }
+
+    /// The number of appends, their duration in microseconds, and the recent average.
+    fn append_times(&self) -> (u64, u64, u64) {
+        let mut recent = self.recent.lock();
+        let (appends, micros) = (self.appends.appends.load(Relaxed), self.appends.micros.load(Relaxed));
+        (appends, micros, recent.average(Instant::now(), appends, micros))
+    }
+
+    pub fn measure(&self) -> MemberLoad {
+        let (mut received_bytes, mut sent_bytes) = (0, 0);
+        for port in &*self.ports.lock() {
+            let (received, sent) = port();
+            received_bytes += received;
+            sent_bytes += sent;
+        }
+        let (appends, append_micros, recent_append_micros) = self.append_times();
+        let space = self.host.space();
+        let (scrub_done_bytes, scrub_total_bytes) = self.scrub.bytes();
+        MemberLoad {
+            received_bytes,
+            sent_bytes,
+            appended_records: self.metrics.appended_records.get(),
+            appended_bytes: self.metrics.appended_bytes.get(),
+            appends,
+            append_micros,
+            recent_append_micros,
+            disk_free: space.free,
+            disk_size: space.size,
+            disk_headroom: space.headroom,
+            memory: resident_bytes().unwrap_or(0),
+            uptime_ms: self.started.elapsed().as_millis() as u64,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            clock_off: self.clock.is_wrong(),
+            damaged_segments: self.logs.upgrade().map_or(0, |logs| logs.damaged().len() as u64),
+            damaged_folder: self.folder_damage.borrow().clone().unwrap_or_default(),
+            repaired_segments: self.metrics.repaired_segments.get(),
+            scrub_rounds: self.metrics.scrub_rounds.get(),
+            scrub_done_bytes,
+            scrub_total_bytes,
+            disk_slow: self.host.is_disk_slow(),
+            kafka_flags: self.kafka_flags.clone(),
+            catalog_lags: self.catalog.lags(),
+            certificate_expiry: self.certificates().iter().map(|(_, expiry)| expiry.seconds()).min(),
+        }
+    }
+}
+
+/// The memory of this process, where Linux tells it.
+fn resident_bytes() -> Option<u64> {
+    // The file reports no size. An empty buffer would grow over seven reads.
+    let mut status = String::with_capacity(4096);
+    File::open("/proc/self/status").ok()?.read_to_string(&mut status).ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kibibytes: u64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kibibytes * 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker::testing::store::Store;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn appended_records_are_counted_like_the_metrics() {
+        let store = Store::new().await;
+        let meter = LoadMeter::start(
+            store.host.clone(),
+            &store.logs,
+            Arc::default(),
+            &store.broker,
+            tokio::sync::watch::channel(None).1,
+            None,
+        );
+        // As if another member had forwarded them.
+        store.broker.metrics().appended_records.inc_by(7);
+        store.broker.metrics().appended_bytes.inc_by(700);
+        let load = meter.measure();
+        assert_eq!((load.appended_records, load.appended_bytes, load.appends), (7, 700, 0));
+    }
+
+    #[test]
+    fn old_appends_do_not_count_as_recent() {
+        let started = Instant::now();
+        let after = |seconds| started + Duration::from_secs(seconds);
+        let mut recent = RecentAppends::new(started);
+        assert_eq!(recent.average(after(1), 0, 0), 0);
+        assert_eq!(recent.average(after(5), 10, 1000), 100);
+        // The next average begins here.
+        assert_eq!(recent.average(after(12), 10, 1000), 100);
+        assert_eq!(recent.average(after(25), 11, 2000), 1000);
+        assert_eq!(recent.average(after(40), 11, 2000), 0);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_memory_of_the_process_is_known() {
+        assert!(resident_bytes().is_some_and(|bytes| bytes > 1 << 20));
+    }
+}
