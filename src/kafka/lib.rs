@@ -28,6 +28,7 @@ mod new_topics;
 mod partitions;
 mod plain;
 mod pool;
+#[cfg(feature = "testing")]
 mod probe;
 mod refused_batches;
 mod response;
@@ -42,6 +43,7 @@ mod watch;
 mod write;
 
 pub use config::KafkaConfig;
+#[cfg(feature = "testing")]
 pub use probe::{DecodedFrame, decode_frame};
 pub use server::KafkaServer;
 pub use table::{Api, TABLE};
