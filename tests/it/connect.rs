@@ -14,9 +14,6 @@ mod permissions;
 mod poison;
 mod produce;
 mod redrive;
-#[allow(dead_code, reason = "the tests of the decoder need more of it")]
-#[path = "../../connect/tests/support/registry.rs"]
-pub mod registry;
 mod run;
 mod topics;
 mod trouble;

@@ -13,16 +13,7 @@ mod tls;
 mod users;
 pub(crate) mod wire;
 
-use crate::support::process::{Process, TIMEOUT};
-use std::time::Instant;
-
-pub(crate) fn wait(what: &str, mut check: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !check() {
-        assert!(start.elapsed() < TIMEOUT, "{what} in time");
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-}
+use harness::process::Process;
 
 /// Declares the database `shop.orders` with the topics `t` (one partition) and `wide` (three partitions, by
 /// `customer`).

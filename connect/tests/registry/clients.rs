@@ -1,9 +1,10 @@
 //! Records that Confluent's own serializers wrote, after they registered their schemas over HTTP.
 
-use crate::server::RegistryServer;
-use crate::{client, install, tree};
+use crate::{client, tree};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use harness::install;
+use harness::registry::RegistryServer;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

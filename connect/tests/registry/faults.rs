@@ -1,7 +1,7 @@
 //! Whose fault it is: only an id that the registry does not know may cost a record, and only if it said so repeatedly.
 
-use crate::server::{Fault, RegistryServer};
 use crate::{client, config, decode, framed, record_fault, registry_fault, timing, tree};
+use harness::registry::{Fault, RegistryServer};
 use rustls::pki_types::PrivateKeyDer;
 use std::net::SocketAddr;
 use std::sync::Arc;

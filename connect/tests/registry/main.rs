@@ -6,25 +6,22 @@
 //! * [`poison`]: records that are made to do harm; [`properties`]: what holds for any bytes;
 //! * [`schemas`]: what schemas may look like.
 
-#[path = "../../../tests/fuzz/src/allocation.rs"]
-mod allocation;
 mod clients;
 mod encoding;
 mod faults;
-#[allow(dead_code, reason = "it has more clients than these tests need")]
-#[path = "../../../tests/it/support/install.rs"]
-mod install;
 mod poison;
 mod properties;
 mod schemas;
-#[path = "../support/registry.rs"]
-mod server;
 
-use server::RegistryServer;
+use harness::allocation::Counting;
+use harness::registry::RegistryServer;
 use std::time::Duration;
 use tessaridb_registry::RegistryConfig;
 use tessaridb_registry::{CodecError, Decoded, Part};
 use tessaridb_registry::{Registry, Timing};
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
 /// Times that suit a test. Only [`faults`] waits for any of them.
 fn timing() -> Timing {

@@ -1,8 +1,9 @@
 //! Records that cannot be decoded, or are made to do harm. Each must end as the record's fault, quickly and in little
 //! memory.
 
-use crate::server::RegistryServer;
-use crate::{allocation, client, decode, record_fault, registry_fault};
+use crate::{client, decode, record_fault, registry_fault};
+use harness::allocation;
+use harness::registry::RegistryServer;
 use prost::encoding::encode_varint;
 use tessaridb_registry::Part;
 use tessaridb_registry::{Frame, Schema, SchemaId, SchemaSource};

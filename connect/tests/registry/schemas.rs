@@ -1,7 +1,7 @@
 //! What schemas may look like, beyond what Confluent's clients register.
 
-use crate::server::RegistryServer;
 use crate::{client, decode, registry_fault, tree};
+use harness::registry::RegistryServer;
 use serde_json::json;
 use tessaridb_registry::Part;
 

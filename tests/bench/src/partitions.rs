@@ -103,7 +103,7 @@ impl Partitions {
             let topics = script(&binary, http, &format!("{USE} INFO FOR TOPICS"));
             Ok(topics.is_ok_and(|topics| topics.contains("written")))
         };
-        brokers.kill(0)?;
+        brokers.kill(0);
         let failover = until("all partitions have leaders", || serves_all(HTTP + 1))?;
         let start = Instant::now();
         brokers.restart_ended()?;

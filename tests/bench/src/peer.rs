@@ -1,10 +1,11 @@
 //! Brokers to measure, processes of their own that end with their handle; and how tessaridb is started.
 
-use anyhow::{Context, Result, bail, ensure};
-use std::fs::{self, File};
+use anyhow::{Result, ensure};
+use harness::daemon::{Daemon, add_node_arguments};
+use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// How long anything may take to be ready.
@@ -12,17 +13,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One process, and what is needed to start it again.
 struct Broker {
-    process: Child,
+    process: Daemon,
     command: Command,
     address: String,
     log: PathBuf,
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 /// Running brokers of one cluster.
@@ -32,7 +26,7 @@ pub struct Brokers(Vec<Broker>);
 impl Brokers {
     /// Process ids, in the order of the addresses in [`Self::bootstrap`].
     pub fn pids(&self) -> Vec<u32> {
-        self.0.iter().map(|broker| broker.process.id()).collect()
+        self.0.iter().map(|broker| broker.process.pid()).collect()
     }
 
     /// Where clients connect.
@@ -45,13 +39,7 @@ impl Brokers {
     pub fn start(&mut self, mut command: Command, log: &Path, port: u16) -> Result<()> {
         let address = format!("127.0.0.1:{port}");
         ensure!(TcpStream::connect(&address).is_err(), "{address} is in use");
-        let out = File::create(log)?;
-        let process = command
-            .stdin(Stdio::null())
-            .stdout(out.try_clone()?)
-            .stderr(out)
-            .spawn()
-            .with_context(|| format!("{command:?}"))?;
+        let process = Daemon::spawn(&mut command, log)?;
         self.0.push(Broker {
             process,
             command,
@@ -62,35 +50,24 @@ impl Brokers {
     }
 
     /// Kills one, and waits until it has ended.
-    pub fn kill(&mut self, number: usize) -> Result<()> {
-        self.0[number].process.kill()?;
-        Ok(self.0[number].process.wait().map(drop)?)
+    pub fn kill(&mut self, number: usize) {
+        self.0[number].process.kill();
     }
 
     /// Starts the brokers that have ended again, and waits until all listen.
     pub fn restart_ended(&mut self) -> Result<()> {
         for broker in &mut self.0 {
-            if broker.process.try_wait()?.is_some() {
-                broker.process = broker.command.spawn()?;
+            if broker.process.exit_status().is_some() {
+                broker.process = Daemon::spawn(&mut broker.command, &broker.log)?;
             }
         }
         self.wait()
     }
 
-    /// Waits until all listen. If a process ends, the error names its log.
+    /// Waits until all listen. If a process ends, the error has its log.
     pub fn wait(&mut self) -> Result<()> {
-        let start = Instant::now();
-        for Broker {
-            process, address, log, ..
-        } in &mut self.0
-        {
-            while TcpStream::connect(address.as_str()).is_err() {
-                if let Some(status) = process.try_wait()? {
-                    bail!("a broker ended with {status}: see {}", log.display());
-                }
-                ensure!(start.elapsed() < TIMEOUT, "nothing listens on {address}");
-                std::thread::sleep(Duration::from_millis(20));
-            }
+        for Broker { process, address, .. } in &mut self.0 {
+            process.until_ready(|| TcpStream::connect(address.as_str()).is_ok())?;
         }
         Ok(())
     }
@@ -99,13 +76,7 @@ impl Brokers {
 /// The command line of a tessaridb node.
 pub fn tessaridb_command(binary: &Path, dir: &Path, kafka: u16, http: u16) -> Command {
     let mut command = Command::new(binary);
-    command.arg(dir.join("data"));
-    command.args([
-        "--serve",
-        &format!("127.0.0.1:{http}"),
-        "--kafka",
-        &format!("127.0.0.1:{kafka}"),
-    ]);
+    add_node_arguments(&mut command, &dir.join("data"), "127.0.0.1", http, kafka);
     command
 }
 

@@ -12,19 +12,18 @@
 //! Every wait has a deadline, so a run always ends.
 
 mod check;
+mod client;
 mod faults;
 mod history;
 mod member;
 mod net;
 mod run;
 mod table;
-mod wire;
 mod work;
 
 pub use check::{HistoryViolation, check};
 pub use faults::{Fault, Schedule, Step, Tools};
 pub use history::{Event, Recorder};
-pub use member::free_port;
 pub use net::possible as namespaces_are_possible;
 pub use run::{Outcome, Plan, judge, run};
 pub use table::Table;

@@ -1,19 +1,15 @@
 //! A member under test: its process, disk and clock.
 
-use anyhow::{Context, bail, ensure};
-use rand::Rng;
-use std::collections::BTreeSet;
+use anyhow::ensure;
+use harness::daemon::{Daemon, add_node_arguments, free_port};
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 #[cfg(target_os = "linux")]
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-/// Deadline for a process to become ready.
-const START: Duration = Duration::from_secs(120);
 /// Size of a disk that can be filled. A member refuses records when less than 256 MiB are free.
 const DISK: &str = "1g";
 
@@ -40,7 +36,7 @@ pub struct Member {
     number: usize,
     place: MemberSettings,
     ports: [u16; 3],
-    child: Option<Child>,
+    child: Option<Daemon>,
     agent: ureq::Agent,
     mounted: bool,
 }
@@ -137,9 +133,14 @@ impl Member {
         };
         let at = |port: u16| format!("{address}:{port}");
         let file = |name: &str| pki.join(name).display().to_string();
+        add_node_arguments(
+            &mut command,
+            &self.disk().join("data"),
+            address,
+            self.ports[0],
+            self.ports[1],
+        );
         command
-            .arg(self.disk().join("data"))
-            .args(["--serve", &at(self.ports[0]), "--kafka", &at(self.ports[1])])
             .args(["--cluster-address", &at(self.ports[2]), "--node-id", &self.id()])
             .args(["--cluster-credential", &file(&format!("{address}.pem"))])
             .args(["--cluster-key", &file(&format!("{address}.key"))])
@@ -155,8 +156,6 @@ impl Member {
                 .env("FAKETIME_CACHE_DURATION", "1")
                 .env("FAKETIME_NO_CACHE", "0");
         }
-        let log = File::options().create(true).append(true).open(self.log())?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         #[cfg(target_os = "linux")]
         // SAFETY: a single call that touches no memory. The signal is sent when the spawning thread ends, which is the
         // main thread.
@@ -166,7 +165,7 @@ impl Member {
                 _ => Err(std::io::Error::last_os_error()),
             });
         }
-        self.child = Some(command.spawn().with_context(|| program.display().to_string())?);
+        self.child = Some(Daemon::spawn(&mut command, &self.log())?);
         Ok(())
     }
 
@@ -176,22 +175,9 @@ impl Member {
     /// The process ended, or did not become ready.
     pub fn start(&mut self) -> anyhow::Result<()> {
         self.spawn()?;
-        let start = Instant::now();
-        loop {
-            if self
-                .agent
-                .get(&self.url("/ready"))
-                .call()
-                .is_ok_and(|answer| answer.status() == 200)
-            {
-                return Ok(());
-            }
-            if let Some(status) = self.ended()? {
-                bail!("member {} ended with {status}: {}", self.number, self.log().display());
-            }
-            ensure!(start.elapsed() < START, "member {} is not ready", self.number);
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let url = self.url("/ready");
+        let is_ready = || self.agent.get(&url).call().is_ok_and(|answer| answer.status() == 200);
+        self.child.as_mut().expect("just started").until_ready(is_ready)
     }
 
     fn url(&self, path: &str) -> String {
@@ -199,14 +185,8 @@ impl Member {
     }
 
     /// The exit status, if the process ended by itself.
-    ///
-    /// # Errors
-    /// The system call failed.
-    pub fn ended(&mut self) -> anyhow::Result<Option<std::process::ExitStatus>> {
-        match &mut self.child {
-            Some(child) => Ok(child.try_wait()?),
-            None => Ok(None),
-        }
+    pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
+        self.child.as_mut()?.exit_status()
     }
 
     /// Runs a TessariQL script and returns the answer.
@@ -226,18 +206,13 @@ impl Member {
 
     /// kill -9.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.child = None;
     }
 
     /// Suspends or resumes the process.
     pub fn pause(&self, pause: bool) {
         if let Some(child) = &self.child {
-            let signal = if pause { libc::SIGSTOP } else { libc::SIGCONT };
-            // SAFETY: a signal to a child that has not been waited for.
-            unsafe { libc::kill(child.id() as i32, signal) };
+            child.signal(if pause { libc::SIGSTOP } else { libc::SIGCONT });
         }
     }
 
@@ -278,21 +253,6 @@ impl Drop for Member {
     }
 }
 
-/// A free port that this process has not handed out before. It is outside the range for outgoing connections: one of
-/// those could take it before the member does, or while the member is down.
-pub fn free_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut random = rand::rng();
-    loop {
-        let port = random.random_range(10_000..32_000);
-        // Not tested by listening: a child that another thread starts meanwhile would hold the port until its `exec`.
-        let is_free = TcpStream::connect(("127.0.0.1", port)).is_err();
-        if is_free && GIVEN.lock().expect("no thread panicked").insert(port) {
-            return port;
-        }
-    }
-}
-
 /// Issues certificates for these addresses.
 ///
 /// # Errors
@@ -326,5 +286,5 @@ fn fill_disk(file: &File) -> anyhow::Result<()> {
 
 #[cfg(not(target_os = "linux"))]
 fn fill_disk(_file: &File) -> anyhow::Result<()> {
-    bail!("filling a disk needs Linux")
+    anyhow::bail!("filling a disk needs Linux")
 }

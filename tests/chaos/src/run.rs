@@ -200,7 +200,7 @@ impl Store {
     /// Fails if a member has ended by itself.
     fn live(&mut self) -> anyhow::Result<()> {
         for member in &mut self.members {
-            if let Some(status) = member.ended()? {
+            if let Some(status) = member.ended() {
                 anyhow::bail!("a member ended with {status}: {}", member.log().display());
             }
         }

@@ -1,8 +1,8 @@
 //! The clients of a run: idempotent producers, members of a consumer group that join and leave, and pollers of each
 //! member.
 
+use crate::client::MemberClient;
 use crate::history::{Event, Recorder};
-use crate::wire::Wire;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
@@ -282,9 +282,9 @@ pub fn pollers(scene: &Scene) -> Workers {
     for via in 0..scene.members.len() {
         let of_leaders = scene.clone();
         crew.add(move |stop| {
-            let mut wire = Wire::new(of_leaders.members[via], CHECK_TIMEOUT);
+            let mut client = MemberClient::new(of_leaders.members[via], CHECK_TIMEOUT);
             while !stop.load(Ordering::Relaxed) {
-                for led in wire.leaders(TOPIC).unwrap_or_default() {
+                for led in client.leaders(TOPIC).unwrap_or_default() {
                     of_leaders.recorder.add(&Event::Led {
                         at: of_leaders.recorder.now(),
                         via: via as u32,
@@ -298,21 +298,21 @@ pub fn pollers(scene: &Scene) -> Workers {
         });
         let of_positions = scene.clone();
         crew.add(move |stop| {
-            let mut wire = Wire::new(of_positions.members[via], CHECK_TIMEOUT);
+            let mut client = MemberClient::new(of_positions.members[via], CHECK_TIMEOUT);
             while !stop.load(Ordering::Relaxed) {
-                ask_positions(&of_positions, &mut wire, via as u32);
+                ask_positions(&of_positions, &mut client, via as u32);
                 std::thread::sleep(Duration::from_millis(100));
             }
         });
         let of_records = scene.clone();
         crew.add(move |stop| {
-            let mut wire = Wire::new(of_records.members[via], CHECK_TIMEOUT);
+            let mut client = MemberClient::new(of_records.members[via], CHECK_TIMEOUT);
             let mut next = vec![0; of_records.partitions as usize];
             while !stop.load(Ordering::Relaxed) {
                 for partition in 0..of_records.partitions {
                     let from = &mut next[partition as usize];
                     // Errors and timeouts are expected.
-                    let _ = read_on(&of_records, &mut wire, via as u32, partition, from);
+                    let _ = read_on(&of_records, &mut client, via as u32, partition, from);
                 }
                 std::thread::sleep(Duration::from_millis(100));
             }
@@ -321,9 +321,9 @@ pub fn pollers(scene: &Scene) -> Workers {
     crew
 }
 
-fn ask_positions(scene: &Scene, wire: &mut Wire, via: u32) {
+fn ask_positions(scene: &Scene, client: &mut MemberClient, via: u32) {
     let requested = scene.recorder.now();
-    let Ok(positions) = wire.positions(GROUP, TOPIC, scene.partitions) else {
+    let Ok(positions) = client.positions(GROUP, TOPIC, scene.partitions) else {
         return;
     };
     let at = scene.recorder.now();
@@ -340,8 +340,14 @@ fn ask_positions(scene: &Scene, wire: &mut Wire, via: u32) {
 }
 
 /// Reads a member's records from `next` on and advances it. Returns their number.
-fn read_on(scene: &Scene, wire: &mut Wire, via: u32, partition: i32, next: &mut i64) -> anyhow::Result<usize> {
-    let records = wire.fetch(TOPIC, partition, *next)?;
+fn read_on(
+    scene: &Scene,
+    client: &mut MemberClient,
+    via: u32,
+    partition: i32,
+    next: &mut i64,
+) -> anyhow::Result<usize> {
+    let records = client.fetch(TOPIC, partition, *next)?;
     let count = records.len();
     if let (Some((first, _)), Some((last, _))) = (records.first(), records.last()) {
         anyhow::ensure!(last - first == count as i64 - 1, "offsets with holes");
@@ -359,9 +365,9 @@ fn read_on(scene: &Scene, wire: &mut Wire, via: u32, partition: i32, next: &mut 
 
 /// Whether the group has reached the end of all partitions, according to one member.
 pub fn is_at_end(scene: &Scene, via: usize) -> bool {
-    let mut wire = Wire::new(scene.members[via], CHECK_TIMEOUT);
-    let ends: Option<Vec<i64>> = (0..scene.partitions).map(|p| wire.end(TOPIC, p).ok()).collect();
-    let positions = wire.positions(GROUP, TOPIC, scene.partitions).unwrap_or_default();
+    let mut client = MemberClient::new(scene.members[via], CHECK_TIMEOUT);
+    let ends: Option<Vec<i64>> = (0..scene.partitions).map(|p| client.end(TOPIC, p).ok()).collect();
+    let positions = client.positions(GROUP, TOPIC, scene.partitions).unwrap_or_default();
     let at = |partition: i32, end: i64| positions.contains(&(partition, end));
     ends.is_some_and(|ends| (0..).zip(ends).all(|(partition, end)| at(partition, end)))
 }
@@ -371,15 +377,15 @@ pub fn is_at_end(scene: &Scene, via: usize) -> bool {
 pub fn read_all(scene: &Scene, timeout: Duration) {
     let until = Instant::now() + timeout;
     for via in 0..scene.members.len() {
-        let mut wire = Wire::new(scene.members[via], CHECK_TIMEOUT);
+        let mut client = MemberClient::new(scene.members[via], CHECK_TIMEOUT);
         for partition in 0..scene.partitions {
             let mut next = 0;
             while Instant::now() < until {
-                let Ok(end) = wire.end(TOPIC, partition) else {
+                let Ok(end) = client.end(TOPIC, partition) else {
                     std::thread::sleep(Duration::from_millis(100));
                     continue;
                 };
-                while next < end && read_on(scene, &mut wire, via as u32, partition, &mut next).is_ok() {}
+                while next < end && read_on(scene, &mut client, via as u32, partition, &mut next).is_ok() {}
                 if next >= end {
                     scene.recorder.add(&Event::End {
                         via: via as u32,
@@ -390,6 +396,6 @@ pub fn read_all(scene: &Scene, timeout: Duration) {
                 }
             }
         }
-        ask_positions(scene, &mut wire, via as u32);
+        ask_positions(scene, &mut client, via as u32);
     }
 }

@@ -3,10 +3,11 @@
 use crate::scenarios::Setup;
 use crate::session::quiet;
 use anyhow::{Context, Result, bail, ensure};
+use harness::daemon::free_port;
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, JoinGroupRequest, ProducerId};
 use kafka_protocol::protocol::StrBytes;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -20,11 +21,6 @@ pub struct Kafka {
     _folder: TempDir,
 }
 
-/// A free port of 127.0.0.1.
-pub fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
-}
-
 impl Kafka {
     /// Downloads Kafka's jars if they are missing, starts a node, and waits until it can answer all requests.
     pub fn start(setup: Setup) -> Result<Self> {
@@ -36,7 +32,7 @@ impl Kafka {
     pub fn start_with(setup: Setup, configure: impl FnOnce(String) -> String, format: &[&str]) -> Result<Self> {
         let libs = jars()?;
         let folder = tempfile::tempdir()?;
-        let (port, controller) = (free_port()?, free_port()?);
+        let (port, controller) = (free_port(), free_port());
         let properties = folder.path().join("server.properties");
         fs::write(
             &properties,

@@ -20,8 +20,6 @@ mod records;
 pub mod run;
 pub mod scenarios;
 pub mod session;
-pub mod tessari;
-pub mod wire;
 
 /// The folder of this package. The unit tests are compiled as a part of `tests/it`, so the path leads there from both.
 fn folder() -> std::path::PathBuf {

@@ -3,9 +3,9 @@
 use crate::recording;
 use crate::scenarios::{self, Scenario, Setup};
 use crate::session::{Exchange, Session};
-use crate::tessari::Tessari;
 use crate::{allowed, compare};
 use anyhow::{Context, Result, ensure};
+use harness::process::Process;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -78,9 +78,9 @@ pub fn replay(binary: &Path, setup: Setup, kafka: &Runs) -> Result<bool> {
     let mut chosen = scenarios::all();
     let is_complete = chosen.len() == kafka.len();
     chosen.retain(|scenario| scenario.runs_in(setup) && kafka.contains_key(scenario.name));
-    let mut store = Tessari::start(binary, setup)?;
-    let ours = all(store.address, &chosen)?;
-    ensure!(store.alive(), "tessaridb ended: {}", store.log());
+    let mut store = start_node(binary, setup);
+    let ours = all(store.bootstrap().parse()?, &chosen)?;
+    ensure!(store.is_running(), "tessaridb ended: {}", store.log());
     let mut rows = allowed::rows()?;
     rows.retain(|row| setup == Setup::Declared || !row.only_without_plain_names);
     Ok(judge(
@@ -114,4 +114,18 @@ fn judge(rows: &[allowed::Row], found: &[compare::Difference], whole: bool) -> b
         judged.miscounted.len(),
     );
     judged.unexplained.is_empty() && (!whole || judged.stale.is_empty() && judged.miscounted.is_empty())
+}
+
+/// Starts `binary`. Without plain names, declares the database of the scenarios' topics.
+fn start_node(binary: &Path, setup: Setup) -> Process {
+    // Compaction waits for both.
+    let mut arguments = vec!["--checkpoint-seconds", "1", "--retention-check-seconds", "1"];
+    if setup == Setup::Plain {
+        arguments.extend(["--kafka-plain-names", "--kafka-auto-create"]);
+    }
+    let node = Process::start_program(binary, &arguments);
+    if setup == Setup::Declared {
+        node.script("DEFINE NAMESPACE d; USE NAMESPACE d; DEFINE DATABASE d");
+    }
+    node
 }

@@ -2,9 +2,10 @@
 
 use crate::answer;
 use crate::normal::{DAY, Normaliser, Projection};
-use crate::wire::{Received, Wire};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
+use harness::connection::{Connection, Received};
+use harness::wait::TIMEOUT;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -45,7 +46,7 @@ struct Pending {
 }
 
 struct Line {
-    wire: Wire,
+    wire: Connection,
     pending: VecDeque<Pending>,
 }
 
@@ -208,9 +209,10 @@ impl Session {
     /// Sends raw `bytes` on a new connection and records the outcome: closed, silent, or an unexpected frame.
     pub fn raw(&mut self, step: impl Into<String>, bytes: &[u8]) -> Result<()> {
         let step = self.unique(step.into())?;
-        let mut wire = Wire::connect(self.address)?;
-        wire.send_raw(bytes);
-        let answer = match wire.receive(self.wait)? {
+        let mut wire = Connection::open(self.address, TIMEOUT)?;
+        // If the server has closed the connection, the next receive reports it.
+        let _ = wire.send_raw(bytes);
+        let answer = match wire.receive_frame(self.wait)? {
             Received::Frame(_) => "undecodable",
             Received::Closed => "closed",
             Received::Silent => "silent",
@@ -228,13 +230,14 @@ impl Session {
         let step = self.unique(step)?;
         if !self.lines.contains_key(line) {
             let opened = Line {
-                wire: Wire::connect(self.address)?,
+                wire: Connection::open(self.address, TIMEOUT)?,
                 pending: VecDeque::new(),
             };
             self.lines.insert(line.to_owned(), opened);
         }
         let opened = self.lines.get_mut(line).context("just opened")?;
-        opened.wire.send_raw(bytes);
+        // If the server has closed the connection, the next receive reports it.
+        let _ = opened.wire.send_raw(bytes);
         opened.pending.push_back(Pending {
             step,
             api,
@@ -261,7 +264,7 @@ impl Session {
     {
         let opened = self.lines.get_mut(line).context("no such connection")?;
         let pending = opened.pending.pop_front().context("no request is pending")?;
-        let (answer, response) = match opened.wire.receive(self.wait)? {
+        let (answer, response) = match opened.wire.receive_frame(self.wait)? {
             Received::Frame(frame) => match decode::<R>(&frame, &pending) {
                 Ok(response) => {
                     let body = self.normaliser.apply(answer::tree(&response)?, &self.projection);
@@ -440,15 +443,15 @@ fn creation(name: &TopicName, partitions: i32, configs: &[(&str, &str)]) -> Crea
 pub fn quiet<R: Request>(address: SocketAddr, version: i16, request: &R) -> Result<R::Response> {
     let mut body = BytesMut::new();
     request.encode(&mut body, version)?;
-    let mut wire = Wire::connect(address)?;
-    wire.send(&frame::<R>(version, 1, &body)?);
+    let mut wire = Connection::open(address, TIMEOUT)?;
+    wire.send_frame(&frame::<R>(version, 1, &body)?)?;
     let pending = Pending {
         step: String::new(),
         api: R::KEY,
         version,
         correlation: 1,
     };
-    match wire.receive(WAIT)? {
+    match wire.receive_frame(WAIT)? {
         Received::Frame(frame) => decode::<R>(&frame, &pending),
         other => bail!("request {} version {version}: {other:?}", R::KEY),
     }

@@ -1,7 +1,7 @@
 //! Raw frames; and the same frames with a supported key and version, so that mutations get past the header.
 
-use crate::allocation;
 use bytes::{Bytes, BytesMut};
+use harness::allocation;
 use kafka::{DecodedFrame, TABLE, decode_frame};
 
 pub(crate) fn run(data: &[u8]) {

@@ -5,13 +5,17 @@
 //!   tests/data/fuzz/<target>.txt   the corpus: replayed by `cargo test`, grown by `tests/fuzz/run <target> <minutes>`
 //! ```
 
-mod allocation;
 mod commit_metadata;
 mod kafka_frame;
 mod record_batch;
 mod resp_command;
 mod schema_frame;
 mod tessariql;
+
+use harness::allocation::{self, Counting};
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
 /// A decoder under test.
 pub struct Target {

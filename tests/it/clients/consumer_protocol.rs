@@ -2,10 +2,10 @@
 
 use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
-use crate::support::process::Process;
 use crate::support::watcher::{CLIENTS, Watcher};
 use differential::kafka::Kafka;
 use differential::scenarios::Setup;
+use harness::process::Process;
 use std::time::{Duration, Instant};
 
 const STREAM: Stream = Stream {

@@ -1,9 +1,9 @@
 //! The example in the README: the first produce and consume of a client, and the same records in TessariQL.
 
-use crate::support::install;
-use crate::support::paths;
-use crate::support::process::Process;
-use crate::support::program::piped;
+use harness::install;
+use harness::paths;
+use harness::process::Process;
+use harness::program::piped;
 use std::collections::BTreeSet;
 use std::process::Command;
 

@@ -2,8 +2,9 @@
 //! commits.
 
 use super::stock::Client;
-use crate::support::install;
-use crate::support::process::{Process, TIMEOUT};
+use harness::install;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rdkafka::config::ClientConfig;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use serde::Deserialize;

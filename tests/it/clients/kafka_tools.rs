@@ -3,10 +3,11 @@
 //! Each tool sends requests to all brokers in the metadata. A listed member that does not answer makes them fail or
 //! wait.
 
-use crate::support::cluster::Cluster;
-use crate::support::install;
-use crate::support::process::{Process, TIMEOUT};
-use crate::support::wire::Wire;
+use harness::cluster::Cluster;
+use harness::install;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 use super::record::{Consume, Produce, Read, Record};
 use super::stock::Client;
 use super::stored::batches;
-use crate::support::process::Process;
+use harness::process::Process;
 use record::Compression;
 use std::collections::BTreeMap;
 

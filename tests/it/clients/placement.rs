@@ -2,7 +2,8 @@
 
 use super::record::Consume;
 use super::stock::Client;
-use crate::support::process::{Process, TIMEOUT};
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rdkafka::ClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::message::{DeliveryResult, Message};

@@ -1,8 +1,8 @@
 //! Client libraries with SASL: the rights of each user, and the exception for a missing right.
 
-use crate::support::install;
-use crate::support::process::Process;
-use crate::support::program::piped;
+use harness::install;
+use harness::process::Process;
+use harness::program::piped;
 use std::process::Command;
 
 pub(crate) const PASSWORD: &str = "correct horse";

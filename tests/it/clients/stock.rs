@@ -1,9 +1,9 @@
 //! Produces and consumes with each client.
 
 use super::record::{Consume, Consumed, Produce, Read, Record};
-use crate::support::install;
-use crate::support::process::TIMEOUT;
-use crate::support::program::piped;
+use harness::install;
+use harness::program::piped;
+use harness::wait::TIMEOUT;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};

@@ -13,12 +13,15 @@ pub(crate) mod haproxy;
 mod history;
 
 use crate::support::acknowledged::{next, watermarks};
-use crate::support::paths;
-use crate::support::process::{Certificates, Process, TIMEOUT, free_port, http};
 use crate::support::requests;
-use crate::support::wire::Wire;
 use client::{Client, Reporter, Task};
 use haproxy::{Balancer, MemberPorts};
+use harness::certificates::Certificates;
+use harness::daemon::free_port;
+use harness::paths;
+use harness::process::{Process, http};
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use history::{ClientReport, History, Log};
 use rand::Rng;
 use rdkafka::config::ClientConfig;
@@ -97,10 +100,9 @@ impl Members {
 }
 
 pub(super) fn all_vote(nodes: &[Process]) -> bool {
-    nodes.iter().all(|node| {
-        let reported = node.ask("INFO FOR NODE");
-        reported.is_some_and(|(status, text)| status == 200 && text.matches("state: 'voting'").count() == 3)
-    })
+    nodes
+        .iter()
+        .all(|node| node.node_info().is_some_and(|info| info.voting() == 3))
 }
 
 struct Watch {

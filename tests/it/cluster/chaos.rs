@@ -1,8 +1,8 @@
 //! A short run of tests/chaos with the faults that need no root: kill -9 and SIGSTOP. Longer runs are started by hand.
 
-use crate::support::cluster::alone;
-use crate::support::paths;
 use chaos::{Plan, Tools};
+use harness::cluster::alone;
+use harness::paths;
 use std::time::Duration;
 
 #[test]

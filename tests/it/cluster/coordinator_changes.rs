@@ -5,11 +5,12 @@
 use super::balancer::haproxy::{self, Balancer};
 use super::balancer::{Members, TOPIC, all_vote, declare};
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::{Cluster, alone};
-use crate::support::group_member::until;
 use crate::support::load::{Load, Stream};
-use crate::support::process::{Process, free_port};
 use crate::support::watcher::{CLIENTS, Watcher};
+use harness::cluster::{Cluster, alone};
+use harness::daemon::free_port;
+use harness::process::Process;
+use harness::wait::until;
 use std::time::Duration;
 
 const STREAM: Stream = Stream {

@@ -11,10 +11,10 @@
 //! the killed member led.
 
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::Cluster;
 use crate::support::load::{Load, Stream};
-use crate::support::process::TIMEOUT;
 use chaos::Table;
+use harness::cluster::Cluster;
+use harness::wait::until;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
@@ -85,20 +85,12 @@ impl Follower {
         Self { stop, read, thread }
     }
 
-    fn finish(self, cluster: &Cluster, sent: u64) {
-        until("not all is read by who follows", cluster, || {
+    fn finish(self, sent: u64) {
+        until("not all is read by who follows", || {
             self.thread.is_finished() || self.read.load(Ordering::Relaxed) == sent
         });
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("its place was never refused");
-    }
-}
-
-fn until(what: &str, cluster: &Cluster, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "{what}\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -121,7 +113,7 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
         // Before each kill, all partitions must make progress.
         for partition in 0..PARTITIONS {
             let next = load.next(partition);
-            until("a partition stands still", &cluster, || {
+            until("a partition stands still", || {
                 acknowledged.first_from(partition as i32, next).is_some()
             });
         }
@@ -131,7 +123,7 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
         let mut worst = Duration::ZERO;
         for (partition, next) in led.iter().zip(next) {
             let mut first = None;
-            until("nothing is acknowledged", &cluster, || {
+            until("nothing is acknowledged", || {
                 first = acknowledged.first_from(*partition as i32, next);
                 first.is_some()
             });
@@ -141,13 +133,11 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
         }
         eprintln!("kill {kill} of member {victim}, partitions {led:?}: {worst:?}");
         cluster.nodes[victim].restart();
-        cluster.wait("it is back", &all, |reported| {
-            reported.matches("state: 'voting'").count() == MEMBERS
-        });
+        cluster.until_members("it is back", &all, |info| info.voting() == MEMBERS);
     }
     let sent = load.finish();
     assert_eq!(acknowledged.count(), sent, "all was acknowledged in the end");
-    follower.finish(&cluster, sent);
+    follower.finish(sent);
     table.finish().expect("the compacted topic");
     gaps.sort();
     let at = |share: usize| gaps[(gaps.len() - 1) * share / 100];

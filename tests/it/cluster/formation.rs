@@ -1,9 +1,10 @@
 //! Stores that are formed, changed and recovered with TessariQL.
 
-use crate::support::cluster::{Cluster, held, led, metadata, node_id};
-use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, produce};
-use crate::support::wire::Wire;
+use harness::cluster::{Cluster, held, led, metadata, node_id};
+use harness::process::Process;
+use harness::wait::{TIMEOUT, until};
+use harness::wire::Wire;
 use std::time::Instant;
 
 #[test]
@@ -17,7 +18,7 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
     // Every partition has a leader, and all three members report the same ones.
     let topic = "USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC t";
     cluster.wait_for("every partition has a leader", &[0, 1, 2], topic, |reported| {
-        reported.matches("leader: '").count() == 6
+        Cluster::leaders(reported).len() == 6
     });
     let start = Instant::now();
     loop {
@@ -54,8 +55,8 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
 
     cluster.nodes[0].restart();
     cluster.wait_for("it catches up", &[0], store, |reported| reported.contains("'after'"));
-    cluster.wait("it is back", &[0, 1, 2], |reported| {
-        reported.matches("state: 'voting'").count() == 3 && reported.matches("load: {").count() == 3
+    cluster.until_members("it is back", &[0, 1, 2], |info| {
+        info.voting() == 3 && info.members.iter().all(|member| member.load.is_some())
     });
     cluster.wait_for("it answers", &[0, 1, 2], health, |reported| {
         !reported.contains("does not answer")
@@ -83,9 +84,7 @@ fn reads_are_retried_during_a_leader_change() {
             cluster.wait_for("it is read", &[other], read, |reported| reported.contains("id: 'a'"));
         }
         cluster.nodes[killed].restart();
-        cluster.wait("all vote", &[0, 1, 2], |reported| {
-            reported.matches("state: 'voting'").count() == 3
-        });
+        cluster.until_members("all vote", &[0, 1, 2], |info| info.voting() == 3);
     }
 }
 
@@ -98,18 +97,13 @@ fn a_member_without_a_majority_answers_health_checks() {
         node.kill();
     }
     cluster.nodes[0].begin();
-    let start = Instant::now();
-    while cluster.nodes[0].get("/health").is_none_or(|(status, _)| status != 200) {
-        assert!(start.elapsed() < TIMEOUT, "{}", cluster.nodes[0].log());
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    until("it runs", || matches!(cluster.nodes[0].get("/health"), Some((200, _))));
     assert_eq!(cluster.nodes[0].get("/ready").expect("an answer").0, 503);
     let (status, reported) = cluster.nodes[0].try_script("INFO FOR NODE");
     assert_eq!((status, reported.contains("starting")), (503, true), "{reported}");
-    while !cluster.nodes[0].log().contains("which needs a majority") {
-        assert!(start.elapsed() < TIMEOUT, "it does not say what it waits for");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    until("it says what it waits for", || {
+        cluster.nodes[0].log().contains("which needs a majority")
+    });
     cluster.nodes[1].begin();
     for node in &mut cluster.nodes[..2] {
         node.until_ready();
@@ -242,7 +236,7 @@ fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
 fn recover(node: &Process, arguments: &[&str]) -> (Option<i32>, String, String) {
     let data = node.data();
     let folder = data.parent().expect("a folder around it");
-    crate::support::process::run(&[&["unsafe-recover", "data"], arguments].concat(), folder)
+    harness::process::run(&[&["unsafe-recover", "data"], arguments].concat(), folder)
 }
 
 #[test]
@@ -260,9 +254,7 @@ fn unsafe_recover_continues_from_one_of_three_members() {
     let held = |reported: &str| (0..9).all(|id| reported.contains(&format!("id: '{id}'")));
     cluster.wait_for("all are read", &[2], read, held);
     // Entries on a majority may still be missing on the third member, but not for long.
-    cluster.wait("no member lags", &[2], |reported| {
-        reported.matches("lag: 0").count() == 3
-    });
+    cluster.until_members("no member lags", &[2], |info| info.has_no_lag());
     for node in &mut cluster.nodes {
         node.kill();
     }
@@ -357,7 +349,7 @@ fn a_stopped_leader_hands_over_first() {
 #[test]
 fn certificates_come_all_together() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (status, _, error) = crate::support::process::run(
+    let (status, _, error) = harness::process::run(
         &["data", "--serve", "127.0.0.1:0", "--cluster-address", "127.0.0.1:0"],
         folder.path(),
     );

@@ -1,13 +1,13 @@
 //! Any member answers any request: clients that know only one of three members.
 
 use crate::support::acknowledged::next;
-use crate::support::cluster::Cluster;
-use crate::support::install;
-use crate::support::process::TIMEOUT;
-use crate::support::program::try_piped;
 use crate::support::requests::produce_request;
-use crate::support::wire::Wire;
 use bytes::Bytes;
+use harness::cluster::Cluster;
+use harness::install;
+use harness::program::try_piped;
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;

@@ -3,10 +3,11 @@
 //! `TESSARIDB_GROWTH_MB=1000` fills the store with a gigabyte first.
 
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::{Cluster, alone, held};
-use crate::support::group_member::{Ledger, Member, until};
+use crate::support::group_member::{Ledger, Member};
 use crate::support::load::{Load, Stream};
-use crate::support::wire::Wire;
+use harness::cluster::{Cluster, alone, held};
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use ql::{Value, parse_literal};
 use rdkafka::ClientConfig;

@@ -9,11 +9,11 @@
 //! ```
 
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::{Cluster, ClusterFlags, metadata};
-use crate::support::group_member::until;
 use crate::support::load::{Load, Stream};
-use crate::support::process::Process;
-use crate::support::wire::Wire;
+use harness::cluster::{Cluster, ClusterFlags, metadata};
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
 use std::time::{Duration, Instant};
 
 const MEMBERS: usize = 3;
@@ -113,9 +113,7 @@ fn a_member_without_flags_still_detects_its_lost_folder() {
         !cluster.nodes[0].log().contains("own empty store to join another"),
         "it had no store of its own"
     );
-    cluster.wait("all vote", &[0, 1, 2], |reported| {
-        reported.matches("state: 'voting'").count() == MEMBERS
-    });
+    cluster.until_members("all vote", &[0, 1, 2], |info| info.voting() == MEMBERS);
 }
 
 #[test]

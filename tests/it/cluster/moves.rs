@@ -1,9 +1,9 @@
 //! Moves that do not end by themselves, because they may fetch only a byte per second.
 
-use crate::support::cluster::{Cluster, held, metadata};
-use crate::support::group_member::until;
 use crate::support::requests::{batch, create, large, list_offset, produce, produce_one};
-use crate::support::wire::Wire;
+use harness::cluster::{Cluster, held, metadata};
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::ResponseError;
 
 const TOPIC: &str = "shop.orders.events";

@@ -1,8 +1,8 @@
 //! When a restarted member opens its client ports.
 
-use crate::support::cluster::Cluster;
-use crate::support::process::TIMEOUT;
-use crate::support::wire::Wire;
+use harness::cluster::Cluster;
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

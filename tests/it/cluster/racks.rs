@@ -2,9 +2,10 @@
 
 use super::growth::{is_even, of_members};
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::{Cluster, alone};
-use crate::support::group_member::{Ledger, Member, until};
+use crate::support::group_member::{Ledger, Member};
 use crate::support::load::{Load, Stream};
+use harness::cluster::{Cluster, alone};
+use harness::wait::until;
 use std::time::{Duration, Instant};
 
 const STREAM: Stream = Stream {

@@ -1,7 +1,7 @@
 //! What happens to a cluster over the years: certificates expire, addresses change, and members are down or replaced.
 
-use crate::support::cluster::{Cluster, ClusterFlags, YEAR};
-use crate::support::group_member::until;
+use harness::cluster::{Cluster, ClusterFlags, YEAR};
+use harness::wait::until;
 use std::time::{Duration, SystemTime};
 
 const ALL: [usize; 3] = [0, 1, 2];

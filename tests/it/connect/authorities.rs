@@ -2,7 +2,7 @@
 
 use super::file::ConnectorFile;
 use super::{Broker, Run};
-use crate::support::process::Process;
+use harness::process::Process;
 
 #[test]
 #[ignore = "needs user namespaces"]

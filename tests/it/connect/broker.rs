@@ -1,8 +1,9 @@
 //! The cluster that a connector reads from.
 
-use crate::support::cluster::Cluster;
-use crate::support::process::{Process, TIMEOUT};
 use futures::executor::block_on;
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};

@@ -1,9 +1,10 @@
 //! A connector process.
 
 use super::Broker;
-use super::file::until;
-use crate::support::paths;
-use crate::support::process::{TIMEOUT, free_port, http_get, peak_memory_kib};
+use harness::daemon::free_port;
+use harness::paths;
+use harness::process::{http_get, peak_memory_kib};
+use harness::wait::{TIMEOUT, until_some};
 use serde_json::Value;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -68,7 +69,7 @@ impl Connector {
 
     /// The first `count` lines of the trace, if the connector file says `trace = "trace"`.
     pub fn trace(&self, count: usize) -> Vec<Value> {
-        until("the trace has its lines", || {
+        until_some("the trace has its lines", || {
             let text = std::fs::read_to_string(self.dir.path().join("trace")).ok()?;
             let lines: Vec<Value> = text.lines().take(count).flat_map(serde_json::from_str).collect();
             (lines.len() == count).then_some(lines)

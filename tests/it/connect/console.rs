@@ -1,10 +1,11 @@
 //! What a node shows of connectors, and of records that have a schema.
 
-use super::file::{ConnectorFile, until};
-use super::registry::RegistryServer;
-use crate::support::install;
-use crate::support::process::Process;
+use super::file::ConnectorFile;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use harness::install;
+use harness::process::Process;
+use harness::registry::RegistryServer;
+use harness::wait::until_some;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -39,7 +40,7 @@ fn stop_a_connector(node: &Process, registry: &RegistryServer) {
         ),
     );
     let running = connector.start("run", &[]);
-    until("the node knows the connector", || {
+    until_some("the node knows the connector", || {
         (info(node, "GROUPS")[0]["connector"] == true).then_some(())
     });
     running.interrupt();
@@ -63,7 +64,7 @@ fn health_names_a_stopped_connector_while_records_wait() {
     let runtime = Runtime::new().expect("a runtime");
     let (node, registry) = node(&runtime);
     stop_a_connector(&node, &registry);
-    let problems = until("a problem", || {
+    let problems = until_some("a problem", || {
         Some(group_problems(&node)).filter(|found| !found.is_empty())
     });
     assert_eq!(

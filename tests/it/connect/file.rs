@@ -1,7 +1,8 @@
 //! A connector file, the commands that use it, and the resulting records.
 
-use crate::support::paths;
-use crate::support::process::{Process, TIMEOUT};
+use harness::paths;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{Headers, Message};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -9,7 +10,6 @@ use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A connector file in a folder. Commands run in that folder.
@@ -115,18 +115,6 @@ impl Drop for Running {
             let log = std::fs::read_to_string(&self.log).unwrap_or_default();
             eprintln!("--- log of the connector ---\n{log}");
         }
-    }
-}
-
-/// Polls until `done` returns a value.
-pub fn until<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(found) = done() {
-            return found;
-        }
-        assert!(start.elapsed() < TIMEOUT, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

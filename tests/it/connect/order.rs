@@ -1,10 +1,9 @@
 //! No record is lost, and records of a key stay in order, even if connectors fail.
 
-use super::file::until;
 use super::topics::FAST_METADATA;
 use super::{Broker, Connector, Reply, Run};
-use crate::support::cluster::Cluster;
-use crate::support::process::TIMEOUT;
+use harness::cluster::Cluster;
+use harness::wait::{TIMEOUT, until_some};
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
@@ -70,7 +69,7 @@ fn nothing_is_lost_or_reordered_while_connectors_are_killed_and_the_run_fails() 
     let file = format!("{FAST_METADATA}\n{file}");
     let mut connectors: Vec<Connector> = (0..3).map(|_| Connector::start(&broker, "killed", &file)).collect();
     let mut partitions = 6;
-    until("the group has begun", || {
+    until_some("the group has begun", || {
         let commits = broker.commits("killed", &topic, partitions);
         commits
             .elements()
@@ -243,7 +242,7 @@ fn a_standby_takes_over_with_an_eager_assignor() {
         connector
     });
     // The first one may not have shown its revocation yet.
-    let second_owns = until("its state", || connectors[1].state())["partitions"][0].is_object();
+    let second_owns = until_some("its state", || connectors[1].state())["partitions"][0].is_object();
     connectors[usize::from(second_owns)].terminate();
     broker.produce(&topic, records(1, 1));
     run.accepted(1);
@@ -259,7 +258,7 @@ fn a_commit_that_failed_is_repeated() {
     connector.wait("it has its partition", |state| state["partitions"][0]["lag"] == 0);
     broker.refuse_commits(3);
     broker.produce(&topic, records(10, 10));
-    until("the offset is committed", || {
+    until_some("the offset is committed", || {
         (broker.committed("commits", &topic) == Offset::Offset(10)).then_some(())
     });
     assert_eq!(connector.metric("tessari_connect_commit_failures_total"), 3.0);
@@ -276,7 +275,7 @@ fn a_move_without_its_last_commit_counts_as_a_drain_timeout() {
     let first = Connector::start(&broker, "uncommitted", &file);
     first.wait("it has joined", |state| state["assigned"] == true);
     let _second = Connector::start(&broker, "uncommitted", &file);
-    until("the timeout is counted", || {
+    until_some("the timeout is counted", || {
         (first.metric("tessari_connect_drain_timeouts_total") > 0.0).then_some(())
     });
 }
@@ -289,7 +288,7 @@ fn a_killed_connector_repeats_nothing_that_it_had_committed() {
     let run = Run::start();
     let mut connector = Connector::start(&broker, "committed", &file(&topic, &run));
     broker.produce(&topic, records(1_000, 50));
-    until("the offset is committed", || {
+    until_some("the offset is committed", || {
         (broker.committed("committed", &topic) == Offset::Offset(1_000)).then_some(())
     });
     connector.kill();

@@ -1,9 +1,9 @@
 //! Follows the steps in docs/connect/connect.md and docs/connect/examples.md.
 
-use super::registry::RegistryServer;
 use crate::support::docs::{code, page, read};
 use crate::support::machine::{Machine, documented};
-use crate::support::paths;
+use harness::paths;
+use harness::registry::RegistryServer;
 
 const EXAMPLES: &str = "connect/examples.md";
 

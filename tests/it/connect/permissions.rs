@@ -1,7 +1,7 @@
 //! `connect check`, and the errors of a connector without the necessary rights.
 
 use super::file::ConnectorFile;
-use crate::support::process::Process;
+use harness::process::Process;
 
 const PASSWORD: &str = "correct horse";
 

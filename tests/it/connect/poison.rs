@@ -1,7 +1,7 @@
 //! Malicious records, end to end.
 
-use super::registry::RegistryServer;
 use super::{Broker, Connector, Run};
+use harness::registry::RegistryServer;
 use rdkafka::Message;
 use std::collections::BTreeSet;
 use tokio::runtime::Runtime;

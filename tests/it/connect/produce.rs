@@ -1,9 +1,11 @@
 //! Publishing over HTTP and from standard input.
 
-use super::file::{ConnectorFile, read, until};
+use super::file::{ConnectorFile, read};
 use super::poison::framed;
-use super::registry::{Fault, RegistryServer};
-use crate::support::process::{Process, free_port};
+use harness::daemon::free_port;
+use harness::process::Process;
+use harness::registry::{Fault, RegistryServer};
+use harness::wait::until_some;
 use std::io::{BufRead, BufReader, Write};
 use ureq::Agent;
 
@@ -33,7 +35,7 @@ impl Client {
             address: format!("http://127.0.0.1:{port}/topics"),
             agent: config.into(),
         };
-        until("the endpoint answers", || client.agent.get(&client.address).call().ok());
+        until_some("the endpoint answers", || client.agent.get(&client.address).call().ok());
         (client, running)
     }
 
@@ -194,12 +196,12 @@ fn unknown_outcomes_are_distinguished_from_failures() {
     assert_eq!(client.post("payments", &named, record), stored);
     // The node's kernel accepts the request, but the node does not answer.
     node.signal(libc::SIGSTOP);
-    until("the node stands still", || is_stopped(node.pid()).then_some(()));
+    until_some("the node stands still", || is_stopped(node.pid()).then_some(()));
     let (status, answer) = client.post("payments", &[JSON], record);
     node.signal(libc::SIGCONT);
     assert_eq!(status, 504, "{answer}");
 
-    until("the node answers again", || {
+    until_some("the node answers again", || {
         (client.post("payments", &[JSON], record).0 == 200).then_some(())
     });
     node.kill();

@@ -1,7 +1,8 @@
 //! Redrive: dead letters return to their original topic.
 
-use super::file::{ConnectorFile, Read, read, until};
-use crate::support::process::Process;
+use super::file::{ConnectorFile, Read, read};
+use harness::process::Process;
+use harness::wait::until_some;
 
 /// A run that rejects all values with a `bad` field.
 const RUN: &str = r#"
@@ -34,7 +35,7 @@ fn connector(node: &Process, group: &str) -> ConnectorFile {
 /// Runs a connector until the dead-letter topic has `letters` records.
 fn bury(node: &Process, connector: &ConnectorFile, letters: usize) {
     let running = connector.start("run", &[]);
-    until("dead letters", || (read(node, "dead").len() == letters).then_some(()));
+    until_some("dead letters", || (read(node, "dead").len() == letters).then_some(()));
     running.interrupt();
     assert_eq!(running.end().status, Some(0));
 }

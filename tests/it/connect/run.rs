@@ -1,12 +1,12 @@
 //! An HTTP run that records its events, and answers as the test defines.
 
-use crate::support::process::TIMEOUT;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use harness::wait::TIMEOUT;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,7 +1,7 @@
 //! Topics change while a connector reads them.
 
-use super::file::until;
 use super::{Broker, Connector, Reply, Run};
+use harness::wait::until_some;
 use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::OwnedHeaders;
@@ -46,7 +46,7 @@ impl Reader {
         let file = file(&topic, &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
         let file = format!("topic.metadata.refresh.interval.ms = 5000\n{file}");
         let connector = Connector::start(&broker, name, &file);
-        until("a commit names the topic", || {
+        until_some("a commit names the topic", || {
             broker.commits(name, &topic, 1).elements()[0]
                 .metadata()
                 .contains('@')
@@ -78,7 +78,7 @@ impl Reader {
     }
 
     fn expect_all_new_records(&self) {
-        until("all new records arrive", || {
+        until_some("all new records arrive", || {
             (self.new_keys.lock().expect("no panic").len() == 90).then_some(())
         });
     }

@@ -1,9 +1,9 @@
 //! Failures: their cause decides whether a record is retried, waits or becomes a dead letter.
 
-use super::file::until;
 use super::poison::framed;
-use super::registry::{Fault, RegistryServer};
 use super::{Broker, Connector, Reply, Run};
+use harness::registry::{Fault, RegistryServer};
+use harness::wait::until_some;
 use rdkafka::Message;
 use rdkafka::message::{Header, Headers, OwnedHeaders};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -70,10 +70,10 @@ fn refuse_everything(status: u16, count: usize) {
     let run = Run::judging(move |_| Reply::Status(status));
     broker.produce(&topic, records(count));
     let mut connector = Connector::start(&broker, "refusing", &file(&topic, &run.url, &dead));
-    until("the records are tried again", || {
+    until_some("the records are tried again", || {
         (run.book().deliveries >= 4 * count).then_some(())
     });
-    until("/ready names the answer", || {
+    until_some("/ready names the answer", || {
         (connector.ready()).filter(|(ready, why)| *ready == 503 && why.contains(&status.to_string()))
     });
     // A refusal that is under way during the repair would count against its record.
@@ -90,7 +90,7 @@ fn a_run_that_is_busy_with_every_record_costs_none() {
     let run = Run::judging(|_| Reply::Status(409));
     broker.produce(&topic, records(1));
     let _connector = Connector::start(&broker, "busy", &file(&topic, &run.url, &dead));
-    until("it is tried more often than retry.attempts", || {
+    until_some("it is tried more often than retry.attempts", || {
         (run.book().deliveries > 3).then_some(())
     });
 }
@@ -105,7 +105,7 @@ fn refused_records_in_a_row_become_dead_letters_once_the_run_accepts_another() {
     connector.wait("the run counts as broken", |state| state["run"].is_object());
     broker.produce(&topic, records(21).skip(20));
     broker.read(&dead, 20);
-    until("it is ready", || connector.ready().filter(|(status, _)| *status == 200));
+    until_some("it is ready", || connector.ready().filter(|(status, _)| *status == 200));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn the_warning_about_a_crashing_command_names_the_record() {
     broker.produce(&topic, records(1));
     let file = format!("[source]\ntopics = [\"{topic}\"]\n[deliver]\nexec = [\"sh\", \"-c\", \"read event; exit 7\"]");
     let connector = Connector::start(&broker, "crashing", &file);
-    let log = until("a warning", || {
+    let log = until_some("a warning", || {
         Some(connector.log()).filter(|log| log.contains("started again"))
     });
     assert!(
@@ -155,7 +155,7 @@ fn a_run_in_trouble_costs_no_record_though_it_is_the_only_one() {
     broker.produce(&topic, records(1));
     // More than the maximal number of attempts, in each run of the connector.
     for deliveries in [5, 10] {
-        until("it is tried again", || {
+        until_some("it is tried again", || {
             (run.book().deliveries >= deliveries).then_some(())
         });
         assert!(connector.terminate().success(), "{}", connector.log());
@@ -190,7 +190,7 @@ fn records_that_keep_failing_hold_up_no_other_key() {
     let file = file(&topic, &run.url, "none").replace("500ms", "1h");
     broker.produce(&topic, records(100));
     let _connector = Connector::start(&broker, "failing", &file);
-    until("the run is probed", || (run.book().deliveries > 64).then_some(()));
+    until_some("the run is probed", || (run.book().deliveries > 64).then_some(()));
     broker.produce(&topic, records(101).skip(100));
     run.accepted(1);
 }
@@ -251,7 +251,7 @@ fn a_schema_registry_that_does_not_answer_costs_no_record() {
     let connector = Connector::start(&broker, "typed", &file);
     broker.produce(&topic, (0..500).map(|n| (format!("k{n}"), framed(schema, &[2]))));
     // Far more requests than the maximal number of attempts for a record.
-    until("the connector goes on asking", || {
+    until_some("the connector goes on asking", || {
         (registry.requests().len() >= 20).then_some(())
     });
     std::thread::sleep(outage());
@@ -280,7 +280,7 @@ fn refused_and_undecodable_records_become_unchanged_dead_letters() {
     run.accepted(18);
     // A failure counts as an attempt only if the run has accepted other events since the last one.
     let mut others = (100..).map(|n| (format!("k{n}"), n.to_string()));
-    until("the failed records are given up", || {
+    until_some("the failed records are given up", || {
         broker.produce(&topic, others.next());
         (connector.metric("tessari_connect_dead_letters_total{stage=\"deliver\"}") == 2.0).then_some(())
     });
@@ -328,7 +328,7 @@ fn a_record_that_waits_for_the_dead_letter_topic_stops_no_probe_of_the_run() {
     let dead = format!("{topic}_dead");
     let connector = Connector::start(&broker, "probed", &file(&topic, &run.url, &dead));
     broker.produce(&topic, records(1));
-    until("the dead letter has no topic", || {
+    until_some("the dead letter has no topic", || {
         connector.log().contains("dead-letter topic").then_some(())
     });
     run.judge(|_| Reply::Status(401));

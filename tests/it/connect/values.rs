@@ -1,8 +1,8 @@
 //! Keys and values reach the run as their producer meant them.
 
 use super::poison::framed;
-use super::registry::RegistryServer;
 use super::{Broker, Connector, Run};
+use harness::registry::RegistryServer;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -132,7 +132,7 @@ fn a_record_waits_for_a_schema_that_cannot_be_compiled() {
     for line in decoding.connector.trace(2) {
         assert_eq!(line["outcome"], "registry", "{line}");
     }
-    super::file::until("/ready names the schema", || {
+    harness::wait::until_some("/ready names the schema", || {
         (decoding.connector.ready()).filter(|(status, why)| *status == 503 && why.contains("cannot be used"))
     });
 }

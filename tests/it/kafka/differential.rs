@@ -1,9 +1,9 @@
 //! Compares this build with Apache Kafka's recorded responses. A difference without a documented reason fails, and so
 //! does a reason without a difference.
 
-use crate::support::paths;
 use differential::scenarios::Setup;
 use differential::{allowed, recording, run};
+use harness::paths;
 
 const ADVICE: &str = "see above: cargo run -p differential -- replay";
 

@@ -1,9 +1,10 @@
 //! Consumer groups with librdkafka: members join and leave, and each record is read once between commits.
 
-use crate::support::cluster::Cluster;
-use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member, STATIC, until};
-use crate::support::process::{Process, TIMEOUT};
-use crate::support::wire::Wire;
+use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member, STATIC};
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wait::{TIMEOUT, until};
+use harness::wire::Wire;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;

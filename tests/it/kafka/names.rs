@@ -2,8 +2,9 @@
 
 use crate::clients::sign_in::{PASSWORD, check, python, step};
 use crate::resp::python::Python;
-use crate::support::process::{Process, TIMEOUT};
 use futures::executor::block_on;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;

@@ -1,12 +1,12 @@
 //! `--kafka-plain-names` and `--kafka-auto-create`: what each flag allows to which user. The differential suite compares
 //! the answers with Kafka's.
 
-use crate::support::cluster::Cluster;
-use crate::support::group_member::until;
-use crate::support::process::Process;
 use crate::support::requests::{batch, produce_one, text, topic_id, topic_name};
-use crate::support::wire::Wire;
 use differential::scenarios::requests::{commit, create_topic, metadata, offsets};
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -201,10 +201,7 @@ fn first_uses_create_topics_up_to_the_limit() {
     let mut wire = Wire::connect(node.kafka);
     let names = listed(&mut wire);
     assert_eq!(names.len(), 5);
-    assert_eq!(
-        crate::support::cluster::metadata(&mut wire, &names[0]).partitions.len(),
-        2
-    );
+    assert_eq!(harness::cluster::metadata(&mut wire, &names[0]).partitions.len(), 2);
     assert_eq!(
         first_use(&mut wire, ["more", "__consumer_offsets"]),
         [POLICY_VIOLATION, UNKNOWN]
@@ -219,7 +216,7 @@ fn a_topic_with_one_of_kafkas_internal_names_is_marked_as_internal() {
     let mut wire = Wire::connect(node.kafka);
     for (name, is_internal) in [("__consumer_offsets", true), ("__mine", false)] {
         assert_eq!(create(&mut wire, name, 1).0, 0);
-        let topic = crate::support::cluster::metadata(&mut wire, name);
+        let topic = harness::cluster::metadata(&mut wire, name);
         assert_eq!(topic.is_internal, is_internal, "{name}");
     }
 }
@@ -271,7 +268,7 @@ fn a_pattern_picks_up_new_topics(bootstrap: &str) {
             polled.is_some_and(|polled| polled.is_ok_and(|message| message.topic() == topic))
         });
     }
-    producer.flush(crate::support::process::TIMEOUT).expect("answers");
+    producer.flush(harness::wait::TIMEOUT).expect("answers");
 }
 
 #[test]

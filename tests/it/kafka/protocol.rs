@@ -6,11 +6,12 @@ mod frames;
 mod produce;
 mod topics;
 
-use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::*;
-use crate::support::wire::Wire;
 use bytes::{BufMut, Bytes, BytesMut};
 use differential::batch::Codec as Compression;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use kafka::TABLE;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::fetch_request::{FetchTopic, ForgottenTopic};

@@ -1,8 +1,9 @@
 //! Producers that outlive their store: the node's folder is deleted, the node restarted, and the topic declared again.
 //! The producers keep their ids, which the new store has not issued.
 
-use crate::support::install;
-use crate::support::process::{Process, TIMEOUT};
+use harness::install;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rdkafka::ClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::message::{DeliveryResult, Message};

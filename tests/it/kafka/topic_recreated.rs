@@ -1,7 +1,8 @@
 //! A topic is dropped and declared again under the same name, while librdkafka clients write to it and read from it.
 
-use crate::support::cluster::Cluster;
-use crate::support::process::{Process, TIMEOUT};
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wait::{TIMEOUT, until};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -11,7 +12,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientContext, Message};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TOPIC: &str = "shop.orders.again";
 const DECLARE: &str = "DEFINE TOPIC again PARTITIONS 4 BY id;";
@@ -42,14 +43,6 @@ impl ProducerContext for Deliveries {
             }
             Err((error, _)) => self.0.given_up.lock().expect("a lock").push(error.to_string()),
         }
-    }
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "{what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -1,11 +1,11 @@
 //! The web console in headless Chromium. tests/console/check.mjs clicks through every view, as a person would.
 
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::Cluster;
-use crate::support::install;
 use crate::support::load::{Load, Stream};
-use crate::support::paths;
-use crate::support::process::TIMEOUT;
+use harness::cluster::Cluster;
+use harness::install;
+use harness::paths;
+use harness::wait::TIMEOUT;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::process::Command;

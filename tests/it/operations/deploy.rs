@@ -15,9 +15,9 @@ mod package;
 mod ready;
 mod systemd;
 
-use crate::support::install;
-use crate::support::paths;
 use clap::CommandFactory;
+use harness::install;
+use harness::paths;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;

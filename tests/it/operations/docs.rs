@@ -1,9 +1,9 @@
 //! The links and the length of the pages, and the steps of those that begin from nothing.
 
 use crate::support::docs::{anchors, prose, read};
-use crate::support::install;
 use crate::support::machine::Machine;
-use crate::support::paths;
+use harness::install;
+use harness::paths;
 use std::path::PathBuf;
 
 /// The README, the index, and all pages in the folders of docs/.

@@ -3,8 +3,8 @@
 mod programs;
 
 use crate::support::docs::{code, page, sections};
-use crate::support::install;
 use crate::support::sandbox::{DONE, Sandbox};
+use harness::install;
 
 /// Printed when the commands of the page begin.
 const BEGIN: &str = "the commands begin";

@@ -1,11 +1,12 @@
 //! The metrics of a node, as Prometheus reads them.
 
-use crate::support::group_member::until;
-use crate::support::install::unpacked;
-use crate::support::paths;
-use crate::support::process::{Process, free_port, http_get};
 use crate::support::requests::{batch, create, produce_one};
-use crate::support::wire::Wire;
+use harness::daemon::free_port;
+use harness::install::unpacked;
+use harness::paths;
+use harness::process::{Process, http_get};
+use harness::wait::until;
+use harness::wire::Wire;
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;

@@ -1,6 +1,6 @@
 //! Start, stop, and command-line errors.
 
-use crate::support::process::{Process, http_get, run};
+use harness::process::{Process, http_get, run};
 use std::net::TcpListener;
 
 #[test]

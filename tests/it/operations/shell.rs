@@ -2,7 +2,8 @@
 
 mod terminal;
 
-use crate::support::process::{Process, free_port, run};
+use harness::daemon::free_port;
+use harness::process::{Process, run};
 use std::path::Path;
 use terminal::{CTRL_C, Terminal};
 

@@ -1,8 +1,8 @@
 //! The settings of `ALTER STORE` that a single node has, too.
 
-use crate::support::cluster::metadata;
-use crate::support::process::{Process, run};
-use crate::support::wire::Wire;
+use harness::cluster::metadata;
+use harness::process::{Process, run};
+use harness::wire::Wire;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse, TopicName};
 

@@ -1,8 +1,9 @@
 //! Clients that request too much, or read too little.
 
+use super::node;
 use super::wire::Wire;
-use super::{node, wait};
-use crate::support::process::Process;
+use harness::process::Process;
+use harness::wait::until;
 
 fn closed_as_slow(node: &Process) -> usize {
     let metrics = node.get("/metrics").expect("metrics").1;
@@ -42,7 +43,7 @@ fn readers_that_take_no_answers_are_closed_while_others_wait_for_memory() {
     let mut honest = Wire::connect(node.resp);
     assert_eq!(honest.ask(&["XREAD", "BLOCK", "1", "STREAMS", "t", "$"]), "*-1");
     assert!(honest.ask(&["XRANGE", "t", "-", "+"]).len() > 14_000_000);
-    wait("the greedy ones are closed", || closed_as_slow(&node) >= 3);
+    until("the greedy ones are closed", || closed_as_slow(&node) >= 3);
     assert!(
         node.log().contains("connection closed: no progress in time"),
         "{}",

@@ -1,7 +1,7 @@
 //! Controls an unmodified redis-py, line by line.
 
-use crate::support::install;
-use crate::support::process::Process;
+use harness::install;
+use harness::process::Process;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};

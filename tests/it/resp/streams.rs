@@ -3,7 +3,7 @@
 use super::node;
 use super::python::Python;
 use super::wire::Wire;
-use crate::support::process::TIMEOUT;
+use harness::wait::TIMEOUT;
 use rdkafka::Message;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -191,7 +191,7 @@ fn a_read_that_waits_is_woken_by_an_append_of_any_port() {
     };
     for (from, what) in [("resp", "XADD"), ("http", "CREATE")] {
         python.send(&wait);
-        super::wait("the read is under way", waits);
+        harness::wait::until("the read is under way", waits);
         // Append until the read answers: it may not have begun yet.
         let answer = std::thread::scope(|scope| {
             let reading = scope.spawn(|| python.answer());

@@ -2,8 +2,10 @@
 
 use super::python::Python;
 use super::wire::Wire;
-use super::{declare, node, wait};
-use crate::support::process::{Certificates, Encrypted, Process};
+use super::{declare, node};
+use harness::certificates::{Certificates, Encrypted};
+use harness::process::Process;
+use harness::wait::until;
 use serde_json::json;
 use std::io::Write;
 
@@ -26,7 +28,7 @@ fn tls_port_serves_redis_py_and_refuses_plain_clients() {
     let mut plain = Wire::connect(node.resp);
     plain.send(&["PING"]).expect("taken");
     assert!(plain.is_closed());
-    wait("a line in the log", || {
+    until("a line in the log", || {
         node.log()
             .contains("RESP connection closed: a client without TLS on a port with TLS")
     });
@@ -41,7 +43,7 @@ fn tls_port_serves_redis_py_and_refuses_plain_clients() {
 fn tls_and_http_clients_on_a_plain_port_are_recognised_and_closed() {
     let node = node();
     assert!(Certificates::make().connect(node.resp).is_none());
-    wait("a line in the log", || {
+    until("a line in the log", || {
         node.log().contains("a TLS client on a port without TLS")
     });
     let mut http = Wire::connect(node.resp);
@@ -52,7 +54,7 @@ fn tls_and_http_clients_on_a_plain_port_are_recognised_and_closed() {
     assert_eq!(answer, "-ERR Protocol error: an HTTP client on the RESP port");
     assert!(http.is_closed());
     assert_eq!(Wire::connect(node.resp).ask(&["XLEN", "t"]), ":0");
-    wait("both are counted", || {
+    until("both are counted", || {
         let metrics = node.get("/metrics").expect("metrics").1;
         metrics.contains("tessaridb_resp_connections_closed_total{reason=\"frame\"} 2")
     });

@@ -3,7 +3,8 @@
 use super::python::Python;
 use super::wire::Wire;
 use super::{declare, node};
-use crate::support::process::{Process, TIMEOUT};
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;

@@ -1,6 +1,6 @@
 //! A RESP client on raw sockets.
 
-use crate::support::process::TIMEOUT;
+use harness::wait::TIMEOUT;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 

@@ -3,9 +3,10 @@
 //!
 //! Latencies are printed, not checked: `cargo test --test it abuse -- --include-ignored --nocapture` shows them (docs/reference/performance.md).
 
-use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, produce_one};
-use crate::support::wire::Wire;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use record::{BatchBuilder, HEADER_LEN, NewRecord, batch_crc};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -332,8 +333,7 @@ fn a_page_whose_name_was_pointed_at_an_open_store_runs_nothing() {
     let status = |name: &str| {
         let head =
             format!("POST /script HTTP/1.1\r\nHost: {name}:9080\r\nOrigin: http://{name}:9080\r\nConnection: close");
-        let answer =
-            crate::support::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
+        let answer = harness::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
         answer.expect("an answer").0
     };
     assert_eq!(

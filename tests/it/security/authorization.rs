@@ -5,10 +5,10 @@ mod changes;
 mod matrix;
 mod sight;
 
-use crate::support::process::Process;
-use crate::support::wire::Wire;
 use bytes::Bytes;
 use calls::*;
+use harness::process::Process;
+use harness::wire::Wire;
 use kafka::TABLE;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig as WholeConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;

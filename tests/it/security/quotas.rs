@@ -1,10 +1,10 @@
 //! Quotas on each port. Times are checked only from below: a slow machine makes them longer.
 
-use crate::resp::wait;
 use crate::resp::wire::Wire as RespWire;
-use crate::support::process::Process;
 use crate::support::requests::*;
-use crate::support::wire::Wire;
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::{
     ApiKey, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, FetchResponse, ProduceResponse,
@@ -64,7 +64,7 @@ fn a_consumer_gets_one_batch_and_then_none_until_its_debt_is_repaid() {
     let start = Instant::now();
     assert_eq!(read(&mut wire), (1, 500));
     // A new connection does not help.
-    wait("the next batch", || read(&mut Wire::connect(node.kafka)).0 == 1);
+    until("the next batch", || read(&mut Wire::connect(node.kafka)).0 == 1);
     assert!(start.elapsed() >= DEBT);
 }
 
@@ -101,9 +101,9 @@ fn a_script_that_waits_holds_no_memory() {
     let script = format!("INSERT INTO {DATABASE}.t (v) VALUES ('{}')", "x".repeat(RATE));
     std::thread::scope(|threads| {
         threads.spawn(|| node.ask(&script));
-        wait("the script has written", || read(&mut wire).0 == 1);
+        until("the script has written", || read(&mut wire).0 == 1);
         let held = || node.metric("tessaridb_memory_used_bytes{budget=\"requests\"}");
-        wait("its memory is free", || held() == 0);
+        until("its memory is free", || held() == 0);
         assert_eq!(node.metric("tessaridb_http_scripts_running"), 1);
         node.signal(libc::SIGTERM);
     });

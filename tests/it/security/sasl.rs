@@ -1,8 +1,8 @@
 //! SASL on the Kafka port, with raw requests.
 
-use crate::support::process::Process;
-use crate::support::wire::Wire;
 use bytes::{BufMut, Bytes, BytesMut};
+use harness::process::Process;
+use harness::wire::Wire;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
@@ -66,7 +66,7 @@ fn tokens_come_bare_after_a_handshake_of_version_0() {
     let mut wire = Wire::connect(node.kafka);
     assert_eq!(handshake(&mut wire, 0, "PLAIN"), (0, vec!["PLAIN".to_owned()]));
     wire.frame(&token("", "billing", PASSWORD));
-    assert_eq!(wire.next().as_deref(), Some(&[][..]));
+    assert_eq!(wire.next_frame().as_deref(), Some(&[][..]));
     assert!(is_in(&mut wire));
 
     for wrong in [
@@ -179,7 +179,7 @@ fn before_sign_in_only_api_versions_and_sasl_are_answered() {
     unknown.put_i16(-1);
     unknown.put_u8(0);
     wire.frame(&unknown);
-    assert!(wire.next().is_some());
+    assert!(wire.next_frame().is_some());
     let answer: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 2, &versions);
     assert_eq!(answer.error_code, 0);
     for key in [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate] {

@@ -1,15 +1,16 @@
 //! The ports with TLS: versions, clients, certificate changes, and clients that don't match the port's mode.
 
-use crate::support::install;
-use crate::support::paths;
-use crate::support::process::{Certificates, Process, TIMEOUT, http_get, run};
 use crate::support::requests::{batch, create, produce_one};
-use crate::support::wire::Wire;
+use harness::certificates::Certificates;
+use harness::install;
+use harness::paths;
+use harness::process::{Process, http_get, run};
+use harness::wait::{TIMEOUT, until};
+use harness::wire::Wire;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 const DATABASE: &str = "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;";
 
@@ -21,14 +22,6 @@ fn node() -> Process {
 
 fn wire(node: &Process) -> Wire {
     Wire::over(node.certificates().connect(node.kafka).expect("a handshake"))
-}
-
-fn wait(what: &str, mut there: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !there() {
-        assert!(start.elapsed() < TIMEOUT, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Sends bytes without TLS and reads until the node closes the connection.
@@ -116,7 +109,7 @@ fn clients_without_tls_get_an_error_and_are_closed() {
     let node = node();
     let frame = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
     assert_eq!(plain(node.kafka, &frame), b"");
-    wait("a line in the log", || {
+    until("a line in the log", || {
         node.log().contains("security.protocol must be SSL")
     });
     assert_eq!(plain(node.kafka, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"), b"");
@@ -142,7 +135,7 @@ fn tls_clients_on_ports_without_tls_are_recognised_and_closed() {
         let seen = shake(port, &authority, "TLSv1_3");
         assert!(!seen.starts_with("TLS"), "{seen}");
     }
-    wait("a line of each port in the log", || {
+    until("a line of each port in the log", || {
         node.log().matches("a TLS client on a port without TLS").count() == 2
     });
     let metrics = node.get("/metrics").expect("metrics").1;
@@ -183,8 +176,8 @@ fn certificates_change_under_load_and_no_connection_is_dropped() {
                     node.signal(libc::SIGHUP);
                 }
                 let new = certificates.certificate("node.pem");
-                wait("the new certificate", || certificates.shown(node.kafka) == new);
-                wait("the new certificate", || certificates.shown(node.http) == new);
+                until("the new certificate", || certificates.shown(node.kafka) == new);
+                until("the new certificate", || certificates.shown(node.http) == new);
             }
         }));
         stop.store(true, Relaxed);
@@ -207,7 +200,7 @@ fn a_mismatched_certificate_is_reported_once_and_the_former_one_stays() {
     let reported = || node.log().matches("the former one stays in use").count();
     copy("other.key", "node.key");
     node.signal(libc::SIGHUP);
-    wait("a line in the log", || reported() == 1);
+    until("a line in the log", || reported() == 1);
     assert_eq!(certificates.shown(node.kafka), former);
     node.signal(libc::SIGHUP);
     // Replace the file atomically: a busy machine may stall for long while a file is half written.
@@ -215,7 +208,7 @@ fn a_mismatched_certificate_is_reported_once_and_the_former_one_stays() {
     std::fs::rename(certificates.path("node.pem.new"), certificates.path("node.pem")).expect("renamed");
     node.signal(libc::SIGHUP);
     let new = certificates.certificate("other.pem");
-    wait("the new certificate", || certificates.shown(node.kafka) == new);
+    until("the new certificate", || certificates.shown(node.kafka) == new);
     assert_eq!(reported(), 1, "{}", node.log());
 }
 

@@ -1,7 +1,7 @@
 //! Users, sign-in over HTTP and from the shell, and the handling of passwords.
 
-use crate::support::paths;
-use crate::support::process::{Process, http, http_get};
+use harness::paths;
+use harness::process::{Process, http, http_get};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;

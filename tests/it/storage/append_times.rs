@@ -1,9 +1,9 @@
 //! Append times that an index has lost are repaired or stay unknown. Retention deletes by them.
 
-use crate::resp::wait;
-use crate::support::cluster::Cluster;
-use crate::support::process::Process;
 use bytes::Buf;
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wait::until;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -55,12 +55,12 @@ fn compact_with_a_cut_index(mut cluster: Cluster) -> (i64, i64) {
         id += 1;
         cluster.anywhere(&[0], &format!("CREATE shop.orders.t = {{ id: {id} }}"));
     };
-    wait("the index has several append times", || {
+    until("the index has several append times", || {
         write(&cluster);
         times(&cluster.nodes[member], APPENDED).len() > 2
     });
     cluster.anywhere(&[0], "ALTER TOPIC shop.orders.t SEGMENT 100ms");
-    wait("a second segment follows", || {
+    until("a second segment follows", || {
         write(&cluster);
         let node = &cluster.nodes[member];
         let closing = times(node, APPENDED).pop_last();
@@ -77,7 +77,7 @@ fn compact_with_a_cut_index(mut cluster: Cluster) -> (i64, i64) {
 
     cluster.anywhere(&[0], "ALTER TOPIC shop.orders.t MIN LAG NONE");
     let mut after = BTreeMap::new();
-    wait("the segment is rewritten", || {
+    until("the segment is rewritten", || {
         after = times(&cluster.nodes[member], REWRITTEN);
         !after.is_empty()
     });

@@ -6,9 +6,9 @@ mod gaps;
 
 use crate::clients::record::{Consume, Produce, Read, Record};
 use crate::clients::stock::Client;
-use crate::resp::wait;
 use crate::resp::wire::Wire;
-use crate::support::process::Process;
+use harness::process::Process;
+use harness::wait::until;
 
 /// The clauses of a topic that is compacted as early as possible.
 const EAGER: &str = "COMPACT SEGMENT 100ms DIRTY RATIO 0";
@@ -32,7 +32,7 @@ fn positions(node: &Process, read: &str) -> Vec<i64> {
 }
 
 fn until_left(node: &Process, topic: &str, left: &[i64]) {
-    wait(&format!("{topic} is compacted to {left:?}"), || {
+    until(&format!("{topic} is compacted to {left:?}"), || {
         positions(node, &format!("{topic} LIMIT {}", left.len() + 1)) == left
     });
 }

@@ -5,10 +5,10 @@ mod slips;
 mod store;
 mod sweep;
 
-use crate::support::group_member::until;
-use crate::support::process::{Process, run};
 use crate::support::requests::{batches, create, fetch_from, produce, records};
-use crate::support::wire::Wire;
+use harness::process::{Process, run};
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::records::RecordBatchDecoder;
 use record::{BatchBuilder, NewRecord};
 use std::fs;

@@ -1,17 +1,18 @@
 //! The files of a node: bytes written, space given back, and folders of this format and of an older one.
 
-use crate::support::paths;
-use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{fetch_from, produce};
-use crate::support::wire::Wire;
 use bytes::Bytes;
+use harness::paths;
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::records::RecordBatchDecoder;
 use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 const LARGE: usize = 900_000;
 
@@ -34,7 +35,7 @@ fn append(wire: &mut Wire, topic: &str, offset: i64) {
 /// Reads and verifies the records before `end`. Returns their offsets.
 fn offsets(node: &Process, topic: &str, end: i64) -> Vec<i64> {
     let (mut wire, mut values) = (Wire::connect(node.kafka), BTreeMap::<i64, Option<Bytes>>::new());
-    until("all records are read", node, || {
+    until("all records are read", || {
         let next = values.keys().next_back().map_or(0, |last| last + 1);
         let mut batches = fetch_from(&mut wire, topic, 0, next).records.unwrap_or_default();
         for batch in RecordBatchDecoder::decode_all(&mut batches).expect("whole batches") {
@@ -48,14 +49,6 @@ fn offsets(node: &Process, topic: &str, end: i64) -> Vec<i64> {
             .all(|(offset, found)| found.as_deref() == Some(&value(*offset)[..]))
     );
     values.into_keys().collect()
-}
-
-fn until(what: &str, node: &Process, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "{what}: {}", node.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Bytes on the disk of the files in one of the node's folders.
@@ -79,14 +72,12 @@ fn large_batches_are_stored_once_and_their_space_returns() {
             append(&mut wire, topic, offset);
         }
     }
-    until("Raft releases the files", &node, || {
+    until("Raft releases the files", || {
         allocated(&node, "wal/extents") > each * 5 / 2
     });
     assert!(allocated(&node, "topics") < each / 10, "the batches were copied");
     node.script("DROP TOPIC shop.orders.dropped; ALTER TOPIC shop.orders.expired RETAIN 1s;");
-    until("the space returns", &node, || {
-        allocated(&node, "wal/extents") < each * 11 / 10
-    });
+    until("the space returns", || allocated(&node, "wal/extents") < each * 11 / 10);
     node.kill();
     node.restart();
     assert_eq!(offsets(&node, "shop.orders.kept", 80), Vec::from_iter(0..80));

@@ -1,13 +1,13 @@
 //! A node with a full disk: the errors for clients and operators, and the recovery when space is freed.
 
-use crate::support::cluster::{Cluster, node_id};
-use crate::support::process::{Process, TIMEOUT};
 use crate::support::requests::{batch, create, fetch_from, large, produce};
-use crate::support::wire::Wire;
+use harness::cluster::{Cluster, node_id};
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
 use record::{BatchBuilder, NewRecord};
 use std::fs::File;
 use std::io::Read;
-use std::time::{Duration, Instant};
 
 /// Mounts a small file system on the node's folder, visible only to the node, and runs the node.
 pub(super) fn on_a_disk(mebibytes: u32) -> String {
@@ -20,14 +20,6 @@ pub(super) fn on_a_disk(mebibytes: u32) -> String {
 /// Remaining space: too little for records, enough for offset commits.
 const LEFT: u64 = 150 << 20;
 
-pub(super) fn until(what: &str, node: &Process, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "{what}: {}", node.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_full_disk_is_reported_to_clients_and_operators() {
@@ -37,7 +29,7 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
     );
     let mut wire = Wire::connect(node.kafka);
     let mut send = || produce(&mut wire, "t", &[(0, batch(1))]).swap_remove(0);
-    until("the topic is led", &node, || send().error_code == 0);
+    until("the topic is led", || send().error_code == 0);
     let ready = || node.get("/ready").expect("an answer");
     assert!(!ready().1.contains("warning"), "{:?}", ready());
 
@@ -48,7 +40,7 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
         .expect("a disk with room");
     let mut file = File::create(&ballast).expect("the node's disk");
     std::io::copy(&mut std::io::repeat(0).take(more), &mut file).expect("room");
-    until("it is seen", &node, || node.metric("tessaridb_disk_full") == 1);
+    until("it is seen", || node.metric("tessaridb_disk_full") == 1);
 
     let refused = send();
     let says = refused.error_message.as_deref().unwrap_or_default();
@@ -79,7 +71,7 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
 
     std::fs::remove_file(&ballast).expect("the ballast");
     drop(file);
-    until("records are taken again", &node, || send().error_code == 0);
+    until("records are taken again", || send().error_code == 0);
     assert_eq!(node.metric("tessaridb_disk_full"), 0);
     assert!(node.log().contains("records are taken"));
 }
@@ -105,14 +97,14 @@ fn a_member_with_a_full_disk_steps_back_until_space_is_freed() {
         );
         // More than its whole disk.
         for partition in (0..6).cycle().take(480) {
-            until("records are stored", node, || {
+            until("records are stored", || {
                 produce(&mut wire, &name, &[(partition, records.clone())])[0].error_code == 0
             });
         }
         cluster.wait_for("it leads nothing", &[0], &cluster.topic(topic), |info| {
             !Cluster::leaders(info).contains(&node_id(2))
         });
-        until("it is not ready", full, || {
+        until("it is not ready", || {
             full.get("/ready").is_some_and(|(status, _)| status == 503)
         });
         assert!(
@@ -124,7 +116,7 @@ fn a_member_with_a_full_disk_steps_back_until_space_is_freed() {
         cluster.wait_for("it has caught up", &[0, 2], "INFO FOR HEALTH", |health| {
             !health.contains("critical") && !health.contains("catching up") && !health.contains("behind")
         });
-        until("it leads again", full, || full.metric("tessaridb_ranges_led") > 0);
+        until("it leads again", || full.metric("tessaridb_ranges_led") > 0);
     }
 }
 
@@ -150,7 +142,7 @@ fn a_compacted_topic_may_be_written_many_times_on_a_small_disk() {
             })
             .expect("a record");
         let batch = builder.build().expect("a batch");
-        until("a record is stored", &node, || {
+        until("a record is stored", || {
             produce(&mut wire, "table", &[(0, batch.clone())])[0].error_code == 0
         });
     }

@@ -1,10 +1,11 @@
 //! Space can always be freed: no write of a client uses up the headroom of a full disk.
 
-use super::full_disk::{on_a_disk, until};
-use crate::support::cluster::Cluster;
-use crate::support::process::Process;
+use super::full_disk::on_a_disk;
 use crate::support::requests::{create, large, produce_one, text, topic_name};
-use crate::support::wire::Wire;
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::*;
@@ -37,7 +38,7 @@ fn fill(node: &Process, left: u64) {
     // It fails if the node has taken some of the last bytes meanwhile.
     let _ = file.write_all(&vec![0; (before - left) as usize]);
     // A full node removes its spare segments.
-    until("the node sees it", node, || free(node) < left + 48 * MIB);
+    until("the node sees it", || free(node) < left + 48 * MIB);
 }
 
 /// Commits an offset in each partition, with this much metadata. Returns the error code.
@@ -68,11 +69,11 @@ fn prepare(node: &Process) -> Wire {
     let mut wire = Wire::connect(node.kafka);
     let records = large(900_000);
     for _ in 0..60 {
-        until("records are stored", node, || {
+        until("records are stored", || {
             produce_one(&mut wire, TOPIC, records.clone()).0 == 0
         });
     }
-    until("offsets are stored", node, || commit(&mut wire, "billing", 0) == 0);
+    until("offsets are stored", || commit(&mut wire, "billing", 0) == 0);
     wire
 }
 
@@ -94,7 +95,7 @@ fn offset_commits_leave_the_space_to_drop_a_topic() {
     assert_eq!(commit(&mut wire, "billing", 0), 0);
     let before = free(&node);
     node.script("DROP TOPIC shop.orders.t");
-    until("space is freed", &node, || free(&node) > before + 10 * MIB);
+    until("space is freed", || free(&node) > before + 10 * MIB);
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn deletions_need_no_free_byte() {
     assert_eq!(response.results[0].error_code, 0);
     assert_eq!(delete_records(&mut wire, 1), 0);
     node.script("DROP TOPIC shop.orders.t; USE NAMESPACE shop; DROP DATABASE orders; DROP NAMESPACE shop");
-    until("space is freed", &node, || free(&node) > 30 * MIB);
+    until("space is freed", || free(&node) > 30 * MIB);
 }
 
 /// Deletes the first partition's records before `offset`. Returns the error code.
@@ -141,20 +142,16 @@ fn a_leader_with_space_does_not_use_up_the_headroom_of_its_followers() {
         let mut wire = prepare(node);
         for member in full {
             fill(member, 200 * MIB);
-            until("it leads nothing", member, || {
-                member.metric("tessaridb_ranges_led") == 0
-            });
+            until("it leads nothing", || member.metric("tessaridb_ranges_led") == 0);
         }
-        until("the group has a coordinator", node, || {
-            commit(&mut wire, "billing", 0) == 0
-        });
+        until("the group has a coordinator", || commit(&mut wire, "billing", 0) == 0);
         flood(&mut wire);
-        until("consumers commit", node, || commit(&mut wire, "billing", 0) == 0);
+        until("consumers commit", || commit(&mut wire, "billing", 0) == 0);
         let before: Vec<u64> = full.iter().map(free).collect();
         assert!(before.iter().all(|free| *free > 128 * MIB), "{before:?}");
-        until("records are deleted", node, || delete_records(&mut wire, -1) == 0);
+        until("records are deleted", || delete_records(&mut wire, -1) == 0);
         for (member, before) in full.iter().zip(before) {
-            until("space is freed", member, || free(member) > before + 10 * MIB);
+            until("space is freed", || free(member) > before + 10 * MIB);
         }
     }
 }

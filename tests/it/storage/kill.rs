@@ -1,8 +1,9 @@
 //! kill -9 at random moments under idempotent load: every acknowledged record is in the log once, in order.
 
 use crate::support::acknowledged::Acknowledged;
-use crate::support::process::{Process, TIMEOUT};
 use chaos::Table;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
 use rand::Rng;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer};

@@ -1,10 +1,10 @@
 //! A member whose disk is slow, or hangs.
 
 use crate::support::acknowledged::Acknowledged;
-use crate::support::cluster::{Cluster, node_id};
-use crate::support::group_member::until;
 use crate::support::load::{Load, Stream};
-use crate::support::paths;
+use harness::cluster::{Cluster, node_id};
+use harness::paths;
+use harness::wait::until;
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Compares the acknowledgements of idempotent producers with the log: it must contain every acknowledged record once,
 //! in order.
 
-use crate::support::process::TIMEOUT;
+use harness::wait::TIMEOUT;
 use rdkafka::Message;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};

@@ -1,6 +1,6 @@
 //! Reads the pages in docs/, for tests that follow them.
 
-use crate::support::paths;
+use harness::paths;
 use std::path::Path;
 
 pub fn page(name: &str) -> String {

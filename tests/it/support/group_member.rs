@@ -1,6 +1,6 @@
 //! Members of a consumer group, each on its own thread, and a shared record of their events.
 
-use crate::support::process::TIMEOUT;
+use harness::wait::{TIMEOUT, until};
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
@@ -199,12 +199,3 @@ pub const CONSUMER_PROTOCOL: (&str, &str) = ("group.protocol", "consumer");
 
 /// Members with this number or a higher one are static.
 pub const STATIC: usize = 100;
-
-/// Waits until the condition holds. A group may have to wait for a session to end.
-pub fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < 2 * TIMEOUT, "waited in vain: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}

@@ -2,8 +2,8 @@
 
 use crate::support::docs::{code, page, sections};
 use crate::support::postgres::{self, Postgres};
-use crate::support::program::Program;
-use crate::support::{install, paths};
+use harness::program::Program;
+use harness::{install, paths};
 use std::path::PathBuf;
 use std::process::Command;
 use tempfile::TempDir;

@@ -1,13 +1,13 @@
 //! Runs a real PostgreSQL for a test.
 
-use crate::support::install;
-use crate::support::process::{TIMEOUT, free_port};
+use harness::daemon::free_port;
+use harness::install;
+use harness::wait::until;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The user `nobody`. PostgreSQL refuses to run as root.
@@ -58,17 +58,14 @@ impl Postgres {
             server,
             _dir: dir,
         };
-        let start = Instant::now();
-        while !database
-            .psql("SELECT 1")
-            .output()
-            .expect("psql starts")
-            .status
-            .success()
-        {
-            assert!(start.elapsed() < TIMEOUT, "PostgreSQL does not answer");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        until("PostgreSQL does not answer", || {
+            database
+                .psql("SELECT 1")
+                .output()
+                .expect("psql starts")
+                .status
+                .success()
+        });
         database
     }
 

@@ -1,9 +1,10 @@
 //! Kafka requests that many tests send on a [`Wire`].
 
-use crate::support::process::{Process, TIMEOUT};
-use crate::support::wire::Wire;
 use bytes::Bytes;
 use differential::batch::Codec as Compression;
+use harness::process::Process;
+use harness::wait::TIMEOUT;
+use harness::wire::Wire;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;

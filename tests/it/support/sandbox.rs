@@ -2,9 +2,9 @@
 //!
 //! tests/sandbox has the functions that the scripts can use, such as one that installs the Debian package.
 
-use crate::support::paths;
-use crate::support::program::Program;
-use crate::support::program::piped;
+use harness::paths;
+use harness::program::Program;
+use harness::program::piped;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;

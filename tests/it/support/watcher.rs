@@ -1,7 +1,7 @@
 //! Consumers of Java or librdkafka with default settings, and what they report: tests/clients/watcher.py.
 
-use crate::support::install;
-use crate::support::process::TIMEOUT;
+use harness::install;
+use harness::wait::TIMEOUT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};

@@ -5,8 +5,8 @@ use super::store::TestStore;
 use super::worker::{Worker, documented};
 use crate::connect::Run;
 use crate::connect::file::ConnectorFile;
-use crate::support::install;
 use crate::support::postgres::Postgres;
+use harness::install;
 use serde_json::json;
 
 #[test]

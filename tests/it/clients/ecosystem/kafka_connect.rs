@@ -3,7 +3,8 @@
 use super::store::TestStore;
 use super::worker::{FAST_CONNECT, Worker};
 use super::{run, until, until_ok};
-use crate::support::process::{free_port, http};
+use harness::daemon::free_port;
+use harness::process::http;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;

@@ -3,7 +3,7 @@
 use super::store::TestStore;
 use super::worker::Worker;
 use super::{run, until};
-use crate::support::install;
+use harness::install;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

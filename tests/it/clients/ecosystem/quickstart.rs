@@ -3,7 +3,7 @@
 use super::store::TestStore;
 use super::worker::{Worker, java};
 use super::{run, until};
-use crate::support::program::piped;
+use harness::program::piped;
 
 const EVENTS: &str = "This is my first event\nThis is my second event\n";
 

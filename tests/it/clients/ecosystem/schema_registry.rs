@@ -5,7 +5,7 @@
 use super::store::TestStore;
 use super::worker::Worker;
 use super::{run, until};
-use crate::support::install;
+use harness::install;
 
 #[test]
 #[ignore = "needs Java"]

@@ -1,11 +1,11 @@
 //! A store of one or three members that looks like Kafka and compacts soon, or Apache Kafka itself.
 
 use super::until;
-use crate::support::cluster::Cluster;
-use crate::support::process::Process;
-use crate::support::wire::Wire;
 use differential::kafka::Kafka;
 use differential::scenarios::Setup;
+use harness::cluster::Cluster;
+use harness::process::Process;
+use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, FindCoordinatorResponse};
 
 const ARGUMENTS: &[&str] = &[

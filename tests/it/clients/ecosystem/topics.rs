@@ -2,7 +2,7 @@
 
 use super::store::TestStore;
 use super::{DEADLINE, until, until_ok};
-use crate::support::process::TIMEOUT;
+use harness::wait::TIMEOUT;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

@@ -1,8 +1,8 @@
 //! Runs a Java tool with its settings from docs/use/ecosystem.md.
 
 use crate::support::docs::{code, page, sections};
-use crate::support::install;
-use crate::support::process::free_port;
+use harness::daemon::free_port;
+use harness::install;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::process::{Child, Command, Stdio};

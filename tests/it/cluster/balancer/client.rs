@@ -1,7 +1,7 @@
 //! Clients in three languages that produce and consume at the same time, and report what they observe.
 
 use super::history::ClientReport;
-use crate::support::install;
+use harness::install;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;

@@ -1,8 +1,10 @@
 //! Debian's haproxy, unpacked in target/. Nothing is installed on the machine.
 
-use crate::support::install::unpacked;
-use crate::support::paths;
-use crate::support::process::{TIMEOUT, free_port, http_get};
+use harness::daemon::free_port;
+use harness::install::unpacked;
+use harness::paths;
+use harness::process::http_get;
+use harness::wait::TIMEOUT;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};

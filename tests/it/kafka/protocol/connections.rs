@@ -32,11 +32,11 @@ fn connections_from_one_address_are_limited() {
     loop {
         let mut again = Wire::connect(node.kafka);
         let correlation = again.send(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default());
-        if let Some(answer) = again.next() {
+        if let Some(answer) = again.next_frame() {
             assert_eq!(i32::from_be_bytes(*answer.first_chunk().expect("an id")), correlation);
             break;
         }
-        assert!(start.elapsed() < crate::support::process::TIMEOUT);
+        assert!(start.elapsed() < harness::wait::TIMEOUT);
     }
     ask(&mut second);
 }
@@ -53,10 +53,7 @@ fn a_stop_answers_what_waits() {
     // The node need not answer a request that it has not read yet, so wait until it has.
     let start = Instant::now();
     while received() == before {
-        assert!(
-            start.elapsed() < crate::support::process::TIMEOUT,
-            "the node does not read it"
-        );
+        assert!(start.elapsed() < harness::wait::TIMEOUT, "the node does not read it");
     }
     let status = node.terminate();
     assert!(status.success(), "{status:?}");

@@ -68,7 +68,9 @@ fn every_key_at_every_version_answers() {
             }
             request.encode(&mut frame, version).expect("a request");
             wire.frame(&frame);
-            let mut answer = wire.next().unwrap_or_else(|| panic!("{:?} v{version} closed", api.key));
+            let mut answer = wire
+                .next_frame()
+                .unwrap_or_else(|| panic!("{:?} v{version} closed", api.key));
             let header = api.response_header(version);
             let header: ResponseHeader =
                 kafka_protocol::protocol::Decodable::decode(&mut answer, header).expect("a header");

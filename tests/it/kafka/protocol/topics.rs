@@ -1,7 +1,7 @@
 //! Topics: names, metadata, and requests of administration tools.
 
 use super::*;
-use crate::support::cluster::Cluster;
+use harness::cluster::Cluster;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 

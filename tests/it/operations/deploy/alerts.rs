@@ -2,7 +2,7 @@
 
 use super::{file, output, text};
 use crate::support::docs::anchors;
-use crate::support::install::unpacked;
+use harness::install::unpacked;
 use std::process::Command;
 
 #[test]

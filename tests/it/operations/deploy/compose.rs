@@ -1,7 +1,7 @@
 //! Validates the compose file: its schema, its consistency, and the certificates that it creates.
 
 use super::{checked, image, image_tag, parse_config, port, strings, text};
-use crate::support::paths;
+use harness::paths;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Validates the Dockerfile with a linter, checks what the image runs, and builds it if Docker is available.
 
 use super::{file, image_tag, output, parse_config, python, text};
-use crate::support::paths;
+use harness::paths;
 use std::process::Command;
 use tessaridb::config::{Config, Task};
 

@@ -1,9 +1,9 @@
 //! Runs deploy/local-cluster like a user would.
 
 use super::file;
-use crate::support::paths;
-use crate::support::process::TIMEOUT;
-use crate::support::program::Program;
+use harness::paths;
+use harness::program::Program;
+use harness::wait::TIMEOUT;
 use serde_json::json;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

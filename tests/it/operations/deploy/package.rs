@@ -1,8 +1,8 @@
 //! Uses the files that deploy/package makes: runs the quickstart from the archive, and installs the Debian package.
 
 use super::output;
-use crate::support::process::free_port;
 use crate::support::sandbox::{DONE, Sandbox, packages};
+use harness::daemon::free_port;
 use std::net::TcpListener;
 use std::process::Command;
 

@@ -1,7 +1,8 @@
 //! `tessaridb ready`, the health check of the image.
 
-use crate::support::paths;
-use crate::support::process::{Process, free_port};
+use harness::daemon::free_port;
+use harness::paths;
+use harness::process::Process;
 use std::process::{Command, Output};
 
 fn ready(arguments: &[&str]) -> Output {

@@ -1,7 +1,7 @@
 //! Validates the systemd unit, and checks that the node accepts its settings.
 
 use super::{file, output, parse_config, text};
-use crate::support::paths;
+use harness::paths;
 use std::process::Command;
 
 /// Lines of the form `NAME=VALUE` in a file.

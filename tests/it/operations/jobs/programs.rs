@@ -1,7 +1,7 @@
 //! Installs what the commands and programs of docs/use/jobs.md need, in pinned versions, into target/.
 
-use crate::support::install;
-use crate::support::program::piped;
+use harness::install;
+use harness::program::piped;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! A tessaridb process on a pseudo-terminal.
 
-use crate::support::paths;
-use crate::support::process::TIMEOUT;
+use harness::paths;
+use harness::wait::TIMEOUT;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, FromRawFd};

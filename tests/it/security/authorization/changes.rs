@@ -28,7 +28,7 @@ fn waiting_joins_and_syncs_are_authorized_again_when_answered() {
     let waits = reader.send(ApiKey::JoinGroup, 3, &requested);
     let start = std::time::Instant::now();
     while heartbeat(&mut owner, first.generation_id) != 27 {
-        assert!(start.elapsed() < crate::support::process::TIMEOUT);
+        assert!(start.elapsed() < harness::wait::TIMEOUT);
     }
     rights(&node, "REVOKE read ON orders FROM");
     let second: JoinGroupResponse = owner.call(ApiKey::JoinGroup, 3, &again);

@@ -2,7 +2,7 @@
 
 use super::{EAGER, node, positions, run, until_left};
 use crate::resp::wire::Wire;
-use crate::support::process::Process;
+use harness::process::Process;
 
 /// The positions that survive, of batches with 100 messages each. There are gaps at the log start, at both ends of
 /// batches, and over many batches.

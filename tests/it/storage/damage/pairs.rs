@@ -2,8 +2,8 @@
 
 use super::store::{Store, check, files, flip};
 use super::{REJOINS, flip_in_log};
-use crate::support::group_member::until;
-use crate::support::process::Process;
+use harness::process::Process;
+use harness::wait::until;
 use std::fs;
 
 /// Flips a bit in the entry of the second record. It is small, so the partition's log has a copy of its own.
@@ -161,7 +161,7 @@ fn a_damaged_member_without_a_free_byte_empties_its_folder() {
     free_disk(node);
     node.until_ready();
     until("all vote", || {
-        store.script("INFO FOR NODE").matches("state: 'voting'").count() == 3
+        store.nodes()[0].node_info().is_some_and(|info| info.voting() == 3)
     });
     store.assert_records(2);
 }

@@ -2,11 +2,12 @@
 
 use super::store::{Store, TOPIC, files};
 use super::{REJOINS, restore};
-use crate::support::cluster::Cluster;
-use crate::support::group_member::until;
-use crate::support::process::{Process, free_port, run};
 use crate::support::requests::{batch, produce_one};
-use crate::support::wire::Wire;
+use harness::cluster::Cluster;
+use harness::daemon::free_port;
+use harness::process::{Process, run};
+use harness::wait::until;
+use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use std::fs;
 
@@ -217,8 +218,8 @@ fn a_recovered_store_takes_back_empty_members_and_survivors_without_a_vote() {
     let mut cluster = Cluster::form(3);
     let assert_records = with_topic(&cluster, "FACTOR 3");
     cluster.anywhere(&[0], "ALTER REPLICA m2 ROLES serving");
-    cluster.wait("it has no vote on the catalog", &[0, 2], |info| {
-        info.contains("state: 'following'") && info.matches("lag: 0").count() == 3
+    cluster.until_members("it has no vote on the catalog", &[0, 2], |info| {
+        info.members[2].state == "following" && info.has_no_lag()
     });
     cluster.nodes.iter_mut().for_each(Process::kill);
     let report = recover(&cluster.nodes[0], &["--lost", "m1"]);

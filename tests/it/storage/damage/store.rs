@@ -1,10 +1,10 @@
 //! A store with known records, whose files the tests damage.
 
-use crate::support::cluster::Cluster;
-use crate::support::group_member::until;
-use crate::support::process::{Process, TIMEOUT, run};
 use crate::support::requests::{fetch_from, large, produce, produce_one};
-use crate::support::wire::Wire;
+use harness::cluster::Cluster;
+use harness::process::{Process, run};
+use harness::wait::{TIMEOUT, until};
+use harness::wire::Wire;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::records::RecordBatchDecoder;
 use record::{BatchBuilder, NewRecord};
@@ -92,9 +92,7 @@ impl Store {
         let start = Instant::now();
         loop {
             // Members get their broker ids in the order of their declaration.
-            let leader = crate::support::cluster::metadata(&mut wire, TOPIC).partitions[0]
-                .leader_id
-                .0;
+            let leader = harness::cluster::metadata(&mut wire, TOPIC).partitions[0].leader_id.0;
             if leader > 0 {
                 return leader as usize - 1;
             }

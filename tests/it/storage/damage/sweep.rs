@@ -6,7 +6,7 @@
 //! ```
 
 use super::store::{Store, TOPIC, check, files, flip};
-use crate::support::process::run;
+use harness::process::run;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};

@@ -1,30 +1,26 @@
 //! A Kafka client that sends raw requests to a given member, whether it leads the partition or not.
 
 use anyhow::{Context, bail, ensure};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use harness::connection::Connection;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
     ApiKey, BrokerId, FetchRequest, FetchResponse, GroupId, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, RequestHeader, ResponseHeader, TopicName,
+    MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use kafka_protocol::records::RecordBatchDecoder;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximal size of a response.
-const LONGEST: usize = 16 << 20;
-
 /// A connection, opened on demand.
-pub struct Wire {
+pub struct MemberClient {
     to: SocketAddr,
     timeout: Duration,
-    stream: Option<TcpStream>,
-    next: i32,
+    connection: Option<Connection>,
 }
 
 /// The leader of a partition, as reported by a member.
@@ -42,56 +38,27 @@ fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
-impl Wire {
+impl MemberClient {
     /// A connection to a member. Each response must arrive within `timeout`.
     pub fn new(to: SocketAddr, timeout: Duration) -> Self {
         Self {
             to,
             timeout,
-            stream: None,
-            next: 0,
+            connection: None,
         }
     }
 
     fn call<Q: Encodable, R: Decodable>(&mut self, key: ApiKey, version: i16, request: &Q) -> anyhow::Result<R> {
-        let mut stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => {
-                let stream = TcpStream::connect_timeout(&self.to, self.timeout)?;
-                stream.set_read_timeout(Some(self.timeout))?;
-                stream.set_write_timeout(Some(self.timeout))?;
-                stream.set_nodelay(true)?;
-                stream
-            }
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Connection::open(self.to, self.timeout)?,
         };
-        self.next += 1;
-        let mut out = BytesMut::new();
-        out.put_i32(0);
-        RequestHeader::default()
-            .with_request_api_key(key as i16)
-            .with_request_api_version(version)
-            .with_correlation_id(self.next)
-            .with_client_id(Some(StrBytes::from_static_str("chaos")))
-            .encode(&mut out, key.request_header_version(version))?;
-        request.encode(&mut out, version)?;
-        let length = (out.len() - 4) as i32;
-        out[..4].copy_from_slice(&length.to_be_bytes());
-        stream.write_all(&out)?;
-        let mut length = [0; 4];
-        stream.read_exact(&mut length)?;
-        let length = u32::from_be_bytes(length) as usize;
-        ensure!(length <= LONGEST, "an answer of {length} bytes");
-        let mut content = vec![0; length];
-        stream.read_exact(&mut content)?;
-        let mut content = Bytes::from(content);
-        ensure!(
-            content.len() >= 4 && content.clone().get_i32() == self.next,
-            "an answer to something else"
-        );
-        ResponseHeader::decode(&mut content, key.response_header_version(version))?;
-        let answer = R::decode(&mut content, version)?;
+        let correlation = connection.send(key, version, request)?;
+        let answer = connection
+            .receive(key, version, correlation, self.timeout)?
+            .context("closed")?;
         // Reuse the connection only after a complete response.
-        self.stream = Some(stream);
+        self.connection = Some(connection);
         Ok(answer)
     }
 

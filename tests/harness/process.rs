@@ -1,35 +1,38 @@
 //! Runs a tessaridb process for a test, with a new folder and free ports. Dropping it ends the process.
 
-use crate::support::paths;
+use crate::certificates::Certificates;
+use crate::daemon::{Daemon, add_node_arguments, free_port};
+use crate::node_info::NodeInfo;
+use crate::paths;
+use crate::wait::{TIMEOUT, until, until_some};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
-pub use chaos::free_port;
+/// The media types of a script's answer.
+const TEXT: &str = "text/plain";
+const JSON: &str = "application/json";
 
-/// Deadline for events that must happen, far above any normal duration.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
-
+/// A node with its folder and ports. It can be stopped and started again. If the test fails, its log is printed.
 pub struct Process {
     dir: TempDir,
-    child: Option<Child>,
+    /// `None`: [`paths::broker`].
+    program: Option<PathBuf>,
+    child: Option<Daemon>,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
     /// A shell script that runs its arguments, if needed.
     by: Option<String>,
     certificates: Option<Certificates>,
+    /// The port of `--serve`.
     pub http: u16,
+    /// The port of `--kafka`.
     pub kafka: u16,
+    /// The port of `--resp`.
     pub resp: u16,
 }
 
@@ -39,6 +42,7 @@ impl Process {
         Self::start_in(arguments, &[])
     }
 
+    /// Like [`Self::start`], with environment variables.
     pub fn start_in(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         Self::new(arguments, environment, None, None)
     }
@@ -53,6 +57,14 @@ impl Process {
     /// Starts a node with a shell script, which must end with `"$0" "$@"`.
     pub fn start_by(script: &str, arguments: &[&str]) -> Self {
         Self::new(arguments, &[], Some(script), None)
+    }
+
+    /// Like [`Self::start`], with another build.
+    pub fn start_program(program: &Path, arguments: &[&str]) -> Self {
+        let mut process = Self::prepare(arguments, &[], None, None);
+        process.program = Some(program.to_owned());
+        process.restart();
+        process
     }
 
     /// Starts a node with TLS. Its certificate is from the test's own authority.
@@ -84,6 +96,7 @@ impl Process {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Self {
             dir: tempfile::tempdir().expect("a temporary folder"),
+            program: None,
             child: None,
             arguments: arguments.iter().map(|a| (*a).to_owned()).collect(),
             environment: environment.iter().map(own).collect(),
@@ -142,7 +155,7 @@ impl Process {
 
     /// Waits until `/ready` reports this reason. The node must not become ready.
     pub fn until_refuses(&self, why: &str) {
-        super::group_member::until(why, || {
+        until(why, || {
             self.get("/ready").is_some_and(|(status, text)| {
                 assert_eq!(status, 503, "{text}");
                 text.contains(why)
@@ -153,14 +166,17 @@ impl Process {
         }
     }
 
+    /// Its folder.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
+    /// The address for Kafka clients.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.kafka)
     }
 
+    /// Those of a node from [`Self::start_tls`].
     pub fn certificates(&self) -> &Certificates {
         self.certificates.as_ref().expect("a node under TLS")
     }
@@ -194,25 +210,29 @@ impl Process {
         Some(value.parse().expect("a number"))
     }
 
+    /// Sends a signal to the running node.
     pub fn signal(&self, signal: i32) {
-        // SAFETY: a signal to a child that has not been waited for.
-        unsafe { libc::kill(self.pid() as i32, signal) };
+        self.child.as_ref().expect("running").signal(signal);
     }
 
+    /// The most memory that the process has had resident.
     pub fn peak_memory_kib(&self) -> u64 {
         peak_memory_kib(self.pid())
     }
 
+    /// The process id of the running node.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("running").id()
+        self.child.as_ref().expect("running").pid()
     }
 
+    /// The output of all its starts.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
+    /// The command of its next start.
     pub fn command(&self) -> Command {
-        let program = paths::broker();
+        let program = self.program.as_deref().unwrap_or_else(|| paths::broker());
         let mut command = match &self.by {
             None => Command::new(program),
             Some(script) => {
@@ -221,9 +241,7 @@ impl Process {
                 shell
             }
         };
-        command.arg(self.data());
-        command.args(["--serve", &format!("127.0.0.1:{}", self.http)]);
-        command.args(["--kafka", &self.bootstrap()]);
+        add_node_arguments(&mut command, &self.data(), "127.0.0.1", self.http, self.kafka);
         command.args(["--resp", &format!("127.0.0.1:{}", self.resp)]);
         command.args(&self.arguments);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
@@ -236,41 +254,34 @@ impl Process {
         self.until_ready();
     }
 
+    /// Starts the stopped node, and does not wait for it.
     pub fn begin(&mut self) {
         assert!(self.child.is_none(), "still running");
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.path().join("log"))
-            .expect("log file");
-        let mut command = self.command();
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("log file"))
-            .stderr(log);
-        self.child = Some(command.spawn().expect("tessaridb starts"));
+        self.child = Some(Daemon::spawn(&mut self.command(), &self.dir.path().join("log")).expect("tessaridb starts"));
     }
 
+    /// Waits until `/ready` says so. The node must not end.
     pub fn until_ready(&mut self) {
-        let start = Instant::now();
-        while self.get("/ready").is_none_or(|(status, _)| status != 200) {
-            let ended = self.child.as_mut().and_then(|c| c.try_wait().expect("wait"));
-            assert!(ended.is_none(), "ended with {ended:?}: {}", self.log());
-            assert!(start.elapsed() < TIMEOUT, "not ready: {}", self.log());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let mut child = self.child.take().expect("running");
+        let is_ready = || self.get("/ready").is_some_and(|(status, _)| status == 200);
+        child.until_ready(is_ready).expect("a ready node");
+        self.child = Some(child);
     }
 
+    /// Whether the node was started, and has not ended.
+    pub fn is_running(&mut self) -> bool {
+        self.child.as_mut().is_some_and(|child| child.exit_status().is_none())
+    }
+
+    /// Kills the node, and deletes its folder.
     pub fn wipe(&mut self) {
         self.kill();
         std::fs::remove_dir_all(self.data()).expect("its folder");
     }
 
+    /// Kills the node, if it runs.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().expect("kill");
-            child.wait().expect("wait");
-        }
+        self.child = None;
     }
 
     /// Sends SIGTERM and returns the exit status.
@@ -282,17 +293,13 @@ impl Process {
     /// Waits until the node ends, and returns its exit status.
     pub fn ended(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("running");
-        let start = Instant::now();
-        loop {
-            if let Some(status) = child.try_wait().expect("wait") {
-                return status;
-            }
-            if start.elapsed() > TIMEOUT {
-                child.kill().expect("kill");
-                panic!("did not end: {}", self.log());
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until_some("the node ends", || child.exit_status())
+    }
+
+    /// The answer to `INFO FOR NODE`; `None` if the node gives none.
+    pub fn node_info(&self) -> Option<NodeInfo> {
+        let (status, body) = self.ask_as(None, JSON, "INFO FOR NODE")?;
+        (status == 200).then(|| NodeInfo::parse(&body))
     }
 
     /// Runs TessariQL over HTTP and returns the printed result. An error fails the test.
@@ -302,6 +309,7 @@ impl Process {
         body
     }
 
+    /// Like [`Self::script`], as a user.
     pub fn script_as(&self, user: &str, password: &str, script: &str) -> String {
         let (status, body) = self.try_script_as(Some((user, password)), script);
         assert_eq!(status, 200, "{script}: {body}");
@@ -313,22 +321,23 @@ impl Process {
         self.try_script_as(None, script)
     }
 
+    /// Like [`Self::try_script`], with a name and a password.
     pub fn try_script_as(&self, user: Option<(&str, &str)>, script: &str) -> (u16, String) {
-        self.ask_as(user, script).expect("the node answers")
+        self.ask_as(user, TEXT, script).expect("the node answers")
     }
 
     /// [`Process::try_script`]; `None` if there is no answer.
     pub fn ask(&self, script: &str) -> Option<(u16, String)> {
-        self.ask_as(None, script)
+        self.ask_as(None, TEXT, script)
     }
 
-    fn ask_as(&self, user: Option<(&str, &str)>, script: &str) -> Option<(u16, String)> {
+    fn ask_as(&self, user: Option<(&str, &str)>, accept: &str, script: &str) -> Option<(u16, String)> {
         let authorization = user.map_or_else(String::new, |(user, password)| {
             let basic = BASE64_STANDARD.encode(format!("{user}:{password}"));
             format!("Authorization: Basic {basic}\r\n")
         });
         let head = format!(
-            "POST /script HTTP/1.1\r\nHost: localhost\r\nAccept: text/plain\r\nConnection: close\r\n\
+            "POST /script HTTP/1.1\r\nHost: localhost\r\nAccept: {accept}\r\nConnection: close\r\n\
              {authorization}Content-Length: {}\r\n\r\n",
             script.len()
         );
@@ -345,6 +354,7 @@ impl Drop for Process {
     }
 }
 
+/// The most memory that the process has had resident.
 pub fn peak_memory_kib(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
     let line = status.lines().find(|l| l.starts_with("VmHWM:")).expect("a peak");
@@ -376,76 +386,6 @@ fn exchange(stream: &mut (impl Read + Write), request: &str) -> Option<(u16, Str
     let status = answer.split(' ').nth(1)?.parse().ok()?;
     let body = answer.split_once("\r\n\r\n")?.1;
     Some((status, body.to_owned()))
-}
-
-/// The client side of a TLS connection.
-pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
-
-/// An authority and a node certificate, created with `tessaridb certs`.
-#[derive(Clone)]
-pub struct Certificates {
-    dir: Arc<TempDir>,
-    client: Arc<ClientConfig>,
-}
-
-impl Certificates {
-    /// Creates an authority, and a certificate for a node named `node`.
-    pub fn make() -> Self {
-        let dir = Arc::new(tempfile::tempdir().expect("a temporary folder"));
-        issue(dir.path(), "node");
-        let mut roots = RootCertStore::empty();
-        for der in tls::read_certificates(&dir.path().join("ca.pem")).expect("an authority") {
-            roots.add(der).expect("a root");
-        }
-        let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_protocol_versions(&[&version::TLS13])
-            .expect("TLS 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Self {
-            dir,
-            client: Arc::new(client),
-        }
-    }
-
-    pub fn path(&self, name: &str) -> String {
-        self.dir.path().join(name).to_str().expect("UTF-8").to_owned()
-    }
-
-    pub fn issue(&self, node: &str) {
-        issue(self.dir.path(), node);
-    }
-
-    /// Connects with TLS; `None` if the handshake fails.
-    pub fn connect(&self, port: u16) -> Option<Encrypted> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
-        stream.set_nodelay(true).ok()?;
-        let name = ServerName::try_from("localhost").expect("a name");
-        let session = ClientConnection::new(self.client.clone(), name).expect("a session");
-        let mut encrypted = StreamOwned::new(session, stream);
-        encrypted.conn.complete_io(&mut encrypted.sock).ok()?;
-        Some(encrypted)
-    }
-
-    pub fn shown(&self, port: u16) -> CertificateDer<'static> {
-        let encrypted = self.connect(port).expect("a handshake");
-        encrypted.conn.peer_certificates().expect("a certificate")[0]
-            .clone()
-            .into_owned()
-    }
-
-    pub fn certificate(&self, name: &str) -> CertificateDer<'static> {
-        let path = self.dir.path().join(name);
-        tls::read_certificates(&path).expect("a certificate").swap_remove(0)
-    }
-}
-
-fn issue(dir: &Path, node: &str) {
-    let folder = dir.to_str().expect("UTF-8");
-    let (status, _, error) = run(&["certs", folder, "--renew", "--node", node], dir);
-    assert_eq!(status, Some(0), "{error}");
 }
 
 /// Runs the binary until it exits. Returns status, standard output and standard error.

@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 /// A running registry on a port of its own. Dropping it ends it.
 pub struct RegistryServer {
+    /// Where it listens.
     pub address: SocketAddr,
     state: Shared,
     app: Router,
@@ -41,17 +42,24 @@ pub enum Fault {
 /// A schema as it is registered.
 #[derive(Clone, PartialEq, Hash, Serialize, Deserialize)]
 pub struct Schema {
+    /// The text of the schema.
     pub schema: String,
+    /// `AVRO`, `PROTOBUF` or `JSON`.
     #[serde(rename = "schemaType", default = "avro", skip_serializing_if = "is_avro")]
     pub kind: String,
+    /// The schemas that it imports.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Reference>,
 }
 
+/// A schema that another one imports.
 #[derive(Clone, PartialEq, Hash, Serialize, Deserialize)]
 pub struct Reference {
+    /// The name by which the other schema imports it.
     pub name: String,
+    /// Its subject.
     pub subject: String,
+    /// Its version in the subject.
     pub version: i32,
 }
 
@@ -86,6 +94,7 @@ struct Version {
 }
 
 impl RegistryServer {
+    /// Starts an empty registry on a free port.
     pub async fn start() -> Self {
         let state = Shared::default();
         let app = Router::new()
@@ -117,6 +126,7 @@ impl RegistryServer {
         tokio::spawn(axum::serve(listener, self.app.clone()).into_future());
     }
 
+    /// The URL for clients.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }

@@ -2,6 +2,7 @@
 //!
 //! A missing tool fails the test. `tests/with-tools` starts only the tests whose tools are present.
 
+use crate::paths;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -10,10 +11,7 @@ use std::sync::LazyLock;
 
 /// A file in tests/clients.
 pub fn program(name: &str) -> PathBuf {
-    // The connector's tests use this module, too, and their package is elsewhere.
-    let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let clients = folders.find_map(|folder| Some(folder.join("tests/clients")).filter(|path| path.is_dir()));
-    clients.expect("tests/clients").join(name)
+    paths::root().join("tests/clients").join(name)
 }
 
 /// A Python interpreter with the clients of tests/clients/requirements.txt.
@@ -89,8 +87,8 @@ pub fn installed(name: &str, pins: &str, install: impl FnOnce(&Path)) -> PathBuf
     );
     let mut hasher = DefaultHasher::new();
     pins.hash(&mut hasher);
-    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{:016x}", hasher.finish()));
-    std::fs::create_dir_all(env!("CARGO_TARGET_TMPDIR")).expect("target/tmp");
+    let root = paths::cache().join(format!("{name}-{:016x}", hasher.finish()));
+    std::fs::create_dir_all(paths::cache()).expect("target/tmp");
     // Another test may be installing it.
     let lock = File::create(root.with_extension("lock")).expect("a lock file");
     lock.lock().expect("the lock");

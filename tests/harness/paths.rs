@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 /// The top folder of the repository.
 pub fn root() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.ancestors().nth(2).expect("tests/it")
+    package.ancestors().nth(2).expect("tests/harness")
 }
 
 /// The program `tessaridb`, with `tessaridb-connect` beside it. `TESSARIDB_UNDER_TEST` names another build of it.
@@ -26,4 +26,10 @@ pub fn broker() -> &'static Path {
         broker
     });
     &BROKER
+}
+
+/// Where tests keep what they install: `tmp` in cargo's target folder.
+pub fn cache() -> PathBuf {
+    let tests = std::env::current_exe().expect("this binary");
+    tests.ancestors().nth(3).expect("target/debug/deps").join("tmp")
 }

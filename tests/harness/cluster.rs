@@ -1,7 +1,10 @@
 //! Clusters of real processes, formed with TessariQL.
 
-use crate::support::process::{Process, TIMEOUT, free_port};
-use crate::support::wire::Wire;
+use crate::daemon::free_port;
+use crate::node_info::NodeInfo;
+use crate::process::Process;
+use crate::wait::eventually;
+use crate::wire::Wire;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
@@ -9,9 +12,10 @@ use kafka_protocol::protocol::StrBytes;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
+/// How long the certificate of a new cluster is valid.
 pub const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Keeps the tests that need most of two cores from running at the same time. Together they would starve their members
@@ -68,12 +72,14 @@ pub struct Cluster {
     peers: Vec<u16>,
     /// Whether the nodes have the ids from [`node_id`].
     numbered: bool,
+    /// Signs the members' certificate.
     pub authority: Authority,
 }
 
 /// The cluster flags of the nodes.
 #[derive(Clone, Copy)]
 pub enum ClusterFlags {
+    /// A fixed node id, and all members.
     IdAndMembers,
     /// All members. A member that lost its folder rejoins by itself.
     Members,
@@ -81,6 +87,7 @@ pub enum ClusterFlags {
     Nothing,
 }
 
+/// The id of a numbered node.
 pub fn node_id(number: usize) -> String {
     format!("{:032x}", 0xc0ffee + number)
 }
@@ -168,9 +175,7 @@ impl Cluster {
             cluster.anywhere(&[0], &cluster.row(number));
         }
         let all: Vec<usize> = (0..count).collect();
-        cluster.wait("all vote", &all, |reported| {
-            reported.matches("state: 'voting'").count() == count
-        });
+        cluster.until_members("all vote", &all, |info| info.voting() == count);
         cluster
     }
 
@@ -219,26 +224,29 @@ impl Cluster {
     /// Waits until the answer to a script on each of `nodes` meets the condition.
     pub fn wait_for(&self, what: &str, nodes: &[usize], script: &str, as_it_should: impl Fn(&str) -> bool) {
         for number in nodes {
-            let start = Instant::now();
-            loop {
-                // A node restarts when it joins the store.
-                let reported = self.nodes[*number].ask(script);
-                if reported
-                    .as_ref()
-                    .is_some_and(|(status, text)| *status == 200 && as_it_should(text))
-                {
-                    break;
+            // A node restarts when it joins the store, so it may not answer.
+            eventually(&format!("{what}, on node {number}"), || {
+                match self.nodes[*number].ask(script) {
+                    Some((200, text)) if as_it_should(&text) => Ok(()),
+                    other => Err(other),
                 }
-                assert!(
-                    start.elapsed() < TIMEOUT,
-                    "{what}: node {number} says {reported:?}\n{}",
-                    self.logs()
-                );
-                std::thread::sleep(Duration::from_millis(50));
-            }
+            });
         }
     }
 
+    /// Waits until the members meet the condition, as each of `nodes` sees them.
+    pub fn until_members(&self, what: &str, nodes: &[usize], holds: impl Fn(&NodeInfo) -> bool) {
+        for number in nodes {
+            eventually(&format!("{what}, on node {number}"), || {
+                match self.nodes[*number].node_info() {
+                    Some(info) if holds(&info) => Ok(()),
+                    other => Err(other),
+                }
+            });
+        }
+    }
+
+    /// The logs of all nodes.
     pub fn logs(&self) -> String {
         let logs: Vec<String> = self.nodes.iter().map(Process::log).collect();
         logs.join("\n---\n")
@@ -267,15 +275,13 @@ impl Cluster {
     pub fn leading_members(&self, name: &str) -> Vec<usize> {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
         let member = |id: &String| all.iter().copied().find(|n| node_id(*n) == *id).expect("a member");
-        let start = Instant::now();
-        loop {
+        eventually("every partition has a leader", || {
             let reported = self.anywhere(&all, &self.topic(name));
-            if !reported.contains("leader: NULL") {
-                return Self::leaders(&reported).iter().map(member).collect();
+            if reported.contains("leader: NULL") {
+                return Err(reported);
             }
-            assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", self.logs());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            Ok(Self::leaders(&reported).iter().map(member).collect())
+        })
     }
 
     /// The leaders of a topic's partitions, in order. Partitions without a leader are left out.
@@ -289,29 +295,19 @@ impl Cluster {
     /// Runs a script on any of `nodes` and returns the answer. Retries until the deadline, as members refuse requests
     /// while leaders change, which can happen at any time on a busy machine.
     pub fn anywhere(&self, nodes: &[usize], script: &str) -> String {
-        let start = Instant::now();
-        loop {
+        eventually(script, || {
             let answers: Vec<_> = nodes.iter().map(|n| self.nodes[*n].ask(script)).collect();
             let taken = answers.iter().flatten().find(|(status, _)| *status == 200);
-            if let Some((_, answer)) = taken {
-                return answer.clone();
-            }
-            assert!(start.elapsed() < TIMEOUT, "{script}: {answers:?}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            taken.map(|(_, answer)| answer.clone()).ok_or(answers)
+        })
     }
 
     /// The final answer of a node to a script that may fail. Retries while the answer is a retriable error.
     pub fn verdict(&self, node: usize, script: &str) -> (u16, String) {
-        let start = Instant::now();
-        loop {
-            let answer = self.nodes[node].ask(script);
-            match answer {
-                Some((status, text)) if status != 503 && !text.contains("\"retry\"") => return (status, text),
-                answer => assert!(start.elapsed() < TIMEOUT, "{script}: {answer:?}"),
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        eventually(script, || match self.nodes[node].ask(script) {
+            Some((status, text)) if status != 503 && !text.contains("\"retry\"") => Ok((status, text)),
+            other => Err(other),
+        })
     }
 
     /// Drops a member. It may already be gone, if the answer to an earlier attempt was lost.
@@ -335,6 +331,7 @@ impl Cluster {
     }
 }
 
+/// Asks for one topic. The request allows its creation.
 pub fn metadata(wire: &mut Wire, topic: &str) -> MetadataResponseTopic {
     let name = TopicName(StrBytes::from_string(topic.to_owned()));
     let requested = MetadataRequestTopic::default().with_name(Some(name));

@@ -1,6 +1,6 @@
 //! Runs a program, and waits for what it prints.
 
-use crate::support::process::TIMEOUT;
+use crate::wait::TIMEOUT;
 use std::io::Write;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 /// A program whose standard output a test reads. Dropping it kills the program.
 pub struct Program {
+    /// The process.
     pub child: Child,
     lines: Receiver<String>,
     /// The lines so far, up to the last one that a test waited for.
@@ -16,6 +17,7 @@ pub struct Program {
 }
 
 impl Program {
+    /// Starts the command, and collects its standard output.
     pub fn start(command: &mut Command) -> Self {
         let mut child = command
             .stdin(Stdio::null())
@@ -50,6 +52,7 @@ impl Program {
         }
     }
 
+    /// Waits until the program ends.
     pub fn ended(&mut self) -> ExitStatus {
         let start = Instant::now();
         loop {

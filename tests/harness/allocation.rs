@@ -8,10 +8,8 @@ thread_local! {
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
-struct Counting;
-
-#[global_allocator]
-static COUNTING: Counting = Counting;
+/// A program that calls [`peak`] must make this its global allocator.
+pub struct Counting;
 
 fn count(bytes: isize) {
     // Thread-locals may be destroyed when a thread ends. What it frees then does not matter.
@@ -49,7 +47,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// The peak of heap memory that `work` allocated on this thread, in bytes.
-pub(crate) fn peak(work: impl FnOnce()) -> usize {
+pub fn peak(work: impl FnOnce()) -> usize {
     let (before, outer) = (HELD.get(), PEAK.get());
     PEAK.set(before);
     work();

@@ -1,0 +1,85 @@
+//! Certificates for the client ports of a node, and connections that trust them.
+
+use crate::process::run;
+use crate::wait::TIMEOUT;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::Arc;
+use tempfile::TempDir;
+
+/// The client side of a TLS connection.
+pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
+
+/// An authority and a node certificate, created with `tessaridb certs`.
+#[derive(Clone)]
+pub struct Certificates {
+    dir: Arc<TempDir>,
+    client: Arc<ClientConfig>,
+}
+
+impl Certificates {
+    /// Creates an authority, and a certificate for a node named `node`.
+    pub fn make() -> Self {
+        let dir = Arc::new(tempfile::tempdir().expect("a temporary folder"));
+        issue(dir.path(), "node");
+        let mut roots = RootCertStore::empty();
+        let authority = CertificateDer::from_pem_file(dir.path().join("ca.pem")).expect("an authority");
+        roots.add(authority).expect("a root");
+        let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_protocol_versions(&[&version::TLS13])
+            .expect("TLS 1.3")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Self {
+            dir,
+            client: Arc::new(client),
+        }
+    }
+
+    /// The path of one of its files.
+    pub fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).to_str().expect("UTF-8").to_owned()
+    }
+
+    /// Makes or renews a node's certificate.
+    pub fn issue(&self, node: &str) {
+        issue(self.dir.path(), node);
+    }
+
+    /// Connects with TLS; `None` if the handshake fails.
+    pub fn connect(&self, port: u16) -> Option<Encrypted> {
+        let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
+        stream.set_nodelay(true).ok()?;
+        let name = ServerName::try_from("localhost").expect("a name");
+        let session = ClientConnection::new(self.client.clone(), name).expect("a session");
+        let mut encrypted = StreamOwned::new(session, stream);
+        encrypted.conn.complete_io(&mut encrypted.sock).ok()?;
+        Some(encrypted)
+    }
+
+    /// The certificate that a port presents.
+    pub fn shown(&self, port: u16) -> CertificateDer<'static> {
+        let encrypted = self.connect(port).expect("a handshake");
+        encrypted.conn.peer_certificates().expect("a certificate")[0]
+            .clone()
+            .into_owned()
+    }
+
+    /// The certificate in one of its files.
+    pub fn certificate(&self, name: &str) -> CertificateDer<'static> {
+        let path = self.dir.path().join(name);
+        CertificateDer::from_pem_file(path).expect("a certificate")
+    }
+}
+
+fn issue(dir: &Path, node: &str) {
+    let folder = dir.to_str().expect("UTF-8");
+    let (status, _, error) = run(&["certs", folder, "--renew", "--node", node], dir);
+    assert_eq!(status, Some(0), "{error}");
+}

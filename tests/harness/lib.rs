@@ -1,0 +1,21 @@
+//! What all tests with real processes share. It uses none of the product's crates.
+//!
+//! | for | in a test, where a failure panics | in a tool, where a failure is an error |
+//! |---|---|---|
+//! | a node | [`process::Process`], [`cluster::Cluster`] | [`daemon::Daemon`] |
+//! | a Kafka connection | [`wire::Wire`] | [`connection::Connection`] |
+//! | a wait | [`wait::until`], [`wait::eventually`] | [`wait::poll`] |
+
+pub mod allocation;
+pub mod certificates;
+pub mod cluster;
+pub mod connection;
+pub mod daemon;
+pub mod install;
+pub mod node_info;
+pub mod paths;
+pub mod process;
+pub mod program;
+pub mod registry;
+pub mod wait;
+pub mod wire;

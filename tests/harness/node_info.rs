@@ -1,0 +1,39 @@
+//! The answer to `INFO FOR NODE`, as far as tests read it.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The store as one node sees it.
+#[derive(Debug, Deserialize)]
+pub struct NodeInfo {
+    /// By broker id.
+    pub members: Vec<MemberInfo>,
+}
+
+/// One member.
+#[derive(Debug, Deserialize)]
+pub struct MemberInfo {
+    /// Such as `voting`.
+    pub state: String,
+    /// The most entries that it lacks in a range.
+    pub lag: Option<u64>,
+    /// Its last report of what it does and uses.
+    pub load: Option<Value>,
+}
+
+impl NodeInfo {
+    pub(crate) fn parse(answer: &str) -> Self {
+        let answer: Value = serde_json::from_str(answer).expect("JSON");
+        Self::deserialize(&answer["results"][0]["value"]).expect("the members")
+    }
+
+    /// The number of members that vote wherever they should.
+    pub fn voting(&self) -> usize {
+        self.members.iter().filter(|member| member.state == "voting").count()
+    }
+
+    /// Whether all members have all entries.
+    pub fn has_no_lag(&self) -> bool {
+        self.members.iter().all(|member| member.lag == Some(0))
+    }
+}
