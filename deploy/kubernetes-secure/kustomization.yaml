@@ -1,4 +1,5 @@
-# Three members of one store, with TLS on all ports and the owner `root`. These steps are for the namespace `shop`.
+# Three members of one store, with TLS on all ports and the owner `root`. These steps are for a new store in the
+# namespace `shop`. On a store that is formed already, run DEFINE USER first.
 #
 # 1. Create the certificates and the password. Clients need pki/ca.pem:
 #

@@ -66,8 +66,16 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     // The certificate is reloaded only as long as it exists.
     let (port, member_certificate) = PeerPort::bind(&config.cluster, announced, claimed).await?.unzip();
     let folder = Folder::claim(config)?;
+    let open = async {
+        let node = Node::open(config, &folder, port.as_ref(), &reason).await?;
+        if let Some(first) = &first {
+            // Before any port opens, so that no client can do it first.
+            node.require_owner(first, &reason).await?;
+        }
+        anyhow::Ok(node)
+    };
     let node = tokio::select! {
-        node = Box::pin(Node::open(config, &folder, port.as_ref(), &reason)) => node?,
+        node = Box::pin(open) => node?,
         signal = next_signal(signals) => {
             tracing::info!(signal, "stopped before the node was ready");
             return Ok(StopReason::Signal);
@@ -75,10 +83,6 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     };
     // Peers see that this node has ended once its server closes the last listener.
     drop(port);
-    if let Some(first) = first {
-        // Before any port opens, so that no client can do it first.
-        node.declare_first_owner(&first).await?;
-    }
     let expiries = [
         ports.tls.as_ref().map(|tls| ("clients", tls.expiry())),
         member_certificate
@@ -231,15 +235,20 @@ impl ClientPorts {
 }
 
 impl Node {
-    /// Only a store of one member gets its first owner from the settings. A new member must not lock out the clients
-    /// of a running store.
-    async fn declare_first_owner(&self, owner: &Credentials) -> anyhow::Result<()> {
-        let catalog = self.broker.catalog().view();
-        if catalog.members().nth(1).is_none() {
+    /// A node with a first owner in its settings never serves a store without users. A single node declares that owner.
+    /// A member would lock out the clients of the others, so it only replicates until an operator declares a user.
+    async fn require_owner(&self, owner: &Credentials, reason: &NotReadyReason) -> anyhow::Result<()> {
+        let catalog = self.broker.catalog();
+        if catalog.view().members().nth(1).is_none() {
             let declared = self.auth.declare_first(&owner.name, owner.password.as_bytes()).await;
-            declared.context("can't create the first owner")?;
-        } else if catalog.is_open() {
-            tracing::warn!("this store has no users, and a member ignores TESSARIDB_INITIAL_USER: run DEFINE USER");
+            return declared.context("can't create the first owner");
+        }
+        let mut changed = catalog.changed();
+        while catalog.view().is_open() {
+            let why = "this member has TESSARIDB_INITIAL_USER, but its store has no users. Run DEFINE USER at a member \
+                       that was started without the variable";
+            reason.set(why.to_owned());
+            changed.changed().await.context("the catalog has stopped")?;
         }
         Ok(())
     }

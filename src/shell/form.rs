@@ -1,6 +1,6 @@
 //! `tessaridb form`: declares the members of a store, and waits until all have joined.
 
-use super::store::{StoreError, TEXT};
+use super::store::{ScriptTarget, StoreError, TEXT};
 use super::text::harmless;
 use super::{Shell, ShellOutcome};
 use cluster::catalog::identifier::Identifier;
@@ -59,6 +59,12 @@ impl Shell {
 
     fn try_to_form(&self, members: &[(String, String)]) -> Result<(), NotFormed> {
         self.contact()?;
+        // A store without users accepts any password.
+        let has_user = matches!(&self.store, ScriptTarget::Remote(remote) if remote.user().is_some());
+        if has_user && self.info("INFO FOR USERS")?.items().is_empty() {
+            let why = "the node at --at has no users, so the store would be open. Start it with TESSARIDB_INITIAL_USER";
+            return Err(NotFormed::Refused(why.to_owned()));
+        }
         let node = self.info("INFO FOR NODE")?;
         let rows = node.field("members").items();
         for (name, at) in members.iter().filter(|(name, _)| row(rows, name).is_none()) {

@@ -131,6 +131,11 @@ impl Process {
         self.arguments[at.expect("the flag") + 1] = value.to_owned();
     }
 
+    /// Adds an environment variable to the next start.
+    pub fn add_variable(&mut self, name: &str, value: &str) {
+        self.environment.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Sets the script of the next start, as for [`Self::start_by`].
     pub fn set_script(&mut self, script: &str) {
         self.by = Some(script.to_owned());

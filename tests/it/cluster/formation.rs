@@ -356,3 +356,19 @@ fn certificates_come_all_together() {
     assert_eq!(status, Some(2), "{error}");
     assert!(error.contains("--cluster-credential"), "{error}");
 }
+
+#[test]
+fn a_member_with_a_first_owner_never_serves_a_store_without_users() {
+    let mut cluster = Cluster::start(2);
+    let secured = &mut cluster.nodes[1];
+    secured.kill();
+    secured.add_variable("TESSARIDB_INITIAL_USER", "root");
+    secured.add_variable("TESSARIDB_INITIAL_PASSWORD", "a long password");
+    secured.restart();
+    (0..2).for_each(|number| drop(cluster.anywhere(&[0], &cluster.row(number))));
+    cluster.until_members("both vote", &[0], |info| info.voting() == 2);
+    cluster.nodes[1].until_refuses("its store has no users");
+    cluster.verdict(0, "DEFINE USER root ROLE owner PASSWORD 'a long password'");
+    cluster.nodes[1].until_ready();
+    assert_eq!(cluster.nodes[1].try_script("INFO FOR STORE").0, 401);
+}
