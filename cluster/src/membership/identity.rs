@@ -221,7 +221,8 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());
-    others || named || state.namespaces().next().is_some() || state.has_changed_users() && !state.is_open()
+    let has_users = state.has_changed_users() && !state.is_open();
+    others || named || has_users || state.namespaces().next().is_some() || state.default_retain_ms().is_some()
 }
 
 fn node_status(state: &CatalogState, node: NodeId, adopted: Option<Uuid>) -> NodeStatus {

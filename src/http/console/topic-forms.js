@@ -38,7 +38,7 @@ export function declareTopic(known) {
         when: (values) => values.partitions > 1 && !values.compact,
         hint: "Optional. TessariQL puts messages with the same value of this field into the same partition. Kafka " +
           "clients use the key." },
-      { name: "retain", label: "Keep messages for", placeholder: "the default", pattern: DURATION, value: "7d",
+      { name: "retain", label: "Keep messages for", placeholder: "the default", pattern: DURATION,
         when: (values) => !values.compact, hint: "Such as 12h or 7d. Without a default retention, empty means for ever." },
     ],
     script({ name: called, database, partitions, compact, key, by, retain }) {

@@ -264,6 +264,10 @@ fn alter_command(
     for config in &resource.configs {
         change(call, &mut after, config)?;
     }
+    // A reset keeps the default retention of a topic that has it. Another topic must not begin to delete records.
+    if state.retain_ms_for(&topic.namespace_name, &after) == before.retain_ms {
+        after.retain_ms = before.retain_ms;
+    }
     check_cleanup(&after)?;
     if after.min_in_sync != before.min_in_sync
         && let Some(namespace) = state.namespace_by_id(topic.namespace)

@@ -45,8 +45,9 @@ pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
 }
 
 /// The catalog's changes for a clause of ALTER TOPIC. In TessariQL, COMPACT and RETAIN are independent. The cleanup
-/// policy combines both.
-pub(super) fn topic_changes(topic: &Topic, change: TopicChange) -> Vec<TopicChange> {
+/// policy combines both. COMPACT removes a retention that equals `default_ms`: the topic has probably not asked for it,
+/// and it would delete the newest record of a key.
+pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Option<u64>) -> Vec<TopicChange> {
     let (mut ms, mut bytes) = retention(topic);
     let mut compacts = topic.cleanup.policy.compacts();
     let is_usual = topic.cleanup.policy == CleanupPolicy::Delete;
@@ -55,6 +56,9 @@ pub(super) fn topic_changes(topic: &Topic, change: TopicChange) -> Vec<TopicChan
         TopicChange::RetainBytes(to) if !is_usual => bytes = to,
         TopicChange::Cleanup(CleanupChange::Policy(to)) => compacts = to.compacts(),
         other => return vec![other],
+    }
+    if is_usual && compacts && ms == default_ms {
+        ms = None;
     }
     // A Kafka client may have set limits that have no effect, and that INFO does not show. They must not start to
     // delete messages now, so both limits are set.

@@ -147,9 +147,12 @@ impl Rights<'_> {
             }
             Declaration::AlterTopic { name, change } => {
                 let topic = self.topic(&name, Action::Declare)?;
+                let default_ms = self
+                    .state
+                    .retain_ms_for(&topic.namespace_name, &catalog::TopicSpec::default());
                 CatalogCommand::AlterTopic {
                     topic: topic.id,
-                    changes: topic_changes(topic, change),
+                    changes: topic_changes(topic, change, default_ms),
                 }
             }
             Declaration::DropTopic(name) => CatalogCommand::DropTopic {

@@ -3,8 +3,11 @@
 use harness::cluster::metadata;
 use harness::process::{Process, run};
 use harness::wire::Wire;
+use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, ApiKey, CreateTopicsRequest, CreateTopicsResponse, TopicName,
+};
 
 #[test]
 fn only_new_topics_without_a_setting_take_the_default_retention() {
@@ -31,14 +34,23 @@ fn only_new_topics_without_a_setting_take_the_default_retention() {
     node.script(
         "USE main.main; DEFINE TOPIC own RETAIN 1h; DEFINE TOPIC compacted COMPACT;
          ALTER NAMESPACE main DEFAULT RETAIN 2h; DEFINE TOPIC of_namespace;
-         ALTER NAMESPACE main DEFAULT RETAIN NONE; DEFINE TOPIC of_store",
+         ALTER NAMESPACE main DEFAULT RETAIN NONE; DEFINE TOPIC of_store;
+         DEFINE TOPIC compacted_later; ALTER TOPIC compacted_later COMPACT; DEFINE TOPIC reset",
     );
+    let topic = AlterConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name("reset".into());
+    let reset = AlterConfigsRequest::default().with_resources(vec![topic]);
+    let answer: AlterConfigsResponse = wire.call(ApiKey::AlterConfigs, 2, &reset);
+    assert_eq!(answer.responses[0].error_code, 0);
     for (topic, expected) in [
         ("before", None),
         ("used", Some("7h")),
         ("unlimited", None),
         ("own", Some("1h")),
         ("compacted", None),
+        ("compacted_later", None),
+        ("reset", Some("7h")),
         ("of_namespace", Some("2h")),
         ("of_store", Some("7h")),
     ] {
