@@ -70,7 +70,7 @@ function attention() {
   const level = health.state === "ok" && !count ? "ok" : health.state === "down" ||
     health.problems.some((one) => one.severity === "critical") ? "critical" : "warning";
   return h("a", { class: "attention", href: "#/overview", title: "What needs attention" },
-    status(level, count ? `${count} to look at` : "All well"));
+    status(level, count ? `${count} to look at` : "All is well"));
 }
 
 function userMenu() {

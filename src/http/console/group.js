@@ -92,13 +92,12 @@ function partitions(view, topic, info, lags) {
 
 function members(view, all) {
   if (!all.length) return note("No consumer runs. If one should, compare its group.id.");
-  const shown = (topic) => (api.last.store?.kafka_plain_names ? topic : ownName(topic));
   const columns = [
     { title: "Member", by: (one) => one.client,
       cell: (one) => [one.client, one.instance && h("small", null, ` ${one.instance}`)] },
     { title: "Host", by: (one) => one.host, cell: (one) => one.host },
     { title: "Assigned", class: "names", cell: (one) =>
-      one.assigned.map(({ topic, partitions }) => `${shown(topic)} ${partitions.join(", ")}`).join("; ") || "nothing" },
+      one.assigned.map(({ topic, partitions }) => `${ownName(topic)} ${partitions.join(", ")}`).join("; ") || "nothing" },
     { title: "Id", class: "wide names", cell: (one) => h("code", null, one.id) },
   ];
   return h("section", { "aria-label": "Members" }, h("h2", null, "Members"),

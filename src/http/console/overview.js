@@ -176,6 +176,7 @@ const details = (one) => h("section", { class: "panel", "aria-label": `Member ${
     one.copies !== undefined && ["Stores", `${bytes(one.bytes)} in ${plural(one.copies, "range")}`],
     ["Lag", plural(one.lag ?? 0, "log entry", "log entries")],
     ["Roles", (one.roles ?? []).join(", ") || "none"], one.load && ["Memory", bytes(one.load.memory)],
+    one.load && ["Free disk", `${bytes(one.load.disk_free)} of ${bytes(one.load.disk_size)}`],
     one.load && ["Scrubber", `${one.load.scrub_percent} % of a round, ${plural(one.load.scrub_rounds, "round")} done`],
     one.load && ["Segments", `${count(one.load.damaged_segments)} damaged, ${count(one.load.repaired_segments)} repaired`],
     one.load && ["Up", duration(one.load.uptime)],

@@ -25,8 +25,8 @@ export const dim = (...text) => h("span", { class: "dim" }, ...text);
 
 export const link = (path, ...inside) => h("a", { href: address(path) }, ...inside);
 export const topicPath = (topic, ...more) => ["topics", topic.namespace, topic.database, topic.name, ...more];
-/** The topic's own name in a full name. It may contain dots. */
-export const ownName = (full) => full.split(".").slice(2).join(".") || full;
+/** A topic's own name in the name that a group has for it. */
+export const ownName = (name) => (last.store?.kafka_plain_names ? name : name.split(".").slice(2).join(".") || name);
 /** Whether Kafka clients know the topic by its own name alone. */
 export const isPlain = (topic) => last.store?.kafka_plain_names === `${topic.namespace}.${topic.database}`;
 const prefix = (topic) => (isPlain(topic) ? "" : `${topic.namespace}.${topic.database}.`);

@@ -4,9 +4,9 @@ import * as api from "./api.js";
 import { Drawing, h } from "./dom.js";
 import { editor } from "./editor.js";
 import { seconds } from "./format.js";
-import { button, copy, dim, note, source, title } from "./parts.js";
+import { button, copy, dim, isPlain, note, source, title } from "./parts.js";
 import { brief, json, record } from "./record.js";
-import { topicName } from "./tessariql.js";
+import { name, topicName } from "./tessariql.js";
 
 const KEPT = 50;
 /** Each user of this browser has one. */
@@ -89,9 +89,10 @@ export function query(view) {
 function examples() {
   const largest = (api.last.topics ?? []).reduce((a, b) => (Number(b.messages) > Number(a?.messages ?? 0) ? b : a),
     null);
-  const about = largest ? [`READ FROM ${topicName(largest)} LAST 10`,
-    `READ FROM ${topicName(largest)} SINCE 1h WHERE value CONTAINS 'error'`,
-    `INFO FOR TOPIC ${topicName(largest)}`] : [];
+  const topic = largest && (isPlain(largest) ? name(largest.name) : topicName(largest));
+  const about = largest ? [`READ FROM ${topic} LAST 10`,
+    `READ FROM ${topic} SINCE 1h WHERE value CONTAINS 'error'`,
+    `INFO FOR TOPIC ${topic}`] : [];
   return [...about, "INFO FOR GROUPS", "INFO FOR NODE", "INFO FOR HEALTH"];
 }
 

@@ -323,6 +323,12 @@ impl GroupDirectory {
 
 fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> GroupRow {
     let topics = parts.chunk_by(|a, b| a.topic.id == b.topic.id);
+    let name = |topic| {
+        rights
+            .names
+            .listed_name(topic)
+            .unwrap_or_else(|| Topic::full_name(topic))
+    };
     GroupRow {
         name: group.group.clone(),
         namespace: namespace_of(group, rights).map(|namespace| namespace.name.clone()),
@@ -330,7 +336,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> Grou
         group_type: GroupType::from_flag(group.is_consumer_type).name(),
         members: group.members,
         is_connector: group.is_connector,
-        topics: topics.map(|parts| parts[0].topic.full_name()).collect(),
+        topics: topics.map(|parts| name(parts[0].topic)).collect(),
         lag: parts.iter().filter_map(|part| part.lag).sum(),
         behind_since: parts.iter().filter_map(|part| part.behind_since).min(),
     }

@@ -118,11 +118,17 @@ impl<'v> Rights<'v> {
         let found = self
             .namespace(namespace)
             .and_then(|namespace| Ok((namespace, self.database(namespace, database)?)));
+        let is_plain_name = || {
+            let dotted = self.names.topic(self.state, &topic.plain());
+            dotted.is_ok_and(|dotted| self.sees(AccessTarget::Topic(dotted)))
+        };
         match found {
-            Err(error @ ErrorKind::Unknown { .. }) if has_plain_names => Err(ErrorKind::InvalidValue(format!(
-                "{error}; a topic with two or more dots in its name needs backticks: `{}`",
-                topic.plain()
-            ))),
+            Err(error) if has_plain_names && (matches!(error, ErrorKind::Unknown { .. }) || is_plain_name()) => {
+                Err(ErrorKind::InvalidValue(format!(
+                    "{error}; a topic with two or more dots in its name needs backticks: `{}`",
+                    topic.plain()
+                )))
+            }
             found => found,
         }
     }

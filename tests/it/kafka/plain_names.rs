@@ -303,4 +303,10 @@ fn scripts_begin_in_the_database_of_plain_names_on_a_new_store() {
     }
     let (_, error) = node.try_script("READ FROM eu.orders.v1");
     assert!(error.contains("backticks: `eu.orders.v1`"), "{error}");
+    node.script(
+        "DEFINE TOPIC `eu.orders.v1`; BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long password';
+         DEFINE USER app ON main.main ROLE viewer PASSWORD 'a long password'; COMMIT",
+    );
+    let (_, error) = node.try_script_as(Some(("app", "a long password")), "READ FROM eu.orders.v1");
+    assert!(error.contains("backticks: `eu.orders.v1`"), "{error}");
 }
