@@ -81,9 +81,11 @@ fn a_slow_reader_takes_no_memory() {
     // Other clients are served meanwhile.
     assert_eq!(list_offset(&mut wire, "t", -1), (0, 8, -1));
     let grown = memory_kib(&node).saturating_sub(before);
-    assert!(grown < 64 << 10, "{grown} KiB for 40 answers of 18 MiB");
+    assert!(grown < 64 << 10, "{grown} KiB for 40 answers of 3 to 18 MiB");
     for correlation in sent {
         let response: FetchResponse = slow.receive(ApiKey::Fetch, 11, correlation);
-        assert_eq!(batches(records(&response.responses[0].partitions[0])).len(), 6);
+        // An answer ends early at a batch that must be read from the disk.
+        let count = batches(records(&response.responses[0].partitions[0])).len();
+        assert!((1..=6).contains(&count), "{count} batches");
     }
 }
