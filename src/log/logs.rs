@@ -149,6 +149,11 @@ impl Logs {
         self.shared.damage_found.load(Ordering::Relaxed)
     }
 
+    /// How often records were deleted since the start. Their space may be freed only by the next checkpoint.
+    pub fn deletions(&self) -> u64 {
+        self.shared.deletions.load(Ordering::Relaxed)
+    }
+
     /// Sets the topics that are compacted. Their segments have at most [`COMPACTED_SEGMENT_BYTES`] from now on.
     pub fn set_compacted(&self, topics: HashSet<TopicId>) {
         self.shared.compacted.store(Arc::new(topics));

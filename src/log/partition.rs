@@ -236,6 +236,9 @@ impl PartitionLog {
         let state = &mut *guard;
         let (last, offsets) = (state.dropped, state.log_start..=state.log_end);
         assert!(offsets.contains(&to), "the new log start {to} is not in {offsets:?}");
+        if to > state.log_start {
+            self.shared.deletions.fetch_add(1, Relaxed);
+        }
         state.log_start = to;
         state.epochs.trim(to);
         let mut segments = Vec::new();

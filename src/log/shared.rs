@@ -54,6 +54,8 @@ pub(super) struct LogContext {
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
     /// How many damaged segments were found since the start.
     pub damage_found: AtomicU64,
+    /// How often records were deleted since the start.
+    pub deletions: AtomicU64,
     /// The topics that are compacted.
     pub compacted: ArcSwap<HashSet<TopicId>>,
     /// Measures the writer thread.
@@ -115,6 +117,7 @@ impl LogContext {
             health: watch::Sender::default(),
             damaged: Mutex::default(),
             damage_found: AtomicU64::default(),
+            deletions: AtomicU64::default(),
             compacted: ArcSwap::default(),
             timer: Arc::default(),
             syncing: Mutex::default(),

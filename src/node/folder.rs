@@ -1,6 +1,7 @@
 //! The folder of a store: its format number, its lock, and the node's id.
 
 pub(super) mod adoption;
+pub(super) mod ballast;
 pub(super) mod bootstrap;
 pub(super) mod open;
 pub(super) mod rejoin;

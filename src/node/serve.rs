@@ -6,7 +6,7 @@ use super::ports::{bind, listen, reserve};
 use super::{Node, advertise, descriptors, name_check, settings};
 use crate::config::{Config, Credentials, Listen};
 use crate::node::commands::check;
-use crate::node::folder::adoption;
+use crate::node::folder::{adoption, ballast};
 use anyhow::Context;
 use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;
@@ -93,6 +93,11 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let ready = watch::Sender::new(false);
     let servers = ports.serve(config, &node, &ready)?;
     let mut tasks = JoinSet::new();
+    tasks.spawn(ballast::keep(
+        folder.dir.clone(),
+        node.store.host.wal(),
+        node.store.logs.clone(),
+    ));
     tasks.spawn(name_check::warn(config.kafka.clone(), node.broker.catalog().view()));
     if lacks_address {
         tasks.spawn(advertise::warn(node.broker.catalog().clone(), node.store.id));
@@ -105,6 +110,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
         end = node.store.stop_reason() => end,
     };
     ready.send_replace(false);
+    drop(tasks);
     if let (Ok(StopReason::Signal | StopReason::Damaged), Some(links)) = (&end, links) {
         links.membership.transfer_leaderships(&links.store).await;
     }

@@ -28,7 +28,7 @@ fn free(node: &Process) -> u64 {
 
 /// Takes the node's disk space, except for `left` bytes.
 fn fill(node: &Process, left: u64) {
-    let path = format!("/proc/{}/root{}/ballast", node.pid(), node.data().display());
+    let path = format!("/proc/{}/root{}/filler", node.pid(), node.data().display());
     let mut file = File::options()
         .create(true)
         .append(true)
@@ -103,7 +103,10 @@ fn offset_commits_leave_the_space_to_drop_a_topic() {
 fn deletions_need_no_free_byte() {
     let node = single_node();
     let mut wire = prepare(&node);
-    fill(&node, 0);
+    until("no byte is free", || {
+        fill(&node, 0);
+        free(&node) == 0
+    });
     node.script("ALTER TOPIC shop.orders.t RETAIN 1h");
     assert_eq!(commit(&mut wire, "billing", 0), COORDINATOR_NOT_AVAILABLE);
     assert_eq!(node.try_script("DEFINE NAMESPACE more").0, 503);
@@ -113,7 +116,7 @@ fn deletions_need_no_free_byte() {
     assert_eq!(response.results[0].error_code, 0);
     assert_eq!(delete_records(&mut wire, 1), 0);
     node.script("DROP TOPIC shop.orders.t; USE NAMESPACE shop; DROP DATABASE orders; DROP NAMESPACE shop");
-    until("space is freed", || free(&node) > 30 * MIB);
+    until("space is freed", || free(&node) > 40 * MIB);
 }
 
 /// Deletes the first partition's records before `offset`. Returns the error code.

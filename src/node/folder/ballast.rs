@@ -1,0 +1,50 @@
+//! Disk space that the node keeps for the checkpoint after a deletion.
+//!
+//! Deleted records leave the write-ahead log with the next checkpoint, and that needs a little space. Clients can't take
+//! it, but another program can. So the node holds a file without a name, and closes it when records are deleted on a
+//! disk that has no space left. If it closed the file earlier, the other program would take that space, too.
+
+use partition_log::Logs;
+use rustix::fs::{FallocateFlags, fallocate};
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::next_tick;
+use storage::threads::blocking;
+use storage::wal::Wal;
+use tokio::time::sleep_until;
+
+const BALLAST_BYTES: u64 = 16 << 20;
+/// The ballast is made only while this many bytes are free.
+const AMPLE_BYTES: u64 = 4 * BALLAST_BYTES;
+/// Pause between two looks at the disk.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Keeps the ballast on the disk of `dir`, until it is dropped.
+pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
+    let mut ballast = None;
+    // The deletions that had enough space.
+    let mut served = 0;
+    loop {
+        let free = wal.space().free;
+        if free >= AMPLE_BYTES {
+            served = logs.deletions();
+            if ballast.is_none() {
+                let dir = dir.clone();
+                // Some file systems can't allocate ahead. The node then does without.
+                ballast = blocking(move || allocate(&dir).ok()).await.unwrap_or_default();
+            }
+        } else if free < BALLAST_BYTES && logs.deletions() > served && ballast.take().is_some() {
+            tracing::info!("the disk has no space left: using the ballast to free the space of deleted records");
+        }
+        sleep_until(next_tick(INTERVAL)).await;
+    }
+}
+
+fn allocate(dir: &Path) -> io::Result<File> {
+    let file = tempfile::tempfile_in(dir)?;
+    fallocate(&file, FallocateFlags::empty(), 0, BALLAST_BYTES)?;
+    Ok(file)
+}
