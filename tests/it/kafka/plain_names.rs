@@ -168,7 +168,7 @@ fn the_flags_add_no_rights() {
         }
     };
     creates_nothing();
-    assert!(script("INFO FOR STORE").contains(NO_NAMESPACES));
+    assert!(script("INFO FOR STORE").contains("namespaces: ['bank']"));
 
     assert_eq!(first_use(&mut wire("owner"), ["orders.v1", "orders.v2"]), [0, 0]);
     script("GRANT write ON main.main.`orders.v1` TO granted");
