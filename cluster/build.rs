@@ -1,9 +1,10 @@
 //! Makes the peer protocol's types from `proto/`, without a protoc to install.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    const FILES: [&str; 6] = [
+    const FILES: [&str; 7] = [
         "tessaridb/peer/v1/raft.proto",
         "tessaridb/peer/v1/membership.proto",
+        "tessaridb/peer/v1/links.proto",
         "tessaridb/peer/v1/forward.proto",
         "tessaridb/peer/v1/members.proto",
         "tessaridb/peer/v1/requests.proto",

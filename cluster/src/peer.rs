@@ -12,7 +12,7 @@
 //! wants to reach, and any other node refuses. An address that was reassigned to a new node therefore does no harm.
 //! `proto/` has the other rules.
 //!
-//! * [`Peers`]: the client side.
+//! * [`Peers`]: the client side. It probes its links, and calls through other members if one is down.
 //! * [`PeerServer`]: the server side; other modules add their services.
 //! * [`NodeStatus`]: the node's status in its store, watched by both sides.
 
@@ -20,9 +20,12 @@ mod caller_check;
 mod credentials;
 mod dial;
 pub(crate) mod leadership;
+mod links;
 mod membership;
 mod node_status;
+mod probe;
 pub mod proto;
+mod relay;
 mod server;
 #[cfg(feature = "testing")]
 mod simulated_network;
@@ -33,6 +36,7 @@ pub use caller_check::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
 pub use credentials::{CredentialsError, PeerCredentials};
 pub use dial::{Class, PeerError, Peers, Transport};
 pub use leadership::{LeaderReport, LeadershipFeed};
+pub use links::BrokenLinks;
 pub use membership::Greeting;
 pub use node_status::{FolderState, FormerIds, NodeStatus, ObservedPeer};
 pub use server::{PeerServer, Serving};

@@ -159,6 +159,7 @@ impl Peering {
     pub fn serve(self, host: &RangeHost, broker: &Broker) -> io::Result<ClusterLinks> {
         let catalog = broker.catalog();
         let server = PeerServer::new(self.peers.node(), self.identity.node_status(), host.feed());
+        let server = self.peers.serve(server);
         let server = broker.forward().serve(self.membership.serve(host.serve(server)));
         let claimed = server.claimed();
         let reached = server.reached();

@@ -99,9 +99,11 @@ impl ForwardError {
 impl From<PeerError> for ForwardError {
     fn from(error: PeerError) -> Self {
         match error {
-            PeerError::NoAddress(_) | PeerError::Address { .. } | PeerError::Refused(_) | PeerError::Dropped(_) => {
-                Self::NotSent(error.to_string())
-            }
+            PeerError::NoAddress(_)
+            | PeerError::NoPath(_)
+            | PeerError::Address { .. }
+            | PeerError::Refused(_)
+            | PeerError::Dropped(_) => Self::NotSent(error.to_string()),
             PeerError::Unreachable(_) | PeerError::Answer(_) => Self::Unknown(error.to_string()),
         }
     }

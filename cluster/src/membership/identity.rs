@@ -101,11 +101,12 @@ impl Identity {
         self.publish(&CatalogState::default(), &BTreeMap::new());
     }
 
-    /// Keeps status and addresses up to date, in its own task. Ends when the catalog does. `reached`: see
+    /// Keeps status, addresses and paths up to date, in its own task. Ends when the catalog does. `reached`: see
     /// [`PeerServer::reached`](crate::peer::PeerServer::reached).
     pub async fn follow(self, catalog: Catalog, peers: Peers, reached: watch::Receiver<bool>) {
         tokio::select! {
             () = self.follow_catalog(&catalog, &peers) => {}
+            () = peers.probe_links() => {}
             (never, ()) = join(discovery::run(&self, &peers), self.confirm_address(&peers, reached)) => match never {},
         }
     }

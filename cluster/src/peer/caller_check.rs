@@ -16,7 +16,7 @@ pub const PROTOCOL_NEWEST: u32 = 5;
 const NEWEST_KEY: &str = "tessaridb-protocol";
 const OLDEST_KEY: &str = "tessaridb-protocol-oldest";
 const NODE_KEY: &str = "tessaridb-node";
-const TO_KEY: &str = "tessaridb-to";
+pub(super) const TO_KEY: &str = "tessaridb-to";
 const STORE_KEY: &str = "tessaridb-store";
 const PROCESS_KEY: &str = "tessaridb-process";
 

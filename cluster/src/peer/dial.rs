@@ -3,8 +3,10 @@
 use super::NodeStatus;
 use super::caller_check::AddIdentity;
 use super::credentials::PeerCredentials;
+use super::links::{BrokenLinks, CallRoute, LinkTable};
+use super::relay::RoutedConnection;
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -18,8 +20,8 @@ use tonic::{Code, Status};
 
 /// Time limit for a TCP connection and for a TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time without a message after which a connection sends a ping. Most connections of an idle member carry nothing else.
-const PING_INTERVAL: Duration = Duration::from_secs(4);
+/// Time without a message after which a connection sends a ping.
+const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// An unanswered ping closes its connection after this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pauses between checks whether a process has ended.
@@ -36,7 +38,8 @@ pub(super) const WINDOW_BYTES: (u32, u32) = (16 << 20, 64 << 20);
 pub(super) const MAX_FRAME_BYTES: u32 = 256 << 10;
 
 /// The purpose of a connection. Each class has its own connection, so that bulk data can't delay heartbeats.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "snake_case")]
 pub enum Class {
     /// Heartbeats, votes, leader transfers and status: small and urgent.
     Urgent,
@@ -79,6 +82,9 @@ pub enum PeerError {
     /// The node's address is unknown.
     #[error("the address of node {0} is unknown")]
     NoAddress(NodeId),
+    /// Surely not executed: the link to the node is down, and no other member offers a path.
+    #[error("node {0} can't be reached, neither directly nor through another member")]
+    NoPath(NodeId),
     /// The address is invalid.
     #[error("{address:?} is not a valid peer address: {why}")]
     Address {
@@ -127,12 +133,12 @@ fn describe(status: &Status) -> String {
 }
 
 /// A connection that adds the node's identity to each call.
-pub(crate) type PeerChannel = InterceptedService<Connection, AddIdentity>;
+pub(crate) type PeerChannel = InterceptedService<RoutedConnection, AddIdentity>;
 
 #[cfg(not(feature = "testing"))]
-type Connection = tonic::transport::Channel;
+pub(super) type Connection = tonic::transport::Channel;
 #[cfg(feature = "testing")]
-type Connection = super::simulated_network::PeerConnection;
+pub(super) type Connection = super::simulated_network::PeerConnection;
 
 /// The node's connections to its peers. Cheap to clone; all clones share their state.
 #[derive(Clone)]
@@ -145,14 +151,16 @@ struct Inner {
     transport: Transport,
     node_status: watch::Receiver<NodeStatus>,
     addresses: watch::Receiver<Arc<BTreeMap<NodeId, String>>>,
-    links: Mutex<HashMap<(NodeId, Class), Link>>,
+    connections: Mutex<HashMap<(NodeId, Class), KeptConnection>>,
+    links: Mutex<LinkTable>,
+    broken_links: watch::Sender<BrokenLinks>,
 }
 
-struct Link {
+struct KeptConnection {
     address: String,
-    /// The channel reconnects with these.
+    /// It reconnects with these.
     credentials: Option<Arc<PeerCredentials>>,
-    channel: PeerChannel,
+    connection: Connection,
 }
 
 impl Peers {
@@ -169,7 +177,9 @@ impl Peers {
                 transport,
                 node_status,
                 addresses,
-                links: Mutex::default(),
+                connections: Mutex::default(),
+                links: Mutex::new(LinkTable::new(node)),
+                broken_links: watch::Sender::default(),
             }),
         }
     }
@@ -194,40 +204,104 @@ impl Peers {
         address.ok_or(PeerError::NoAddress(node))
     }
 
-    /// The connection to a peer. It is opened on first use and reopened after it broke.
+    pub(super) fn addresses(&self) -> watch::Receiver<Arc<BTreeMap<NodeId, String>>> {
+        self.inner.addresses.clone()
+    }
+
+    /// The members that this node can't call directly.
+    pub(crate) fn broken_links(&self) -> watch::Receiver<BrokenLinks> {
+        self.inner.broken_links.subscribe()
+    }
+
+    pub(super) fn links(&self) -> MutexGuard<'_, LinkTable> {
+        self.inner.links.lock()
+    }
+
+    /// Changes the table of links, and publishes the broken ones.
+    pub(super) fn change_links<T>(&self, change: impl FnOnce(&mut LinkTable) -> T) -> T {
+        let mut links = self.links();
+        let result = change(&mut links);
+        let broken = links.broken();
+        if *self.inner.broken_links.borrow() != broken {
+            self.inner.broken_links.send_replace(broken);
+        }
+        result
+    }
+
+    /// Forgets former members. Their connections close with their last calls.
+    pub(super) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
+        self.inner.connections.lock().retain(|(node, _), _| is_member(*node));
+        self.change_links(|links| links.retain(is_member));
+    }
+
+    /// Makes further calls to a peer open new connections.
+    pub(super) fn disconnect(&self, node: NodeId) {
+        self.inner.connections.lock().retain(|(to, _), _| *to != node);
+    }
+
+    /// The channel for one call to a peer, on the current path.
     pub(crate) fn channel(&self, node: NodeId, class: Class) -> Result<PeerChannel, PeerError> {
+        let route = self.links().route(node, class).ok_or(PeerError::NoPath(node))?;
+        let first = route.path[0];
+        Ok(self.with_identity(self.along(route, class)?, Some(first)))
+    }
+
+    /// The channel for a direct call, even if the link is down.
+    pub(super) fn direct_channel(&self, node: NodeId, class: Class) -> Result<PeerChannel, PeerError> {
+        let connection = RoutedConnection::direct(self.kept_connection(node, class)?);
+        Ok(self.with_identity(connection, Some(node)))
+    }
+
+    /// The connection on which another member's call is passed to a peer.
+    pub(super) fn relay_connection(&self, node: NodeId, class: Class) -> Result<RoutedConnection, PeerError> {
+        let route = self.links().direct_route(node, class).ok_or(PeerError::NoPath(node))?;
+        self.along(route, class)
+    }
+
+    /// A new connection to the node at `address`. If `node` is given, any other node refuses its calls.
+    pub(crate) fn connection(&self, address: &str, node: Option<NodeId>) -> Result<PeerChannel, PeerError> {
+        let connection = RoutedConnection::direct(self.dial(address, Class::Urgent)?);
+        Ok(self.with_identity(connection, node))
+    }
+
+    fn along(&self, route: CallRoute, class: Class) -> Result<RoutedConnection, PeerError> {
+        let connection = self.kept_connection(route.path[0], route.class)?;
+        Ok(RoutedConnection::along(connection, route, class))
+    }
+
+    fn with_identity(&self, connection: RoutedConnection, to: Option<NodeId>) -> PeerChannel {
+        let identity = AddIdentity {
+            node: self.inner.node,
+            to,
+            node_status: self.inner.node_status.clone(),
+        };
+        InterceptedService::new(connection, identity)
+    }
+
+    /// The connection to a peer. It is opened on first use and reopened after it broke.
+    fn kept_connection(&self, node: NodeId, class: Class) -> Result<Connection, PeerError> {
         let (inner, address) = (&*self.inner, self.address(node)?);
         let credentials = inner.transport.credentials();
         let is_current =
-            |link: &Link| link.credentials.as_ref().map(Arc::as_ptr) == credentials.as_ref().map(Arc::as_ptr);
-        let mut links = inner.links.lock();
-        match links.get(&(node, class)) {
-            Some(link) if link.address == address && is_current(link) => Ok(link.channel.clone()),
+            |kept: &KeptConnection| kept.credentials.as_ref().map(Arc::as_ptr) == credentials.as_ref().map(Arc::as_ptr);
+        let mut connections = inner.connections.lock();
+        match connections.get(&(node, class)) {
+            Some(kept) if kept.address == address && is_current(kept) => Ok(kept.connection.clone()),
             _ => {
-                let channel = self.dial(&address, Some(node), class)?;
-                let link = Link {
+                let connection = self.dial(&address, class)?;
+                let kept = KeptConnection {
                     address,
                     credentials,
-                    channel: channel.clone(),
+                    connection: connection.clone(),
                 };
-                links.insert((node, class), link);
-                Ok(channel)
+                connections.insert((node, class), kept);
+                Ok(connection)
             }
         }
     }
 
-    /// A connection to the node at `address`. If `node` is given, any other node refuses its calls.
-    pub(crate) fn connection(&self, address: &str, node: Option<NodeId>) -> Result<PeerChannel, PeerError> {
-        self.dial(address, node, Class::Urgent)
-    }
-
     #[cfg_attr(not(feature = "testing"), allow(unused_variables))]
-    fn dial(&self, address: &str, node: Option<NodeId>, class: Class) -> Result<PeerChannel, PeerError> {
-        let introduce = AddIdentity {
-            node: self.inner.node,
-            to: node,
-            node_status: self.inner.node_status.clone(),
-        };
+    fn dial(&self, address: &str, class: Class) -> Result<Connection, PeerError> {
         #[cfg(feature = "testing")]
         if let Transport::Simulated(network) = &self.inner.transport {
             let link = super::simulated_network::SimulatedLink {
@@ -236,7 +310,7 @@ impl Peers {
                 to: address.to_owned(),
                 class,
             };
-            return Ok(InterceptedService::new(Connection::Simulated(link), introduce));
+            return Ok(Connection::Simulated(link));
         }
         let bad = |why: String| PeerError::Address {
             address: address.into(),
@@ -267,7 +341,7 @@ impl Peers {
         let channel = endpoint.connect_lazy();
         #[cfg(feature = "testing")]
         let channel = Connection::Real(channel);
-        Ok(InterceptedService::new(channel, introduce))
+        Ok(channel)
     }
 
     /// Whether connections to the peer's address are refused. Its machine is then reachable, but the peer's process has

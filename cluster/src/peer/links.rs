@@ -1,0 +1,273 @@
+//! The state of this node's links, and the path that its calls to each member take.
+//!
+//! A call goes directly unless that link is down. It then takes the shortest path that another member offers. Paths name
+//! all their members, so none has a loop (path-vector routing). The layers above thus see only clean partitions: members
+//! that are connected in any way can call each other.
+//!
+//! Calls end when their path is given up. No caller waits for the timeouts of TCP.
+
+use super::Class;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use storage::ids::NodeId;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// The longest time for which a link must work again before calls leave their relay.
+const MAX_TRIAL_TIME: Duration = Duration::from_secs(10);
+
+/// The relays in order, and last the member that is called. Never empty.
+pub(super) type Path = Vec<NodeId>;
+
+/// The members that a node can't call directly.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BrokenLinks {
+    /// Those that it calls through other members, each with the first relay.
+    pub relayed: BTreeMap<NodeId, NodeId>,
+    /// Those that it can't call at all.
+    pub cut_off: BTreeSet<NodeId>,
+}
+
+/// What the probes of a link have shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum LinkState {
+    /// None has ended yet, or the member refuses them. Calls go directly, so that they get its reason.
+    #[default]
+    Untested,
+    /// They are answered, with the member's own paths.
+    Up(Vec<Path>),
+    /// They are not answered.
+    Down,
+}
+
+/// How a call travels.
+pub(super) struct CallRoute {
+    pub path: Path,
+    /// The connection to the first member of the path.
+    pub class: Class,
+    /// Cancelled when the call must end.
+    pub ended: CancellationToken,
+}
+
+#[derive(Default)]
+struct Link {
+    state: LinkState,
+    up_since: Option<Instant>,
+    /// The connections that can't be opened. Their calls share the urgent one.
+    blocked: BTreeSet<Class>,
+    /// Ends all calls on this link.
+    calls: CancellationToken,
+    detour: Option<Detour>,
+}
+
+struct Detour {
+    path: Path,
+    since: Instant,
+    calls: CancellationToken,
+}
+
+/// One entry for each other member.
+pub(super) struct LinkTable {
+    me: NodeId,
+    links: BTreeMap<NodeId, Link>,
+}
+
+impl Link {
+    fn end_calls(&mut self) {
+        std::mem::take(&mut self.calls).cancel();
+    }
+
+    /// Whether the link works again, and has for as long as it was broken.
+    fn has_passed_trial(&self, detour: &Detour) -> bool {
+        let trial_time = |up: Instant| MAX_TRIAL_TIME.min(up - detour.since);
+        self.state != LinkState::Down && self.up_since.is_none_or(|up| up.elapsed() >= trial_time(up))
+    }
+}
+
+impl LinkTable {
+    pub fn new(me: NodeId) -> Self {
+        let links = BTreeMap::new();
+        Self { me, links }
+    }
+
+    /// `None` if there is no path.
+    pub fn route(&mut self, to: NodeId, class: Class) -> Option<CallRoute> {
+        let Some(detour) = self.links.get(&to).and_then(|link| link.detour.as_ref()) else {
+            return self.direct_route(to, class);
+        };
+        let (path, ended) = (detour.path.clone(), detour.calls.clone());
+        let class = self.direct_route(path[0], class)?.class;
+        Some(CallRoute { path, class, ended })
+    }
+
+    /// `None` if the link is down.
+    pub fn direct_route(&mut self, to: NodeId, class: Class) -> Option<CallRoute> {
+        let link = self.links.entry(to).or_default();
+        (link.state != LinkState::Down).then(|| CallRoute {
+            path: vec![to],
+            class: if link.blocked.contains(&class) {
+                Class::Urgent
+            } else {
+                class
+            },
+            ended: link.calls.clone(),
+        })
+    }
+
+    /// The paths that this node offers to others.
+    pub fn paths(&self) -> Vec<Path> {
+        let path = |(node, link): (&NodeId, &Link)| match &link.detour {
+            Some(detour) => Some(detour.path.clone()),
+            None => link.up_since.map(|_| vec![*node]),
+        };
+        self.links.iter().filter_map(path).collect()
+    }
+
+    pub fn broken(&self) -> BrokenLinks {
+        let mut broken = BrokenLinks::default();
+        for (node, link) in &self.links {
+            if let Some(detour) = &link.detour {
+                broken.relayed.insert(*node, detour.path[0]);
+            } else if link.state == LinkState::Down {
+                broken.cut_off.insert(*node);
+            }
+        }
+        broken
+    }
+
+    pub fn set_state(&mut self, node: NodeId, state: LinkState) {
+        let link = self.links.entry(node).or_default();
+        link.up_since = matches!(state, LinkState::Up(_)).then(|| link.up_since.unwrap_or_else(Instant::now));
+        if state == LinkState::Down {
+            link.blocked.clear();
+            link.end_calls();
+        }
+        link.state = state;
+        self.choose_paths();
+    }
+
+    /// Sets whether a connection can't be opened, although the urgent one works. Returns whether that is new.
+    pub fn set_blocked(&mut self, node: NodeId, class: Class, is_blocked: bool) -> bool {
+        let link = self.links.entry(node).or_default();
+        if is_blocked {
+            return link.blocked.insert(class);
+        }
+        let was_blocked = link.blocked.remove(&class);
+        if was_blocked {
+            // Streams would stay on the urgent connection for ever.
+            link.end_calls();
+            self.choose_paths();
+        }
+        was_blocked
+    }
+
+    /// Forgets former members.
+    pub fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        self.links.retain(|node, _| is_member(*node));
+        self.choose_paths();
+    }
+
+    /// A change of the path costs the calls in progress, so a detour stays as long as it is offered.
+    fn choose_paths(&mut self) {
+        let is_broken = |link: &Link| link.state == LinkState::Down || link.detour.is_some();
+        let broken = self.links.iter().filter(|(_, link)| is_broken(link));
+        let offers: Vec<_> = broken.map(|(node, _)| (*node, self.detours_to(*node))).collect();
+        for (node, offers) in offers {
+            let link = self.links.entry(node).or_default();
+            if let Some(detour) = &link.detour {
+                let is_offered = offers.iter().any(|offer| offer.path == detour.path);
+                if is_offered && !detour.calls.is_cancelled() && !link.has_passed_trial(detour) {
+                    continue;
+                }
+                detour.calls.cancel();
+            }
+            let shortest = offers.into_iter().min_by_key(|offer| offer.path.len());
+            link.detour = shortest.filter(|_| link.state == LinkState::Down);
+        }
+    }
+
+    fn detours_to(&self, to: NodeId) -> Vec<Detour> {
+        let through = |(relay, link): (&NodeId, &Link)| {
+            let LinkState::Up(paths) = &link.state else { return None };
+            let rest = paths
+                .iter()
+                .find(|path| path.last() == Some(&to) && !path.contains(&self.me))?;
+            Some(Detour {
+                path: [&[*relay], rest.as_slice()].concat(),
+                since: Instant::now(),
+                calls: link.calls.child_token(),
+            })
+        };
+        self.links.iter().filter_map(through).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    const ME: NodeId = NodeId(1);
+    const FAR: NodeId = NodeId(2);
+    const RELAY: NodeId = NodeId(3);
+    const OTHER: NodeId = NodeId(4);
+
+    fn with_detour() -> LinkTable {
+        let mut table = LinkTable::new(ME);
+        table.set_state(OTHER, LinkState::Up(vec![vec![RELAY, FAR]]));
+        table.set_state(RELAY, LinkState::Up(vec![vec![ME], vec![FAR]]));
+        table.set_state(FAR, LinkState::Down);
+        table
+    }
+
+    fn route(table: &mut LinkTable) -> CallRoute {
+        table.route(FAR, Class::Forward).unwrap()
+    }
+
+    #[test]
+    fn calls_take_the_shortest_detour_and_end_with_it() {
+        let mut table = with_detour();
+        let call = route(&mut table);
+        assert_eq!(call.path, [RELAY, FAR]);
+        table.set_state(RELAY, LinkState::Down);
+        assert!(call.ended.is_cancelled());
+        assert_eq!(route(&mut table).path, [OTHER, RELAY, FAR]);
+    }
+
+    #[test]
+    fn no_path_leads_back_through_the_caller() {
+        let mut table = LinkTable::new(ME);
+        table.set_state(RELAY, LinkState::Up(vec![vec![ME, FAR]]));
+        table.set_state(FAR, LinkState::Down);
+        assert!(table.route(FAR, Class::Urgent).is_none());
+        assert_eq!(table.broken().cut_off, [FAR].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flapping_link_does_not_get_its_calls_back() {
+        let mut table = with_detour();
+        let call = route(&mut table);
+        for _ in 0..3 {
+            table.set_state(FAR, LinkState::Down);
+            advance(MAX_TRIAL_TIME).await;
+            table.set_state(FAR, LinkState::Up(Vec::new()));
+            advance(MAX_TRIAL_TIME / 2).await;
+            table.set_state(FAR, LinkState::Up(Vec::new()));
+            assert!(!call.ended.is_cancelled());
+        }
+        advance(MAX_TRIAL_TIME / 2).await;
+        table.set_state(FAR, LinkState::Up(Vec::new()));
+        assert_eq!(route(&mut table).path, [FAR]);
+    }
+
+    #[test]
+    fn calls_share_the_urgent_connection_only_while_theirs_is_blocked() {
+        let mut table = LinkTable::new(ME);
+        table.set_blocked(FAR, Class::Forward, true);
+        let call = route(&mut table);
+        assert_eq!(call.class, Class::Urgent);
+        table.set_blocked(FAR, Class::Forward, false);
+        assert!(call.ended.is_cancelled());
+        assert_eq!(route(&mut table).class, Class::Forward);
+    }
+}

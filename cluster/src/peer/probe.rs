@@ -1,0 +1,143 @@
+//! Probes the links to all other members, and answers their probes.
+
+use super::links::{LinkState, Path};
+use super::proto::links_client::LinksClient;
+use super::proto::links_server::{Links, LinksServer};
+use super::proto::{self, ProbeReply, ProbeRequest, node_bytes, node_id};
+use super::relay::Relay;
+use super::{Class, PeerError, PeerServer, Peers};
+use bytes::Bytes;
+use futures::FutureExt;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use storage::clock::next_tick;
+use storage::ids::NodeId;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+use tonic::{Request, Response, Status};
+
+/// Interval between the probes of a link.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The same after a failure, and while paths change.
+const SHORT_INTERVAL: Duration = Duration::from_millis(250);
+/// Paths count as changing for this long after one has.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
+/// A link is down once its probes have failed for this long. Raft gives up on a leader no later.
+const DOWN_AFTER: Duration = Duration::from_secs(2);
+/// Interval between the probes of the connections other than the urgent one.
+const CONNECTION_INTERVAL: Duration = Duration::from_secs(2);
+/// Fills a jumbo frame.
+static PADDING: [u8; 9000] = [0; 9000];
+
+impl Peers {
+    /// Registers the services that answer probes and relay calls.
+    pub fn serve(&self, server: PeerServer) -> PeerServer {
+        server.with(LinksServer::new(self.clone())).with(Relay(self.clone()))
+    }
+
+    /// Probes the links to all members, until it is dropped. Without it, all calls go directly.
+    pub(crate) async fn probe_links(&self) {
+        let mut addresses = self.addresses();
+        // The tasks of a former member end when their set is dropped.
+        let mut probes: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
+        loop {
+            let members = addresses.borrow_and_update().clone();
+            probes.retain(|node, _| members.contains_key(node));
+            self.retain(|node| members.contains_key(&node));
+            for node in members.keys().copied() {
+                probes.entry(node).or_insert_with(|| self.start_probes(node));
+            }
+            if addresses.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn start_probes(&self, node: NodeId) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(self.clone().watch_link(node));
+        for class in [Class::Replication, Class::Bulk, Class::Forward] {
+            tasks.spawn(self.clone().watch_connection(node, class));
+        }
+        tasks
+    }
+
+    /// Keeps the state of a link up to date. Only the urgent connection has no bulk data that could delay a probe.
+    async fn watch_link(self, node: NodeId) {
+        let mut broken = self.broken_links();
+        let mut settled_at = Instant::now();
+        let mut failing_since = None;
+        let mut was_down = false;
+        loop {
+            let began = Instant::now();
+            let answer = timeout(DOWN_AFTER, self.probe(node, Class::Urgent, &PADDING)).await;
+            match answer.unwrap_or_else(|_| Err(PeerError::Unreachable("no answer in time".into()))) {
+                Ok(state) => {
+                    failing_since = None;
+                    if std::mem::take(&mut was_down) {
+                        tracing::info!(peer = %node, "a link is up again");
+                    }
+                    self.change_links(|links| links.set_state(node, state));
+                }
+                Err(error) if failing_since.get_or_insert(began).elapsed() >= DOWN_AFTER => {
+                    if !std::mem::replace(&mut was_down, true) {
+                        tracing::warn!(peer = %node, %error, "a link is down");
+                    }
+                    self.change_links(|links| links.set_state(node, LinkState::Down));
+                    // A firewall may have forgotten only the open connections.
+                    self.disconnect(node);
+                }
+                Err(_) => {}
+            }
+            let is_settled = failing_since.is_none() && Instant::now() >= settled_at;
+            tokio::select! {
+                () = sleep_until(next_tick(if is_settled { INTERVAL } else { SHORT_INTERVAL })) => {}
+                Ok(()) = broken.changed() => settled_at = Instant::now() + SETTLING_TIME,
+            }
+        }
+    }
+
+    /// Keeps a connection open, and notices if only new connections fail. A probe ends with its connection or its link.
+    async fn watch_connection(self, node: NodeId, class: Class) {
+        loop {
+            sleep_until(next_tick(CONNECTION_INTERVAL)).await;
+            let Some(route) = self.links().direct_route(node, class) else {
+                continue;
+            };
+            let fails = |class| self.probe(node, class, &[]).map(|answer| answer.is_err());
+            // The second failure shows that the member has not just restarted.
+            let test = async { fails(class).await && !fails(Class::Urgent).await && fails(class).await };
+            if let Some(is_blocked) = route.ended.run_until_cancelled(test).await
+                && self.change_links(|links| links.set_blocked(node, class, is_blocked))
+                && is_blocked
+            {
+                tracing::warn!(peer = %node, %class, "can't open a new connection to a peer: sharing an open one");
+            }
+        }
+    }
+
+    async fn probe(&self, node: NodeId, class: Class, padding: &'static [u8]) -> Result<LinkState, PeerError> {
+        let mut client = LinksClient::new(self.direct_channel(node, class)?);
+        let padding = Bytes::from_static(padding);
+        let reply = match client.probe(ProbeRequest { padding }).await.map_err(PeerError::from) {
+            Err(PeerError::Refused(_) | PeerError::Dropped(_)) => return Ok(LinkState::Untested),
+            reply => reply?.into_inner(),
+        };
+        let decode = |path: &proto::Path| path.nodes.iter().map(|node| node_id(node)).collect();
+        let paths: Result<Vec<Path>, Status> = reply.paths.iter().map(decode).collect();
+        Ok(LinkState::Up(paths?))
+    }
+}
+
+#[tonic::async_trait]
+impl Links for Peers {
+    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeReply>, Status> {
+        let encode = |path: Path| proto::Path {
+            nodes: path.into_iter().map(node_bytes).collect(),
+        };
+        Ok(Response::new(ProbeReply {
+            padding: request.into_inner().padding,
+            paths: self.links().paths().into_iter().map(encode).collect(),
+        }))
+    }
+}
