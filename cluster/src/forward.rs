@@ -186,6 +186,10 @@ impl Forward {
                         tokio::task::yield_now().await;
                     }
                 },
+                // No election can end the wait, so the client must turn to another member.
+                None if !self.has_majority() => {
+                    return Err(ProposeError::NotLeader { range, leader: None });
+                }
                 None => match timeout_at(deadline, changed.changed()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(_)) | Err(_) => return Err(ProposeError::NotLeader { range, leader: None }),
@@ -211,13 +215,17 @@ impl Forward {
                 Err(error) => Err(error),
             };
             match outcome {
-                Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline => {
+                Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline && self.has_majority() => {
                     // The refusing member may be the first to know the new leader.
                     let _ = timeout_at(deadline.min(Instant::now() + RETRY_DELAY), changed.changed()).await;
                 }
                 outcome => return outcome,
             }
         }
+    }
+
+    fn has_majority(&self) -> bool {
+        self.inner.parts.leaders.members().no_majority.is_none()
     }
 
     /// The destination of a command now; `None` while no leader is known.

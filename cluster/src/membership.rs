@@ -17,6 +17,8 @@
 mod adoption;
 mod cadence;
 mod changes;
+mod commits;
+mod connectivity;
 mod controller;
 mod discovery;
 mod disks;
@@ -25,6 +27,7 @@ mod identity;
 mod listen;
 mod overview;
 mod placement;
+mod probation;
 mod progress;
 mod proposals;
 mod redundancy;

@@ -14,7 +14,7 @@
 
 mod members;
 
-pub use members::{MemberStatus, Move, NoMajority, Operation};
+pub use members::{BrokenLink, MemberStatus, Move, NoMajority, Operation};
 
 use crate::raft::{Leadership, Range};
 use arc_swap::ArcSwap;
@@ -125,10 +125,14 @@ impl Routes {
 
     /// Sets the status of the members.
     pub fn set_members(&self, members: MemberStatus) {
-        self.inner.members.store(Arc::new(members));
+        let now = Arc::new(members);
+        let before = self.inner.members.swap(now.clone());
+        if before.cut_off != now.cut_off || before.no_majority != now.no_majority {
+            self.inner.changed.send_modify(|version| *version += 1);
+        }
     }
 
-    /// A channel that signals changes of leaders.
+    /// A channel that signals changes of leaders, and the loss or return of the majority.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.inner.changed.subscribe()
     }
@@ -206,12 +210,12 @@ impl Table {
         &self.members
     }
 
-    /// The leader of a range. `None` if it is unknown: there is an election, no member reported one, or its process has
-    /// ended.
+    /// The leader of a range. `None` if it is unknown: there is an election, no member reported one, its process has
+    /// ended, or this node can't call it.
     pub fn range(&self, range: RangeId) -> Option<Leader> {
         let known = self.terms.get(&range).filter(|known| !known.ended)?;
         Some(Leader {
-            node: known.leader?,
+            node: known.leader.filter(|node| !self.members.cut_off.contains(node))?,
             epoch: known.term,
             serves_here: known.serves_here,
         })

@@ -161,7 +161,7 @@ impl Ranges {
         }
     }
 
-    /// The range's leader. Waits briefly until there is one.
+    /// The range's leader. Waits briefly until there is one, unless this node has no majority.
     pub async fn leader(&self, range: RangeId) -> Result<LeaderLocation, ProposeError> {
         let (mut added, mut changed) = (self.added.subscribe(), self.routes.changed());
         let settled = async {
@@ -169,10 +169,13 @@ impl Ranges {
                 added.borrow_and_update();
                 changed.borrow_and_update();
                 if self.leads(range) {
-                    return LeaderLocation::Here;
+                    return Some(LeaderLocation::Here);
                 }
                 if let Some(node) = self.remote_range_leader(range) {
-                    return LeaderLocation::At(node);
+                    return Some(LeaderLocation::At(node));
+                }
+                if self.routes.members().no_majority.is_some() {
+                    return None;
                 }
                 tokio::select! {
                     _ = added.changed() => {}
@@ -181,7 +184,8 @@ impl Ranges {
             }
         };
         let deadline = Instant::now() + self.wait;
-        timeout_at(deadline, settled).await.map_err(|_| not_leader(range, None))
+        let leader = timeout_at(deadline, settled).await.unwrap_or_default();
+        leader.ok_or_else(|| not_leader(range, None))
     }
 
     pub(super) fn leads(&self, range: RangeId) -> bool {

@@ -97,6 +97,8 @@ metrics! {
         unreachable_members: Gauge,
         /// 1 while this member can't reach a majority, so that nothing can be stored.
         no_majority: Gauge,
+        /// Links between members that calls must go around. Each direction counts.
+        broken_links: Gauge,
         /// 1 while this member has lacked a change of the catalog for several seconds.
         catalog_lags: Gauge,
         /// Ranges whose state on this member differs from that on the others.

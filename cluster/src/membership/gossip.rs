@@ -1,6 +1,8 @@
 //! Status reports that members exchange, and the view of the cluster derived from them.
 
+use super::commits::EarlierCommits;
 use crate::catalog::{CatalogProgress, ReportedAddresses};
+use crate::peer::BrokenLinks;
 use crate::peer::proto::MemberLoad;
 use crate::raft::{DiskState, MemberProgress, RangeProgress, StateDigest};
 use parking_lot::Mutex;
@@ -35,6 +37,8 @@ pub struct ReplicaReport {
     pub is_copying: bool,
     /// Whether it lacks entries that were committed at the leader's previous report.
     pub lacks_committed: bool,
+    /// Whether it lacks entries that were committed several seconds ago.
+    pub is_stalled: bool,
 }
 
 impl ReplicaReport {
@@ -56,8 +60,8 @@ pub struct RangeReport {
 }
 
 impl RangeReport {
-    /// The report of the range's leader, without the usage. `committed`: its commit index at the previous report.
-    pub fn of(progress: &RangeProgress, committed: Option<u64>) -> Self {
+    /// The report of the range's leader, without the usage.
+    pub fn of(progress: &RangeProgress, committed: EarlierCommits) -> Self {
         let last = progress.last.map_or(0, |last| last + 1);
         let member = |member: &MemberProgress| ReplicaReport {
             voter: member.voter,
@@ -65,7 +69,8 @@ impl RangeReport {
             lag_bytes: member.lag_bytes,
             heard: member.silent_for.is_some_and(|silent| silent < SILENT_AFTER),
             is_copying: member.matched < progress.purged,
-            lacks_committed: member.matched < committed,
+            lacks_committed: member.matched < committed.previous,
+            is_stalled: member.matched < committed.overdue,
         };
         Self {
             term: progress.term,
@@ -82,10 +87,11 @@ impl RangeReport {
             .map(|(node, _)| *node)
     }
 
-    /// Voters that answer the leader and are close to the end of its log.
+    /// Voters that answer the leader and are close to the end of its log, in entries, bytes and time.
     pub fn in_sync(&self) -> BTreeSet<NodeId> {
         let members = self.members.iter();
-        let in_sync = members.filter(|(_, member)| member.voter && member.heard && member.is_caught_up());
+        let in_sync =
+            members.filter(|(_, member)| member.voter && member.heard && member.is_caught_up() && !member.is_stalled);
         in_sync.map(|(node, _)| *node).collect()
     }
 
@@ -135,6 +141,8 @@ pub struct StatusReport {
     pub damaged_ranges: BTreeSet<RangeId>,
     /// Whether it could not start from its files as they are now.
     pub has_damaged_folder: bool,
+    /// The members that it can't call directly.
+    pub broken_links: BrokenLinks,
 }
 
 /// The last report of each member, and when it arrived.
@@ -349,7 +357,7 @@ mod tests {
                 members: voters.into_iter().zip([member(Some(120)), member(matched)]).collect(),
                 joint: None,
             };
-            RangeReport::of(&progress, None)
+            RangeReport::of(&progress, EarlierCommits::default())
         };
         for matched in [None, Some(99)] {
             let report = report(matched);

@@ -16,7 +16,7 @@ pub struct Replica {
     pub near: bool,
     /// Whether it answered recently.
     pub heard: bool,
-    /// Whether it is stopping, or its disk is full or slow. It then must not get leadership or a vote.
+    /// Whether it is stopping or half cut off, or its disk is full or slow. It then must not get leadership or a vote.
     pub declines: bool,
     /// Whether it is banned and silent. It will never vote again.
     pub gone: bool,

@@ -3,12 +3,15 @@
 use super::adoption::Adoptions;
 use super::cadence::Cadence;
 use super::changes::{CHANGE_TIMEOUT, Changes};
+use super::commits::{CommitHistory, EarlierCommits};
+use super::connectivity::{are_connected, is_isolated};
 use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
 use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, StatusReport};
 use super::identity::Identity;
 use super::listen::listen;
 use super::overview::{Overview, overview};
+use super::probation::Probation;
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
@@ -51,8 +54,7 @@ pub(super) struct Inner {
     adoptions: Adoptions,
     stopping: AtomicBool,
     has_damaged_folder: AtomicBool,
-    /// The commit index of each range that this node led at its last report.
-    committed: Mutex<BTreeMap<RangeId, Option<u64>>>,
+    committed: Mutex<CommitHistory>,
     clock: Arc<Clock>,
     load: OnceLock<LoadSource>,
     progress: ProgressWatch,
@@ -207,7 +209,7 @@ impl Membership {
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
         while let Some(progress) = store.host.progress(range) {
             let seen = self.inner.gossip.seen();
-            let mut voters = replicas(range, &progress, &store.catalog.view(), &seen);
+            let mut voters = replicas(self.me(), range, &progress, &store.catalog.view(), &seen);
             voters.retain(|node, replica| {
                 let is_there = replica.heard && !replica.declines && seen.live.contains(node);
                 *node != self.me() && replica.voter && is_there
@@ -300,11 +302,13 @@ impl Membership {
     /// and twice a second, or once a second while nothing changes.
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
+        let mut broken_links = store.peers.broken_links();
         let mut tick = clock::ticks(REPORT_INTERVAL);
         let mut work = LoopState {
             started,
             cadence: Cadence::new(),
             changes: Changes::default(),
+            probation: Probation::default(),
             controller: None,
             proposals: JoinSet::new(),
         };
@@ -319,6 +323,7 @@ impl Membership {
                 self.inner.clock.believe();
                 for range in store.host.running_ranges() {
                     range.set_shortage(None);
+                    range.set_isolated(false);
                 }
                 let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
                 if let Some(raise) = raise.filter(|_| work.proposals.is_empty()) {
@@ -332,6 +337,7 @@ impl Membership {
                 // A lone member has nothing to report or to move until the catalog changes.
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
                 () = self.inner.gossip.until_one_ends() => {}
+                Ok(()) = broken_links.changed() => {}
                 Some(_) = work.proposals.join_next() => {}
                 changed = changed.changed() => if changed.is_err() { return },
             }
@@ -357,14 +363,16 @@ impl Membership {
         } else {
             work.controller = None;
         }
+        work.probation.observe(&seen, me);
         for range in store.host.running_ranges() {
+            range.set_isolated(is_isolated(&seen, me, &range.voters()));
             range.set_shortage(disks::shortage(&seen, range.id()));
             if seen.disk(me) == DiskState::Slow && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();
             }
         }
         for (range, progress) in &led {
-            let replicas = replicas(*range, progress, &state, &seen);
+            let replicas = replicas(me, *range, progress, &state, &seen);
             if let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
                 work.changes.hurry(*range);
                 work.changes.consider(&store.host, *range, Step::Transfer(successor));
@@ -376,7 +384,10 @@ impl Membership {
                     known.extend(progress.members.keys());
                     Some(system_goal(&state, &known, &seen))
                 }
-                range => range_goal(&state, range),
+                range => range_goal(&state, range).map(|mut goal| {
+                    goal.leader.take_if(|preferred| work.probation.applies_to(*preferred));
+                    goal
+                }),
             };
             let step = match &progress.joint {
                 // A leader was lost in the joint phase of a change. Until it completes, the range needs the previous
@@ -409,17 +420,17 @@ struct LoopState {
     started: Instant,
     cadence: Cadence,
     changes: Changes,
+    probation: Probation,
     /// Set while this node leads the catalog.
     controller: Option<Controller>,
     proposals: JoinSet<()>,
 }
 
-/// The part of a status report that describes the ranges, the catalog and the disk. `committed` keeps the commit
-/// indexes from one report to the next.
+/// The part of a status report that describes the ranges, the catalog, the disk and the links.
 fn report_of(
     store: &StoreHandles,
     led: &BTreeMap<RangeId, RangeProgress>,
-    committed: &mut BTreeMap<RangeId, Option<u64>>,
+    committed: &mut CommitHistory,
 ) -> StatusReport {
     let (mut digests, mut copied) = (Vec::new(), BTreeMap::new());
     let mut damaged_ranges = BTreeSet::new();
@@ -433,10 +444,9 @@ fn report_of(
             copied.insert(range.id(), usage(range.id()).bytes);
         }
     }
-    let now = led.iter().map(|(range, progress)| (*range, progress.committed));
-    let before = std::mem::replace(committed, now.collect());
+    committed.retain(|range| led.contains_key(range));
     let report = |(range, progress): (&RangeId, &RangeProgress)| {
-        let mut report = RangeReport::of(progress, *before.get(range).unwrap_or(&progress.committed));
+        let mut report = RangeReport::of(progress, committed.record(*range, progress.committed));
         report.usage = usage(*range);
         (*range, report)
     };
@@ -449,6 +459,7 @@ fn report_of(
         damaged_ranges,
         has_damaged_folder: !store.host.wal().damaged_segments().borrow().is_empty(),
         log_end: store.host.wal().durable_end(),
+        broken_links: store.peers.broken_links().borrow().clone(),
         digests,
         ..StatusReport::default()
     }
@@ -467,10 +478,16 @@ fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
 
 /// The members of a range that this node leads. They may lack some entries: Raft sends these before any change.
 fn replicas(
+    me: NodeId,
     range: RangeId,
     progress: &RangeProgress,
     state: &CatalogState,
     seen: &ClusterView,
 ) -> BTreeMap<NodeId, Replica> {
-    redundancy::replicas(state, seen, range, &RangeReport::of(progress, None))
+    let report = RangeReport::of(progress, EarlierCommits::default());
+    let mut replicas = redundancy::replicas(state, seen, range, &report);
+    for (node, replica) in &mut replicas {
+        replica.declines |= !are_connected(seen, me, *node);
+    }
+    replicas
 }

@@ -3,6 +3,7 @@
 use super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::run::Membership;
 use crate::catalog::{CatalogProgress, ReportedAddresses, check_rack};
+use crate::peer::BrokenLinks;
 use crate::peer::proto::adoption_client::AdoptionClient;
 use crate::peer::proto::adoption_server::{Adoption, AdoptionServer};
 use crate::peer::proto::gossip_client::GossipClient;
@@ -125,6 +126,7 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         heard: report.heard,
         filling: report.is_copying,
         lacks_committed: report.lacks_committed,
+        is_stalled: report.is_stalled,
     };
     let range = |(range, report): (&RangeId, &RangeReport)| proto::RangeReport {
         range: range.0,
@@ -163,6 +165,7 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         log_end: status.log_end,
         has_damaged_folder: status.has_damaged_folder,
         damaged_ranges: status.damaged_ranges.iter().map(|range| range.0).collect(),
+        broken_links: encode_links(&status.broken_links),
     }
 }
 
@@ -184,6 +187,7 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
             heard: report.heard,
             is_copying: report.filling,
             lacks_committed: report.lacks_committed,
+            is_stalled: report.is_stalled,
         };
         Ok((node_id(&report.node)?, replica))
     };
@@ -231,7 +235,29 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
         log_end: status.log_end,
         has_damaged_folder: status.has_damaged_folder,
         damaged_ranges: status.damaged_ranges.into_iter().map(RangeId).collect(),
+        broken_links: decode_links(&status.broken_links)?,
     })
+}
+
+fn encode_links(links: &BrokenLinks) -> Vec<proto::BrokenLink> {
+    let link = |node: &NodeId| proto::BrokenLink {
+        node: node_bytes(*node),
+        relay: links.relayed.get(node).copied().map(node_bytes),
+    };
+    links.relayed.keys().chain(&links.cut_off).map(link).collect()
+}
+
+fn decode_links(encoded: &[proto::BrokenLink]) -> Result<BrokenLinks, Status> {
+    let mut links = BrokenLinks::default();
+    for link in encoded {
+        let node = node_id(&link.node)?;
+        if let Some(relay) = &link.relay {
+            links.relayed.insert(node, node_id(relay)?);
+        } else {
+            links.cut_off.insert(node);
+        }
+    }
+    Ok(links)
 }
 
 #[cfg(test)]
@@ -248,6 +274,7 @@ mod tests {
             heard: true,
             is_copying: true,
             lacks_committed: true,
+            is_stalled: true,
         };
         let range = RangeReport {
             usage: RangeUsage {
@@ -265,6 +292,10 @@ mod tests {
             log_end: 8,
             has_damaged_folder: true,
             damaged_ranges: [RangeId(2)].into(),
+            broken_links: BrokenLinks {
+                relayed: [(NodeId(2), NodeId(3))].into(),
+                cut_off: [NodeId(4)].into(),
+            },
             disk: DiskState::Slow,
             catalog: CatalogProgress {
                 version: 9,

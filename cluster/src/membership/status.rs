@@ -1,5 +1,6 @@
 //! Derives which members are alive and in sync from their status reports.
 
+use super::connectivity::{are_connected, broken_links};
 use super::disks;
 use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, RangeRow};
@@ -37,11 +38,16 @@ pub(super) fn status(
         in_sync.retain(|node| seen.disk(*node) == DiskState::Sound || leads(*node));
         Some((range, in_sync))
     });
+    // After a restart, the reports of the others say for a moment that they can't call this node.
+    let is_connected = |node: &NodeId| alive(node) && (starting || are_connected(seen, me, *node));
+    let cut_off = seen.recent(me).map(|report| report.broken_links.cut_off.clone());
     let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(|n| !alive(n)).collect(),
         in_sync: Some(in_sync.collect()),
-        no_majority: no_majority(state, &catalog_voters, alive),
+        no_majority: no_majority(state, &catalog_voters, is_connected),
+        cut_off: cut_off.unwrap_or_default(),
+        broken_links: broken_links(seen),
         catalog_voters,
         full: seen.live.iter().copied().filter(is_full).collect(),
         move_time_left: time_left(seen, &moves),

@@ -2,6 +2,7 @@
 
 use super::checkpoint::{NodeLog, ReplicaState};
 use super::state_machine::StateDigest;
+use super::synthetic::skip_to_term;
 use super::{Raft, Types};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
 use storage::wal::{ReplicationHold, Space, hold_for_replication};
+use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
@@ -114,7 +116,9 @@ struct Inner {
     /// The last term in which another member is known to have replaced this node as the leader.
     replaced_in: AtomicU64,
     /// Ends the waits for the answers to commands.
-    abandoned: Notify,
+    abandoned: Arc<Notify>,
+    /// The last term in which this node has resigned because it was isolated.
+    resigned_in: AtomicU64,
 }
 
 impl Range {
@@ -139,7 +143,8 @@ impl Range {
                 stalled_at: AtomicU64::new(u64::MAX),
                 shortage: Mutex::default(),
                 replaced_in: AtomicU64::default(),
-                abandoned: Notify::new(),
+                abandoned: Arc::default(),
+                resigned_in: AtomicU64::default(),
             }),
         }
     }
@@ -181,6 +186,27 @@ impl Range {
     /// Answers all waiting commands with [`ProposeError::Unknown`], so that their clients turn to the new leader.
     pub(crate) fn abandon_commands(&self) {
         self.inner.abandoned.notify_waiters();
+    }
+
+    /// Sets whether a majority of the voters may go on without this node. It would never hear of their leader, and
+    /// serve old data for ever. So it resigns, and stands for no election meanwhile. Call it regularly.
+    pub(crate) fn set_isolated(&self, is_isolated: bool) {
+        let (raft, me) = (self.raft(), *self.raft().node_id());
+        raft.runtime_config().elect(!is_isolated);
+        if !is_isolated {
+            return;
+        }
+        self.abandon_commands();
+        let Leadership { leader, term, .. } = *self.inner.leadership.borrow();
+        if leader == Some(me)
+            && let Some(successor) = raft.voter_ids().find(|voter| *voter != me)
+            && self.inner.resigned_in.swap(term, Relaxed) != term
+        {
+            tracing::warn!(range = %self.id(), term, "this node is cut off from most voters of a range, and resigns");
+            let raft = raft.clone();
+            // It fails only if the range has stopped.
+            tokio::spawn(async move { skip_to_term(&raft, term + 1, successor).await });
+        }
     }
 
     /// Sets the free bytes that a majority of the voters has, if full disks are among them. Otherwise `None`.
@@ -251,7 +277,11 @@ impl Range {
             // openraft refuses a command only if its core has stopped. The command was not taken.
             return Err(ProposeError::Fatal(fatal.to_string()));
         }
-        Ok(wait(self.inner.clone(), answer))
+        Ok(wait(
+            self.inner.clone(),
+            answer,
+            inner.abandoned.clone().notified_owned(),
+        ))
     }
 
     /// Submits a command and waits for the state machine's answer.
@@ -378,11 +408,15 @@ impl Inner {
     }
 }
 
-async fn wait(inner: Arc<Inner>, answer: oneshot::Receiver<ClientWriteResult<Types>>) -> Result<Applied, ProposeError> {
+async fn wait(
+    inner: Arc<Inner>,
+    answer: oneshot::Receiver<ClientWriteResult<Types>>,
+    abandoned: OwnedNotified,
+) -> Result<Applied, ProposeError> {
     let answer = tokio::select! {
         biased;
         answer = answer => answer,
-        () = inner.abandoned.notified() => return Err(ProposeError::Unknown("this node's disk is too slow")),
+        () = abandoned => return Err(ProposeError::Unknown("this node is cut off, or its disk is too slow")),
     };
     match answer {
         Ok(Ok(response)) => Ok(Applied {

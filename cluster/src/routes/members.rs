@@ -9,6 +9,10 @@ use storage::ids::{NodeId, RangeId};
 pub struct MemberStatus {
     /// Members that neither this node nor the leader of any range can reach.
     pub unreachable: BTreeSet<NodeId>,
+    /// Members that this node can't call now, not even through others. It learns this some seconds earlier.
+    pub cut_off: BTreeSet<NodeId>,
+    /// The links between live members that calls must go around.
+    pub broken_links: BTreeSet<BrokenLink>,
     /// By range: the voters close to the end of its log, as its leader reports them. `None`: this node has no peers.
     pub in_sync: Option<BTreeMap<RangeId, BTreeSet<NodeId>>>,
     /// Set while this node can't reach a majority of the catalog's voters.
@@ -29,6 +33,17 @@ pub struct MemberStatus {
     pub move_time_left: Option<Duration>,
     /// The operations that have made no progress for five minutes or more, and for how long.
     pub stuck: BTreeMap<Operation, Duration>,
+}
+
+/// A member that can't call another one directly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BrokenLink {
+    /// The member that calls.
+    pub from: NodeId,
+    /// The member that is called.
+    pub to: NodeId,
+    /// The first member that the calls go through.
+    pub relay: NodeId,
 }
 
 /// Work of the store that should end by itself. Members are given by name, as one that joins may have no node yet.

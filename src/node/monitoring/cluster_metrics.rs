@@ -46,6 +46,7 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
     let ranges = catalog.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
     let led: Vec<RangeId> = ranges.filter(|range| is_led(*range)).collect();
     metrics.unreachable_members.set(members.unreachable.len() as i64);
+    metrics.broken_links.set(members.broken_links.len() as i64);
     metrics.no_majority.set(members.no_majority.is_some().into());
     metrics.ranges_led.set(led.len() as i64);
     metrics.partitions_led.set(partitions_led);

@@ -1,5 +1,6 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operate/operations.md explains more.
 
+mod links;
 mod placement;
 mod stuck;
 
@@ -71,6 +72,7 @@ pub(super) async fn info_health(
     members.extend(flag_problems(&observed));
     members.extend(observed_problems(rights.state, &broker.routes().members()));
     members.extend(placement::placement_problems(rights.state, &broker.routes().members()));
+    members.extend(links::link_problems(rights.state, &broker.routes().members()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
         (Some(_), _) => "down",
@@ -188,7 +190,7 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     match observed.as_ref().map(|observed| &observed.state) {
         Some(MemberState::Unreachable(reason)) => {
             let advice =
-                "Look at its log, then start it. If it runs, check the network and the certificates between members.";
+                "Look at its log, then start it. If it runs, check the links to it: firewalls, MTU and certificates.";
             report(CRITICAL, format!("{name} does not answer{}", why(reason)), advice);
         }
         Some(MemberState::Joining(reason)) => {

@@ -1,0 +1,57 @@
+//! The recent commit indexes of the ranges that this node leads. They measure in time how far a copy lags: a copy may
+//! answer every heartbeat and lack only a few entries, but never get them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use storage::ids::RangeId;
+use tokio::time::Instant;
+
+/// A copy is out of sync if it lacks an entry that was committed this long ago.
+const MAX_LAG_TIME: Duration = Duration::from_secs(5);
+
+/// Earlier commit indexes of a range. `None`: no entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EarlierCommits {
+    /// At the previous report.
+    pub previous: Option<u64>,
+    /// [`MAX_LAG_TIME`] ago.
+    pub overdue: Option<u64>,
+}
+
+/// One sample for each report in the last [`MAX_LAG_TIME`], and the one before.
+#[derive(Default)]
+pub(super) struct CommitHistory(BTreeMap<RangeId, VecDeque<(Instant, Option<u64>)>>);
+
+impl CommitHistory {
+    /// Adds the commit index of a report.
+    pub fn record(&mut self, range: RangeId, committed: Option<u64>) -> EarlierCommits {
+        let samples = self.0.entry(range).or_default();
+        let previous = samples.back().map_or(committed, |(_, index)| *index);
+        samples.push_back((Instant::now(), committed));
+        let old = samples.partition_point(|(at, _)| at.elapsed() >= MAX_LAG_TIME);
+        samples.drain(..old.saturating_sub(1));
+        let overdue = samples[0].1.filter(|_| old > 0);
+        EarlierCommits { previous, overdue }
+    }
+
+    /// Forgets the ranges that this node no longer leads.
+    pub fn retain(&mut self, is_led: impl Fn(&RangeId) -> bool) {
+        self.0.retain(|range, _| is_led(range));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_is_overdue_after_five_seconds() {
+        let mut history = CommitHistory::default();
+        for second in 0..20_u64 {
+            let earlier = history.record(RangeId(1), Some(second));
+            assert_eq!(earlier.previous, Some(second.saturating_sub(1)));
+            assert_eq!(earlier.overdue, second.checked_sub(5));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! What a member derives from the reports about broken links.
+
+use super::gossip::ClusterView;
+use crate::routes::BrokenLink;
+use std::collections::BTreeSet;
+use storage::ids::NodeId;
+
+/// Whether `from` reports that it can't call `to`, not even through others.
+fn lacks_path(seen: &ClusterView, from: NodeId, to: NodeId) -> bool {
+    seen.recent(from)
+        .is_some_and(|report| report.broken_links.cut_off.contains(&to))
+}
+
+/// Whether two members can call each other, as far as they report.
+pub(super) fn are_connected(seen: &ClusterView, one: NodeId, other: NodeId) -> bool {
+    !lacks_path(seen, one, other) && !lacks_path(seen, other, one)
+}
+
+/// Whether a majority of `voters` may go on without `me`: it can call none of them, or none of them can call it.
+///
+/// Paths are transitive, so a connected majority is never partly one and partly the other.
+pub(super) fn is_isolated(seen: &ClusterView, me: NodeId, voters: &[NodeId]) -> bool {
+    let outgoing = voters.iter().filter(|voter| lacks_path(seen, me, **voter));
+    let incoming = voters.iter().filter(|voter| lacks_path(seen, **voter, me));
+    outgoing.count().max(incoming.count()) * 2 > voters.len()
+}
+
+/// The broken links between live members.
+pub(super) fn broken_links(seen: &ClusterView) -> BTreeSet<BrokenLink> {
+    let mut links = BTreeSet::new();
+    for &from in &seen.live {
+        let Some(report) = seen.recent(from) else { continue };
+        let relayed = report.broken_links.relayed.iter();
+        let to_live = relayed.filter(|(to, _)| seen.live.contains(to));
+        links.extend(to_live.map(|(&to, &relay)| BrokenLink { from, to, relay }));
+    }
+    links
+}
