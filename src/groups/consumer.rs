@@ -116,7 +116,6 @@ impl ConsumerGroup {
         &self,
         claim: &MemberClaim,
         mut partitions: impl Iterator<Item = PartitionId>,
-        view: &TopicView,
     ) -> Result<(), GroupError> {
         if claim.generation < 0 && self.members.is_empty() {
             return Ok(());
@@ -127,17 +126,35 @@ impl ConsumerGroup {
                 .held_since(partition)
                 .is_some_and(|since| since <= claim.generation)
         };
-        // Commits name topics. The offsets of a dropped topic must not reach a new one of the same name.
-        let holds_dropped = || member.held().any(|id| view.state.topic_by_id(id.topic).is_none());
-        let is_allowed = claim.generation <= member.epoch && partitions.all(was_held)
-            || claim.generation == member.epoch && !holds_dropped();
-        if is_allowed {
+        if claim.generation == member.epoch || claim.generation < member.epoch && partitions.all(was_held) {
             Ok(())
         } else if member.is_classic() {
             Err(GroupError::IllegalGeneration)
         } else {
             Err(GroupError::StaleEpoch)
         }
+    }
+
+    /// Whether a member's commit for this partition is meant for a dropped topic of the same name. Commits name topics,
+    /// and such an offset must not reach the new one. An error would not help: clients repeat the commit before they
+    /// give up the old partition. So it succeeds, as if it had come just before the drop.
+    pub(crate) fn commits_for_dropped_topic(
+        &self,
+        claim: &MemberClaim,
+        partition: PartitionId,
+        view: &TopicView,
+    ) -> bool {
+        let Some(member) = self.members.get(&claim.member_id) else {
+            return false;
+        };
+        let is_successor = || {
+            view.state
+                .topic_by_id(partition.topic)
+                .is_some_and(|topic| topic.previous.is_some())
+        };
+        member.held_since(partition).is_none()
+            && is_successor()
+            && member.held().any(|id| view.state.topic_by_id(id.topic).is_none())
     }
 
     /// LeaveGroup, from classic members and from administrators. Returns a result for each entry, in order.

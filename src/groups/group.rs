@@ -7,12 +7,12 @@ use super::consumer_protocol::{self, CONSUMER};
 use super::member::{JoinRequest, LeavingMember, MemberClaim, Millis, RemovedMember, SyncRequest, Ticket};
 use super::topics::TopicView;
 use super::writer::GroupWrite;
+use crate::PartitionCommit;
 use broker::{GroupMetadata, MemberRows};
 use bytes::Bytes;
 use cluster::peer::proto::MemberRow;
 use prost::Message;
 use std::sync::Arc;
-use storage::ids::PartitionId;
 
 /// The limits of a group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -122,17 +122,21 @@ impl Group {
         either!(self, group => group.leave(leaving, now))
     }
 
-    /// Checks whether an OffsetCommit for these partitions is allowed.
+    /// Checks an OffsetCommit. Removes the offsets that are accepted, but must not be stored.
     pub(crate) fn check_commit(
         &mut self,
         claim: &MemberClaim,
-        partitions: impl Iterator<Item = PartitionId>,
+        commits: &mut Vec<PartitionCommit>,
         view: &TopicView,
         now: Millis,
     ) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) => group.check_commit(claim, now),
-            Self::Consumer(group) => group.check_commit(claim, partitions, view),
+            Self::Consumer(group) => {
+                group.check_commit(claim, commits.iter().map(|commit| commit.partition))?;
+                commits.retain(|commit| !group.commits_for_dropped_topic(claim, commit.partition, view));
+                Ok(())
+            }
         }
     }
 

@@ -69,7 +69,7 @@ impl Coordinator {
         &self,
         address: &GroupAddress,
         claim: &MemberClaim,
-        commits: Vec<PartitionCommit>,
+        mut commits: Vec<PartitionCommit>,
     ) -> Result<(), GroupError> {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
@@ -77,9 +77,9 @@ impl Coordinator {
         let namespace = self.placement.resolve_namespace(address).await?;
         let term = self.coordinated(namespace).await?;
         let begun = namespace.map(|namespace| self.commits.begin(namespace, &address.group));
-        let (partitions, topics) = (commits.iter().map(|commit| commit.partition), self.topics());
+        let topics = self.topics();
         let checked = self.step(address, namespace, |live, now| {
-            live.group.check_commit(claim, partitions, &topics, now)
+            live.group.check_commit(claim, &mut commits, &topics, now)
         });
         match checked.await? {
             GroupLookup::Live(checked) => self.confirm_refusal(namespace, checked.err()).await.and(checked)?,

@@ -130,11 +130,19 @@ impl Rig {
         self.group = self.stored.restore(LIMITS, self.now);
     }
 
-    fn commit(&mut self, member: &str, epoch: i32, index: u32) -> Result<(), GroupError> {
+    /// Returns whether the offset is stored.
+    fn commit(&mut self, member: &str, epoch: i32, index: u32) -> Result<bool, GroupError> {
         let topic = self.view.find("t").unwrap().id;
-        let partitions = [PartitionId { topic, index }].into_iter();
+        let mut commits = vec![crate::PartitionCommit {
+            partition: PartitionId { topic, index },
+            offset: Default::default(),
+            leader_epoch: -1,
+            metadata: String::new(),
+            has_short_name: true,
+        }];
         self.group
-            .check_commit(&claim(member, epoch), partitions, &self.view, self.now)
+            .check_commit(&claim(member, epoch), &mut commits, &self.view, self.now)?;
+        Ok(!commits.is_empty())
     }
 }
 
@@ -273,7 +281,7 @@ fn an_older_epoch_commits_the_partitions_that_it_had() {
     rig.beat(&mut a);
     let first = a.epoch;
     rig.settle(&mut [&mut a, &mut b]);
-    assert_eq!(rig.commit("a", first, 0), Ok(()));
+    assert_eq!(rig.commit("a", first, 0), Ok(true));
     assert_eq!(rig.commit("a", first, 5), Err(GroupError::StaleEpoch));
     assert_eq!(rig.commit("b", first, 5), Err(GroupError::StaleEpoch));
     assert_eq!(rig.commit("a", a.epoch + 1, 0), Err(GroupError::StaleEpoch));
@@ -399,17 +407,17 @@ fn a_full_coordinator_refuses_only_what_grows() {
 }
 
 #[test]
-fn offsets_of_a_dropped_topic_do_not_reach_its_successor() {
+fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
     let (mut rig, mut a) = (Rig::new(), joining("a"));
     rig.beat(&mut a);
     let topic = rig.view.find("t").unwrap().id;
     rig.declare(CatalogCommand::DropTopic { topic });
     rig.define("t", 6);
     for _ in 0..2 {
-        assert_eq!(rig.commit("a", a.epoch, 0), Err(GroupError::StaleEpoch));
+        assert_eq!(rig.commit("a", a.epoch, 0), Ok(false));
         rig.beat(&mut a);
     }
-    assert_eq!(rig.commit("a", a.epoch, 0), Ok(()));
+    assert_eq!(rig.commit("a", a.epoch, 0), Ok(true));
 }
 
 #[test]
