@@ -5,6 +5,7 @@
 //! NOT_LEADER_OR_FOLLOWER. With OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would start a new producer epoch and resend
 //! all unacknowledged batches of every partition. Batches that were stored but not acknowledged yet would be
 //! duplicated. So they get the same code as the first one, and the client resends them in order.
+//! A client may have given up on the first batch, so this holds only for [`RESEND_TIME`].
 //!
 //! In a store with several members, the first batch may also be on its way to another member: a client connects to a
 //! new leader at once, and resends the batches of the old connection later. A connection that has not stored anything
@@ -29,6 +30,8 @@ const MAX_PRODUCERS: usize = 4096;
 /// How long a missing batch may be on its way to another member: longer than an election
 /// and the timeout for an unreachable member.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
+/// How long a client may send later batches without the refused one. Clients pause for at most a second between tries.
+const RESEND_TIME: Duration = Duration::from_secs(3);
 
 /// The sequence of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +49,8 @@ pub(crate) struct Sequenced {
 struct ProducerState {
     /// The epoch and the first sequence of the first refused batch, until it is stored.
     missing: Option<(i16, i32)>,
+    /// When a batch behind it first met the gap, since the last batch that was refused or stored.
+    awaited_since: Option<Instant>,
     /// The newest epoch with a stored batch, and the next sequence.
     stored: Option<(i16, i32)>,
     /// An epoch without a stored batch, and when a gap was first seen in it.
@@ -99,15 +104,18 @@ impl Sequenced {
 impl RefusedBatches {
     /// Records a refused batch that the client must resend. The batches sent after it depend on it.
     pub(crate) fn refused(&self, batch: Sequenced) {
-        self.update_state(batch, |known| match known.missing {
-            // An earlier batch is missing already.
-            Some((epoch, _)) if epoch >= batch.epoch => {}
-            _ => known.missing = Some(batch.start()),
+        self.update_state(batch, |known| {
+            known.awaited_since = None;
+            // An earlier batch may be missing already.
+            if known.missing.is_none_or(|(epoch, _)| epoch < batch.epoch) {
+                known.missing = Some(batch.start());
+            }
         });
     }
 
     pub(crate) fn stored(&self, batch: Sequenced) {
         self.update_state(batch, |known| {
+            known.awaited_since = None;
             known.missing.take_if(|missing| *missing == batch.start());
             if known.stored.is_none_or(|(newest, _)| newest <= batch.epoch) {
                 known.stored = Some((batch.epoch, batch.next));
@@ -145,10 +153,20 @@ impl RefusedBatches {
         before.is_some_and(|known| known.stored == Some((batch.epoch, batch.first)))
     }
 
+    /// True if the gap before the batch, which begins at `expected`, may close when the client tries again.
+    /// `others`: preceding batches may be on their way to other members.
+    pub(crate) fn may_gap_close(&self, batch: Sequenced, expected: i32, others: bool) -> bool {
+        if !self.is_gap_after_refusal(batch, expected) {
+            return others && self.may_be_in_flight(batch);
+        }
+        let since = self.update_state(batch, |known| *known.awaited_since.get_or_insert_with(Instant::now));
+        since.is_some_and(|since| since.elapsed() < RESEND_TIME)
+    }
+
     /// True if the gap before the batch, which begins at `expected`, is due to a refused batch of this
     /// connection. After an unknown outcome, that may be any of the following batches. A partition without state
     /// for the producer expects 0, whatever was refused.
-    pub(crate) fn is_gap_after_refusal(&self, batch: Sequenced, expected: i32) -> bool {
+    fn is_gap_after_refusal(&self, batch: Sequenced, expected: i32) -> bool {
         let known = self.known.lock();
         let missing = known.get(&batch.key()).and_then(|known| known.missing);
         missing.is_some_and(|(epoch, first)| {
@@ -228,6 +246,18 @@ mod tests {
         assert!(skipped.is_gap_after_refusal(three, 10));
         skipped.stored(one);
         assert!(!skipped.is_gap_after_refusal(three, 10), "a gap of the client's own");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_that_the_client_gave_up_is_not_awaited() {
+        let known = RefusedBatches::default();
+        for _ in 0..2 {
+            known.refused(batch(0, 10));
+            tokio::time::advance(IN_FLIGHT_TIME).await;
+            assert!(known.may_gap_close(batch(0, 20), 10, true));
+        }
+        tokio::time::advance(RESEND_TIME).await;
+        assert!(!known.may_gap_close(batch(0, 20), 10, true));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::Target;
 use super::admit::SubmittedBatch;
 use crate::call::KafkaCall;
+use crate::client_library::ClientLibrary;
 use crate::endpoints::Endpoint;
 use crate::errors;
 use crate::partitions::LeaderLookup;
@@ -135,9 +136,12 @@ pub(super) fn fill(
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
         let known = &call.peer.refused_batches;
-        let may_arrive = || call.broker().forward().reaches_others() && known.may_be_in_flight(sequenced);
+        // Java knows which of its batches are open, and retries by itself. If it has given one up, only this error
+        // makes it go on with a new epoch.
+        let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
+        let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().reaches_others());
         // The decision at arrival counts, too: the waiting time may have passed by now.
-        if known.is_gap_after_refusal(sequenced, *expected) || batch.is_gap_retriable || may_arrive() {
+        if batch.is_gap_retriable || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;
         }
     }
