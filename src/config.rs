@@ -6,6 +6,7 @@
 mod environment;
 mod help;
 mod limits;
+mod listeners;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ mod tls;
 mod values;
 
 pub use limits::Limits;
+pub use listeners::PerListener;
 pub use tasks::{Check, Connect, Form, GiveUp, NodeAccess, Ready, Status, Task, UnsafeRecover};
 pub use tls::{Certs, Tls};
 
@@ -20,7 +22,7 @@ use anyhow::{anyhow, bail, ensure};
 use auth::MAX_PASSWORD;
 use clap::{Args, Parser, ValueEnum};
 use std::path::PathBuf;
-use values::{address, advertised, bare_address, database, parameter, rack, user};
+use values::{address, bare_address, database, parameter, rack, user};
 use zeroize::Zeroizing;
 
 /// A durable, clustered message store that unchanged Kafka clients use as their broker.
@@ -113,9 +115,10 @@ pub struct Listen {
     #[arg(long, value_name = "NAME,..", env = "TESSARIDB_SERVE_NAMES", value_delimiter = ',')]
     pub serve_names: Vec<String>,
 
-    /// Serve the Kafka protocol here.
-    #[arg(long = "kafka", value_name = "HOST:PORT", env = "TESSARIDB_KAFKA", value_parser = address)]
-    pub kafka: Option<String>,
+    /// Serve the Kafka protocol here. Repeat it with a name for clients on another network.
+    #[arg(long = "kafka", value_name = "[NAME=]HOST:PORT", env = "TESSARIDB_KAFKA", value_delimiter = ',',
+          value_parser = listeners::address)]
+    pub kafka: Vec<PerListener<String>>,
 
     /// Serve the Redis protocol (RESP2 and RESP3) here: topics as streams.
     #[arg(long = "resp", value_name = "HOST:PORT", env = "TESSARIDB_RESP", value_parser = address)]
@@ -176,9 +179,10 @@ pub struct Kafka {
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub kafka_partitions: u32,
 
-    /// Address that clients get for further connections. Default: the address they used.
-    #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_KAFKA_ADVERTISE", value_parser = advertised)]
-    pub kafka_advertise: Option<(String, u16)>,
+    /// Address that the clients of a listener get for further connections. Default: the address they used.
+    #[arg(long, value_name = "[NAME=]HOST:PORT", env = "TESSARIDB_KAFKA_ADVERTISE", value_delimiter = ',',
+          value_parser = listeners::advertised)]
+    pub kafka_advertise: Vec<PerListener<(String, u16)>>,
 
     /// How to validate produced batches: all records, or only header and checksum.
     #[arg(
@@ -364,8 +368,8 @@ impl Config {
     /// exits.
     pub fn is_node(&self) -> bool {
         let Listen { serve, kafka, resp, .. } = &self.listen;
-        let ports = [serve, kafka, resp, &self.cluster.cluster_address];
-        self.script.at.is_none() && ports.into_iter().any(Option::is_some)
+        let ports = [serve, resp, &self.cluster.cluster_address];
+        self.script.at.is_none() && (!kafka.is_empty() || ports.into_iter().any(Option::is_some))
     }
 }
 

@@ -32,7 +32,8 @@ pub use handle::{Catalog, CatalogSource};
 pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
 pub use member::{
-    KafkaAddress, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses, Roles, check_rack,
+    KafkaAddress, MAX_LISTENERS, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses,
+    Roles, check_rack,
 };
 pub use model::{
     Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Split, Topic,

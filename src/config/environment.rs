@@ -45,9 +45,9 @@ impl Config {
     }
 
     /// Discards variables that conflict with `typed` flags.
-    fn resolve_conflicts(mut self, typed: impl Fn(&str) -> bool) -> Result<Self, (ErrorKind, &'static str)> {
+    fn resolve_conflicts(mut self, typed: impl Fn(&str) -> bool) -> Result<Self, (ErrorKind, String)> {
         let any = |flags: &[&str]| flags.iter().any(|flag| typed(flag));
-        let conflict = |message| Err((ErrorKind::ArgumentConflict, message));
+        let conflict = |message: &str| Err((ErrorKind::ArgumentConflict, message.to_owned()));
         let (is_client, listens) = (typed("at"), any(&PORTS));
         if is_client && listens {
             return conflict(
@@ -64,7 +64,7 @@ impl Config {
         }
         if self.path.is_none() && self.script.at.is_none() {
             let message = "give PATH, the folder of a store, or --at, the address of a node";
-            return Err((ErrorKind::MissingRequiredArgument, message));
+            return Err((ErrorKind::MissingRequiredArgument, message.to_owned()));
         }
         if self.script.at.is_none() && self.script.tls_authority.take().is_some() && typed("tls_authority") {
             return conflict("--tls-authority needs --at");
@@ -76,12 +76,13 @@ impl Config {
                 );
             }
             self.listen.serve = None;
-            self.listen.kafka = None;
+            self.listen.kafka.clear();
             self.listen.resp = None;
             self.cluster.cluster_address = None;
         }
-        if self.is_node() && self.kafka.kafka_advertise.is_some() && self.listen.kafka.is_none() {
-            return Err((ErrorKind::MissingRequiredArgument, "--kafka-advertise needs --kafka"));
+        if self.is_node() {
+            self.check_listeners()
+                .map_err(|message| (ErrorKind::ArgumentConflict, message))?;
         }
         Ok(self)
     }
@@ -160,7 +161,7 @@ mod tests {
         let advertised = [("TESSARIDB_KAFKA_ADVERTISE", "db.example:9092")];
         let serve = ["./data", "--serve", "127.0.0.1:9080"];
         let refused = read(&advertised, &serve).unwrap_err();
-        assert_eq!(refused, ErrorKind::MissingRequiredArgument);
+        assert_eq!(refused, ErrorKind::ArgumentConflict);
         let both = [&serve[..], &["--kafka", "127.0.0.1:9092"]].concat();
         assert!(read(&advertised, &both).unwrap().is_node());
         // A client in the node's container has the variable, too.

@@ -176,5 +176,5 @@ fn the_database_of_bare_names_may_have_hyphens() {
 #[test]
 fn an_advertised_address_may_be_ipv6() {
     let config = parse(&["./data", "--kafka-advertise", "[fd00::1]:9092"]).unwrap();
-    assert_eq!(config.kafka.kafka_advertise, Some(("fd00::1".into(), 9092)));
+    assert_eq!(config.advertised_address(None), Some(("fd00::1".into(), 9092)));
 }

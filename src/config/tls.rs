@@ -16,6 +16,15 @@ pub struct Tls {
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_KEY", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
 
+    /// Named Kafka listeners that go without TLS. Their clients' passwords and records are not encrypted.
+    #[arg(
+        long,
+        value_name = "NAME,..",
+        env = "TESSARIDB_KAFKA_PLAINTEXT",
+        value_delimiter = ','
+    )]
+    pub kafka_plaintext: Vec<String>,
+
     /// Refuse to start a node without TLS on its client ports.
     #[arg(long, env = "TESSARIDB_REQUIRE_CLIENT_TLS")]
     pub require_client_tls: bool,

@@ -25,7 +25,7 @@ pub use activity::ConnectionActivity;
 pub use denial_log::DenialLog;
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;
-pub use port::{Port, Protocol, TrafficMeter};
+pub use port::{LocalEnd, Port, Protocol, TrafficMeter};
 pub use receive_buffer::ReceiveBuffer;
 pub use response_memory::{ResponseMemory, ResponsePermit, ResponseQuota, SMALL_RESPONSE_BYTES};
 pub use stream::{TrackedStream, send_last};

@@ -4,6 +4,7 @@ use super::activity::ConnectionActivity;
 use super::limits::PortLimits;
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
+use futures::future::join_all;
 use metrics::{CloseReason, Collector};
 use prometheus_client::registry::Registry;
 use socket2::{SockRef, TcpKeepalive};
@@ -25,6 +26,15 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns bytes received and sent.
 pub type TrafficMeter = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
+
+/// Where a client has connected.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalEnd {
+    /// The address that it used.
+    pub address: SocketAddr,
+    /// The index of the listener among those of the port.
+    pub listener: usize,
+}
 
 /// The protocol of a port and the state that its connections share.
 pub trait Protocol: Send + Sync + 'static {
@@ -49,7 +59,7 @@ pub trait Protocol: Send + Sync + 'static {
         self: Arc<Self>,
         stream: &mut ClientStream,
         remote: SocketAddr,
-        local: SocketAddr,
+        local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> impl Future<Output = Self::ConnectionEnd> + Send;
 
@@ -68,6 +78,7 @@ pub struct Port {
 }
 
 struct Listener<P> {
+    index: usize,
     protocol: Arc<P>,
     acceptor: Acceptor,
     registry: Arc<ConnectionRegistry>,
@@ -78,24 +89,37 @@ struct Listener<P> {
 impl Port {
     /// Serves the connections that `listener` accepts and `acceptor` opens. Needs a tokio runtime.
     pub fn open(listener: TcpListener, acceptor: Acceptor, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
-        let state = Arc::new(Listener {
-            protocol,
-            acceptor,
-            registry: Arc::new(ConnectionRegistry::new(limits)),
-            connections: TaskTracker::new(),
-            closing: CancellationToken::new(),
-        });
+        Self::open_all(vec![(listener, acceptor)], protocol, limits)
+    }
+
+    /// The same for several listeners, which share the limits.
+    pub fn open_all(sockets: Vec<(TcpListener, Acceptor)>, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
+        let registry = Arc::new(ConnectionRegistry::new(limits));
+        let (connections, closing) = (TaskTracker::new(), CancellationToken::new());
+        let address = sockets.first().and_then(|(socket, _)| socket.local_addr().ok());
+        let listeners = join_all(sockets.into_iter().enumerate().map(|(index, (socket, acceptor))| {
+            let listener = Listener {
+                index,
+                protocol: protocol.clone(),
+                acceptor,
+                registry: registry.clone(),
+                connections: connections.clone(),
+                closing: closing.clone(),
+            };
+            Arc::new(listener).accept_all(socket)
+        }));
+        let reaping = reap(registry.clone());
         Self {
-            registry: state.registry.clone(),
-            connections: state.connections.clone(),
-            stopping: state.protocol.stopping().clone(),
-            closing: state.closing.clone(),
-            address: listener.local_addr().ok(),
-            accepting: tokio::spawn(state.accept_all(listener)),
+            registry,
+            connections,
+            stopping: protocol.stopping().clone(),
+            closing,
+            address,
+            accepting: tokio::spawn(async move { drop(tokio::join!(listeners, reaping)) }),
         }
     }
 
-    /// The address at which it listens.
+    /// The address of its first listener.
     ///
     /// # Panics
     /// If the system could not tell it.
@@ -155,21 +179,16 @@ impl Drop for Port {
 
 impl<P: Protocol> Listener<P> {
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
-        let mut round = storage::clock::ticks(CHECK_INTERVAL);
         loop {
-            tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, remote)) => self.accept(stream, remote),
-                    Err(error) => {
-                        // No file descriptor is left, or the client disconnected before the accept. Neither ends the
-                        // port.
-                        self.registry
-                            .log
-                            .log_limited(|more| tracing::warn!(%error, more, "can't accept a {}", P::CONNECTION));
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                _ = round.tick() => self.registry.reap(),
+            match listener.accept().await {
+                Ok((stream, remote)) => self.accept(stream, remote),
+                Err(error) => {
+                    // No file descriptor is left, or the client disconnected before the accept. Neither ends the port.
+                    self.registry
+                        .log
+                        .log_limited(|more| tracing::warn!(%error, more, "can't accept a {}", P::CONNECTION));
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
             }
         }
     }
@@ -193,7 +212,10 @@ impl<P: Protocol> Listener<P> {
             }
         };
         let local = match configure_socket(&stream, self.registry.limits.send_buffer) {
-            Ok(local) => local,
+            Ok(address) => LocalEnd {
+                address,
+                listener: self.index,
+            },
             Err(error) => return tracing::debug!(%remote, %error, "{} broke right after the accept", P::CONNECTION),
         };
         let port = self.clone();
@@ -208,7 +230,7 @@ impl<P: Protocol> Listener<P> {
         &self,
         stream: TcpStream,
         remote: SocketAddr,
-        local: SocketAddr,
+        local: LocalEnd,
         activity: Arc<ConnectionActivity>,
         close: CancellationToken,
     ) {
@@ -250,6 +272,15 @@ impl<P: Protocol> Listener<P> {
         self.registry
             .log
             .log_limited(|more| tracing::warn!(%remote, more, "{} closed: {what}", P::CONNECTION));
+    }
+}
+
+/// Closes idle and stalled connections, for ever.
+async fn reap(registry: Arc<ConnectionRegistry>) {
+    let mut round = storage::clock::ticks(CHECK_INTERVAL);
+    loop {
+        round.tick().await;
+        registry.reap();
     }
 }
 

@@ -9,7 +9,9 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use connections::{CloseReason, ConnectionActivity, MemoryBudget, PortLimits, Protocol, ResponseQuota, TrackedStream};
+use connections::{
+    CloseReason, ConnectionActivity, LocalEnd, MemoryBudget, PortLimits, Protocol, ResponseQuota, TrackedStream,
+};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -154,7 +156,7 @@ impl Protocol for HttpPort {
         self: Arc<Self>,
         stream: &mut ClientStream,
         remote: SocketAddr,
-        _local: SocketAddr,
+        _local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> HttpEnd {
         if let ClientStream::Left(plain) = stream {

@@ -1,6 +1,5 @@
 //! The context of a request: the node's shared state, and the connection that sent it.
 
-#[cfg(doc)]
 use super::access::Access;
 use super::client_library::ClientLibrary;
 use super::config::KafkaConfig;
@@ -13,6 +12,8 @@ use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
 use super::watch::CatalogWatch;
+#[cfg(doc)]
+use crate::listener::Listener;
 use auth::topic_names::TopicNames;
 use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
@@ -37,6 +38,7 @@ const MAX_FRAME_BEFORE_SIGN_IN: usize = 512 << 10;
 /// State shared by all connections of the port.
 pub(crate) struct KafkaContext {
     pub config: KafkaConfig,
+    pub listeners: Vec<Listener>,
     /// Resolves topic names.
     pub names: TopicNames,
     /// Rate-limited log of invalid topic names.
@@ -70,6 +72,7 @@ impl KafkaPeer {
         Self {
             remote,
             local,
+            listener: Listener::default(),
             sign_in: SignIn::new(session),
             ended: CancellationToken::new(),
             refusals: DenialLog::default(),
@@ -113,6 +116,8 @@ pub(crate) struct KafkaPeer {
     pub remote: SocketAddr,
     /// The local address that the client connected to.
     pub local: SocketAddr,
+    /// The listener that it connected to. Answers to forwarded requests name no addresses, so these need none.
+    pub listener: Listener,
     pub sign_in: SignIn,
     /// Cancelled when the signed-in user is dropped or changed.
     pub ended: CancellationToken,
@@ -195,13 +200,12 @@ impl KafkaCall {
 
     /// Whether the client must send requests for `leader` to that member itself.
     pub fn must_redirect(&self, leader: NodeId) -> bool {
-        endpoints::must_redirect(&self.view(), self.shared.node, leader)
+        endpoints::must_redirect(&self.view(), &self.peer.listener, self.shared.node, leader)
     }
 
     /// The brokers that this client may connect to.
     pub fn brokers(&self, state: &CatalogState) -> Brokers {
-        let configured = self.shared.config.advertise.as_ref();
         let members = self.broker().routes().members();
-        Brokers::new(state, self.shared.node, members, configured, self.peer.local)
+        Brokers::new(state, self.shared.node, members, &self.peer.listener, self.peer.local)
     }
 }

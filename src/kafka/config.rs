@@ -7,8 +7,6 @@ use std::time::Duration;
 /// Configuration of the Kafka port.
 #[derive(Clone)]
 pub struct KafkaConfig {
-    /// Advertised host and port (`--kafka-advertise`); `None`: the address that the client connected to.
-    pub advertise: Option<(String, u16)>,
     /// Resolves topic names.
     pub names: TopicNames,
     /// Topics are created by their first use until the store has this many. Default `None`: never.
@@ -46,7 +44,6 @@ impl KafkaConfig {
     /// The default configuration.
     pub fn new(cluster_id: String) -> Self {
         Self {
-            advertise: None,
             names: TopicNames::default(),
             auto_create_limit: None,
             partitions: 1,

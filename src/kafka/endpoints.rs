@@ -4,8 +4,9 @@
 //! member announces. Members with the same address, such as that of a load balancer, appear as one broker while one of
 //! them lives. A single member without a configured address is reported at the address that the client connected to. A
 //! member without an address (`KAFKA NONE`) still leads and coordinates. Clients see another member in its place, which
-//! forwards their requests.
+//! forwards their requests. All this holds for each [`Listener`] separately.
 
+use crate::listener::Listener;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::routes::MemberStatus;
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ impl Brokers {
         state: &CatalogState,
         node: NodeId,
         members: Arc<MemberStatus>,
-        configured: Option<&(String, u16)>,
+        listener: &Listener,
         reached: SocketAddr,
     ) -> Self {
         let joined = || {
@@ -57,14 +58,14 @@ impl Brokers {
             members,
         };
         if joined().nth(1).is_some() {
-            brokers.list(joined());
+            brokers.list(joined(), listener);
         }
         if brokers.listed.is_empty() {
             // A single member, or no member with an address for clients: this node stands for all.
             let own = state.member(node).map(|member| {
-                let address = match &member.kafka {
+                let address = match member.declared_kafka(listener.name.as_deref()) {
                     KafkaAddress::At(address) => address.clone(),
-                    KafkaAddress::Reported | KafkaAddress::Hidden => advertised(configured, reached),
+                    KafkaAddress::Reported | KafkaAddress::Hidden => advertised(listener.advertise.as_ref(), reached),
                 };
                 endpoint(member, address)
             });
@@ -75,10 +76,10 @@ impl Brokers {
 
     /// Lists the address of each live member. A node without a majority can't tell dead members from members that only
     /// it can't reach. It lists all, as a client that knows only this node would never leave it.
-    fn list<'m>(&mut self, joined: impl Iterator<Item = (NodeId, &'m Arc<Member>)>) {
+    fn list<'m>(&mut self, joined: impl Iterator<Item = (NodeId, &'m Arc<Member>)>, listener: &Listener) {
         let mut alive = Vec::new();
         for (node, member) in joined {
-            let Some(address) = member.kafka_address() else {
+            let Some(address) = member.kafka_address(listener.name.as_deref()) else {
                 continue;
             };
             let own = endpoint(member, address.clone());
@@ -107,6 +108,11 @@ impl Brokers {
         &self.listed
     }
 
+    /// Whether clients reach a member at an address of its own, and not through a stand-in.
+    pub fn has_address(&self, node: NodeId) -> bool {
+        self.at_address.contains_key(&node)
+    }
+
     /// The other members behind the address of a single broker, for [some clients](crate::client_library). They lead
     /// nothing.
     pub fn aliases(&self) -> &[Endpoint] {
@@ -128,11 +134,15 @@ impl Brokers {
 
 /// Whether clients must contact `leader` themselves. Usually any member forwards their requests. But a member that is
 /// leaving the store must not: its clients would keep using it until it is gone, and might then know no other member.
-pub(crate) fn must_redirect(state: &CatalogState, own: NodeId, leader: NodeId) -> bool {
+pub(crate) fn must_redirect(state: &CatalogState, listener: &Listener, own: NodeId, leader: NodeId) -> bool {
     let is_leaving = state
         .member(own)
         .is_some_and(|member| member.phase == MemberPhase::Leaving);
-    let address = |node| state.member(node).and_then(|member| member.kafka_address());
+    let address = |node| {
+        state
+            .member(node)
+            .and_then(|member| member.kafka_address(listener.name.as_deref()))
+    };
     // Without an address of its own, the leader can only be reached through other members.
     is_leaving && address(leader).is_some_and(|at| Some(at) != address(own))
 }
@@ -213,7 +223,7 @@ mod tests {
     }
 
     fn brokers_of(state: &CatalogState, node: u128) -> Brokers {
-        Brokers::new(state, NodeId(node), Arc::default(), None, reached())
+        Brokers::new(state, NodeId(node), Arc::default(), &Listener::default(), reached())
     }
 
     fn without(state: &CatalogState, unreachable: &[u128], no_majority: bool) -> Brokers {
@@ -226,7 +236,7 @@ mod tests {
             no_majority: no_majority.then_some(missing),
             ..MemberStatus::default()
         };
-        Brokers::new(state, NodeId(1), Arc::new(members), None, reached())
+        Brokers::new(state, NodeId(1), Arc::new(members), &Listener::default(), reached())
     }
 
     fn hosts(brokers: &Brokers) -> Vec<(i32, &str)> {
@@ -239,7 +249,16 @@ mod tests {
         state.apply(CatalogCommand::JoinNode { node: NodeId(1) }).unwrap();
         let addresses = ("kafka.example".to_owned(), 19092);
         let brokers = |state: &CatalogState, addresses: Option<&(String, u16)>| {
-            Brokers::new(state, NodeId(1), Arc::default(), addresses, reached())
+            Brokers::new(
+                state,
+                NodeId(1),
+                Arc::default(),
+                &Listener {
+                    name: None,
+                    advertise: Option::<&_>::cloned(addresses),
+                },
+                reached(),
+            )
         };
         assert_eq!(hosts(&brokers(&state, None)), [(1, "10.1.2.3")]);
         assert_eq!(hosts(&brokers(&state, Some(&addresses))), [(1, "kafka.example")]);
@@ -267,6 +286,7 @@ mod tests {
             }
             // If one member announces an address, clients are sent there.
             let addresses = ReportedAddresses {
+                listeners: [].into(),
                 rack: None,
                 kafka: Some(("a.example".into(), 9092)),
                 serve: None,

@@ -24,6 +24,7 @@ mod forwarding;
 mod frame;
 mod guard;
 mod handlers;
+mod listener;
 mod new_topics;
 mod partitions;
 mod plain;
@@ -43,6 +44,7 @@ mod watch;
 mod write;
 
 pub use config::KafkaConfig;
+pub use listener::{BoundListener, Listener};
 #[cfg(feature = "testing")]
 pub use probe::{DecodedFrame, decode_frame};
 pub use server::KafkaServer;

@@ -90,7 +90,7 @@ impl<'a> LeaderLookup<'a> {
         let near: Vec<&Endpoint> = voters
             .filter(|node| self.table.members().is_in_sync(range, *node))
             // A stand-in would only forward the requests.
-            .filter(|node| self.state.member(*node).is_some_and(|m| m.kafka_address().is_some()))
+            .filter(|node| self.brokers.has_address(*node))
             .filter_map(|node| self.brokers.shown(node, range))
             .filter(is_near)
             .collect();

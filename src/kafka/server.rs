@@ -8,18 +8,18 @@ use super::forwarding;
 use super::frame::FrameError;
 use super::pool::Pool;
 use super::watch::{self, CatalogWatch};
+use crate::listener::BoundListener;
 use auth::Auth;
 use broker::Broker;
 use connections::rate_limited_log::RateLimitedLog;
-use connections::{CloseReason, ConnectionActivity, Port, Protocol, ReceiveBuffer};
+use connections::{CloseReason, ConnectionActivity, LocalEnd, Port, Protocol, ReceiveBuffer};
 use consumer_groups::Coordinator;
 use metrics::{Collector, KafkaMetrics};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
-use tls::{Acceptor, ClientStream};
-use tokio::net::TcpListener;
+use tls::ClientStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -36,10 +36,9 @@ pub struct KafkaServer {
 }
 
 impl KafkaServer {
-    /// Serves the connections that `listener` accepts and `acceptor` opens.
+    /// Serves the connections of all listeners.
     pub fn start(
-        listener: TcpListener,
-        acceptor: Acceptor,
+        listeners: Vec<BoundListener>,
         config: KafkaConfig,
         node: NodeId,
         broker: Arc<Broker>,
@@ -48,6 +47,7 @@ impl KafkaServer {
     ) -> Self {
         let limits = config.port.clone();
         let shared = Arc::new(KafkaContext {
+            listeners: listeners.iter().map(|bound| bound.listener.clone()).collect(),
             names: config.names.clone(),
             missing_topics_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
@@ -70,7 +70,8 @@ impl KafkaServer {
         forwarding::serve_members(&shared);
         let watching = watch::watch_catalog(shared.clone());
         tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
-        let port = Port::open(listener, acceptor, shared.clone(), limits);
+        let sockets = listeners.into_iter().map(|bound| (bound.socket, bound.acceptor));
+        let port = Port::open_all(sockets.collect(), shared.clone(), limits);
         Self { port, shared }
     }
 
@@ -98,10 +99,13 @@ impl Protocol for KafkaContext {
         self: Arc<Self>,
         stream: &mut ClientStream,
         remote: SocketAddr,
-        local: SocketAddr,
+        local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> KafkaEnd {
-        let peer = Arc::new(KafkaPeer::new(remote, local, self.config.session));
+        let peer = Arc::new(KafkaPeer {
+            listener: self.listeners[local.listener].clone(),
+            ..KafkaPeer::new(remote, local.address, self.config.session)
+        });
         // SAFETY: the stream is borrowed for this whole call, which only reads and writes it.
         let buffer = unsafe { ReceiveBuffer::of(stream) };
         match stream {

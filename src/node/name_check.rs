@@ -23,7 +23,7 @@ async fn problems(settings: &Kafka, catalog: &CatalogState) -> Vec<String> {
              declare it with DEFINE NAMESPACE and DEFINE DATABASE"
         ));
     }
-    if let Some((host, port)) = &settings.kafka_advertise {
+    for (host, port) in settings.kafka_advertise.iter().map(|advertised| &advertised.value) {
         let found = lookup_host((host.as_str(), *port)).await.map(drop);
         if let Err(error) = found {
             problems.push(format!(

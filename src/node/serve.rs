@@ -4,17 +4,16 @@ use super::folder::Folder;
 use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
 use super::{Node, advertise, descriptors, name_check, settings};
-use crate::config::{Config, Credentials, Listen};
+use crate::config::{Config, Credentials, Listen, PerListener};
 use crate::node::commands::check;
 use crate::node::folder::{adoption, ballast};
 use anyhow::Context;
-use cluster::catalog::ReportedAddresses;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
 use connections::{MemoryBudget, Port};
-use futures::future::{OptionFuture, join_all};
+use futures::future::{OptionFuture, join_all, try_join_all};
 use http_api::NotReadyReason;
-use kafka::KafkaServer;
+use kafka::{BoundListener, KafkaServer, Listener};
 use resp::RespServer;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,11 +59,11 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let reason = NotReadyReason::default();
     // Bind the ports first, so that a port in use leaves no trace in the folder.
     let mut ports = ClientPorts::bind(config, &reason).await?;
-    let [http, kafka, _] = ports.addresses;
-    let announced = announced_addresses(config, http, kafka);
-    let lacks_address = kafka.is_some() && announced.kafka.is_none();
+    let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
     // The certificate is reloaded only as long as it exists.
-    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced, claimed).await?.unzip();
+    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed)
+        .await?
+        .unzip();
     let folder = Folder::claim(config)?;
     let open = async {
         let node = Node::open(config, &folder, port.as_ref(), &reason).await?;
@@ -99,8 +98,14 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
         node.store.logs.clone(),
     ));
     tasks.spawn(name_check::warn(config.kafka.clone(), node.broker.catalog().view()));
-    if lacks_address {
-        tasks.spawn(advertise::warn(node.broker.catalog().clone(), node.store.id));
+    for listener in &config.listen.kafka {
+        let catalog = node.broker.catalog().clone();
+        tasks.spawn(advertise::warn(
+            catalog,
+            node.store.id,
+            announced.clone(),
+            listener.name.clone(),
+        ));
     }
 
     let links = node.store.links.as_ref();
@@ -115,7 +120,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
         links.membership.transfer_leaderships(&links.store).await;
     }
     node.engine.stop_waiting();
-    if kafka.is_some() {
+    if !config.listen.kafka.is_empty() {
         // Close the groups first: members that wait for a rebalance would delay the stop.
         node.groups.close();
     }
@@ -148,10 +153,12 @@ struct ClientPorts {
     /// Memory for requests and responses on all ports.
     budget: MemoryBudget,
     http: Option<http_api::Server>,
-    kafka: Option<TcpSocket>,
+    /// One for each listener.
+    kafka: Vec<TcpSocket>,
     resp: Option<TcpSocket>,
-    /// Of the HTTP, the Kafka and the RESP port.
-    addresses: [Option<SocketAddr>; 3],
+    http_address: Option<SocketAddr>,
+    kafka_addresses: Vec<SocketAddr>,
+    resp_address: Option<SocketAddr>,
 }
 
 impl ClientPorts {
@@ -159,13 +166,11 @@ impl ClientPorts {
         let tls = open_tls(config)?;
         let Listen { serve, kafka, resp, .. } = &config.listen;
         let http = OptionFuture::from(serve.as_deref().map(bind)).await.transpose()?;
-        let kafka = OptionFuture::from(kafka.as_deref().map(reserve)).await.transpose()?;
+        let kafka = try_join_all(kafka.iter().map(|listener| reserve(&listener.value))).await?;
         let resp = OptionFuture::from(resp.as_deref().map(reserve)).await.transpose()?;
-        let addresses = [
-            http.as_ref().map(TcpListener::local_addr).transpose()?,
-            kafka.as_ref().map(TcpSocket::local_addr).transpose()?,
-            resp.as_ref().map(TcpSocket::local_addr).transpose()?,
-        ];
+        let http_address = http.as_ref().map(TcpListener::local_addr).transpose()?;
+        let kafka_addresses = kafka.iter().map(TcpSocket::local_addr).collect::<Result<_, _>>()?;
+        let resp_address = resp.as_ref().map(TcpSocket::local_addr).transpose()?;
         let budget = MemoryBudget::new(config.limits.max_inflight_bytes as usize);
         let (acceptor, limits) = (
             acceptor(tls.as_ref(), Some("http/1.1"))?,
@@ -178,7 +183,9 @@ impl ClientPorts {
             http,
             kafka,
             resp,
-            addresses,
+            http_address,
+            kafka_addresses,
+            resp_address,
         })
     }
 
@@ -188,10 +195,9 @@ impl ClientPorts {
         let (broker, engine, auth) = (&node.broker, &node.engine, &node.auth);
         let mut collectors = vec![node.collector(&self.budget)];
         let mut ports = Vec::new();
-        if let Some(port) = self.kafka.take() {
+        if !self.kafka.is_empty() {
             let server = KafkaServer::start(
-                listen(port)?,
-                acceptor(tls, None)?,
+                kafka_listeners(config, std::mem::take(&mut self.kafka), tls)?,
                 settings::kafka(config, node, &self.budget),
                 node.store.id,
                 broker.clone(),
@@ -222,9 +228,12 @@ impl ClientPorts {
             server.set_ready(engine.clone(), auth.clone(), console, readiness, collectors, named);
             ports.push(server.port);
         }
-        let [http, kafka, resp] = self
-            .addresses
-            .map(|address| address.map_or_else(|| "none".to_owned(), |address| address.to_string()));
+        let [http, kafka, resp] = [
+            self.http_address.as_slice(),
+            &self.kafka_addresses,
+            self.resp_address.as_slice(),
+        ]
+        .map(shown);
         tracing::info!(
             node = %node.store.id,
             broker = %node.store.broker_id,
@@ -281,17 +290,36 @@ impl Node {
     }
 }
 
-/// The addresses that the node announces to other members. Wildcard addresses are left out.
-fn announced_addresses(config: &Config, http: Option<SocketAddr>, kafka: Option<SocketAddr>) -> ReportedAddresses {
-    let reachable = |address: SocketAddr| {
-        let ip = address.ip().to_canonical();
-        (!ip.is_unspecified()).then(|| SocketAddr::new(ip, address.port()))
+/// Opens the sockets of the listeners of `config`.
+fn kafka_listeners(
+    config: &Config,
+    sockets: Vec<TcpSocket>,
+    tls: Option<&NodeCertificate>,
+) -> anyhow::Result<Vec<BoundListener>> {
+    let open = |(flag, socket): (&PerListener<String>, TcpSocket)| {
+        let is_plaintext = flag
+            .name
+            .as_ref()
+            .is_some_and(|name| config.tls.kafka_plaintext.contains(name));
+        Ok(BoundListener {
+            listener: Listener {
+                name: flag.name.clone(),
+                advertise: config.advertised_address(flag.name.as_deref()),
+            },
+            socket: listen(socket)?,
+            acceptor: acceptor(tls.filter(|_| !is_plaintext), None)?,
+        })
     };
-    let kafka = kafka.and_then(reachable).map(|at| (at.ip().to_string(), at.port()));
-    ReportedAddresses {
-        rack: config.cluster.rack.clone().filter(|rack| !rack.is_empty()),
-        kafka: config.kafka.kafka_advertise.clone().or(kafka),
-        serve: http.and_then(reachable).map(|address| address.to_string()),
+    config.listen.kafka.iter().zip(sockets).map(open).collect()
+}
+
+/// The addresses of a port, for the log.
+fn shown(addresses: &[SocketAddr]) -> String {
+    let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+    if addresses.is_empty() {
+        "none".to_owned()
+    } else {
+        addresses.join(",")
     }
 }
 
@@ -323,28 +351,5 @@ fn make_room_for_connections(config: &Config) {
         ),
         Ok(_) => {}
         Err(error) => tracing::warn!(%error, "can't raise the limit on open files"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::Parser;
-
-    #[test]
-    fn wildcard_addresses_are_not_announced() {
-        let reported_at = |ip: &str, more: &[&str]| {
-            let config = Config::parse_from([&["tessaridb", "./data"], more].concat());
-            let address = SocketAddr::new(ip.parse().unwrap(), 9092);
-            announced_addresses(&config, Some(address), Some(address))
-        };
-        for wildcard in ["0.0.0.0", "::", "::ffff:0.0.0.0"] {
-            assert_eq!(reported_at(wildcard, &[]), ReportedAddresses::default(), "{wildcard}");
-            let given = reported_at(wildcard, &["--kafka-advertise", "broker.example:19092"]);
-            assert_eq!(given.kafka, Some(("broker.example".into(), 19092)));
-        }
-        let one = reported_at("::ffff:10.1.2.3", &[]);
-        assert_eq!(one.kafka, Some(("10.1.2.3".into(), 9092)));
-        assert_eq!(one.serve.as_deref(), Some("10.1.2.3:9092"));
     }
 }

@@ -124,14 +124,13 @@ pub fn kafka_flags(config: &Config) -> Option<String> {
     let partitions = Some(config.kafka.kafka_partitions).filter(|count| *count != 1);
     let partitions = partitions.map(|count| format!("--kafka-partitions {count}"));
     let flags: Vec<String> = plain.into_iter().chain(creates).chain(partitions).collect();
-    config.listen.kafka.as_ref().map(|_| flags.join(" and "))
+    config.listen.kafka.first().map(|_| flags.join(" and "))
 }
 
 pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig {
     let cluster_id = node.broker.catalog().view().store().unwrap_or_default();
     let (flags, limits) = (&config.kafka, &config.limits);
     KafkaConfig {
-        advertise: flags.kafka_advertise.clone(),
         names: names(config),
         auto_create_limit: flags.kafka_auto_create.then_some(flags.kafka_auto_create_limit),
         partitions: flags.kafka_partitions,

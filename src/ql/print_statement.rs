@@ -212,6 +212,9 @@ impl Display for Administration {
                 clause(f, "HTTP AT", spec.http_at.as_deref().map(Quoted))?;
                 clause(f, "KAFKA AT", spec.kafka_at.as_deref().map(Quoted))?;
                 clause(f, "KAFKA", spec.hidden.then_some("NONE"))?;
+                for (name, at) in &spec.listeners {
+                    listener(f, name, at.as_deref())?;
+                }
                 clause(f, "RACK", spec.rack.as_deref().map(Quoted))?;
                 clause(f, "NODE", spec.node.map(|node| format!("'{node}'")))?;
                 clause(f, "ROLES", spec.roles.map(role_names))
@@ -223,6 +226,7 @@ impl Display for Administration {
                     MemberChange::ClientsAt(at) => address(f, "CLIENTS", at.as_deref()),
                     MemberChange::HttpAt(at) => address(f, "HTTP", at.as_deref()),
                     MemberChange::KafkaAt(at) => address(f, "KAFKA", at.as_deref()),
+                    MemberChange::ListenerAt(name, at) => listener(f, name, at.as_deref()),
                     MemberChange::Roles(roles) => write!(f, " ROLES {}", role_names(*roles)),
                     MemberChange::Rack(rack) => clause_or_none(f, "RACK", rack.as_deref().map(Quoted)),
                     MemberChange::Leads(count) => clause_or_none(f, "LEADS", *count),
@@ -366,4 +370,8 @@ fn clause_or_none(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Displ
 
 fn address(f: &mut Formatter<'_>, keyword: &str, at: Option<&str>) -> fmt::Result {
     clause_or_none(f, keyword, at.map(|at| format!("AT {}", Quoted(at))))
+}
+
+fn listener(f: &mut Formatter<'_>, name: &str, at: Option<&str>) -> fmt::Result {
+    address(f, &format!("KAFKA LISTENER {}", Identifier(name)), at)
 }

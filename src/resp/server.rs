@@ -7,7 +7,7 @@ use super::decode::ProtocolError;
 use super::watch::{self, CatalogChanges};
 use auth::Auth;
 use broker::Broker;
-use connections::{CloseReason, ConnectionActivity, Port, Protocol, TrackedStream};
+use connections::{CloseReason, ConnectionActivity, LocalEnd, Port, Protocol, TrackedStream};
 use metrics::{Collector, RespMetrics};
 use ql::exec::MessageWriter;
 use std::net::SocketAddr;
@@ -77,7 +77,7 @@ impl Protocol for RespContext {
         self: Arc<Self>,
         stream: &mut ClientStream,
         remote: SocketAddr,
-        _local: SocketAddr,
+        _local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> RespEnd {
         let stream = TrackedStream::new(stream, activity.clone());

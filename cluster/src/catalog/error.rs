@@ -16,6 +16,7 @@ pub enum ObjectKind {
     Topic,
     User,
     Replica,
+    Listener,
 }
 
 /// Why a command was refused. Nothing was changed.

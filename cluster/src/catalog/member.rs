@@ -3,9 +3,13 @@
 use super::error::CatalogError;
 use super::moves::MoveChange;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use storage::machine::LogIndex;
 use uuid::Uuid;
+
+/// Most named listeners of a member.
+pub const MAX_LISTENERS: usize = 16;
 
 /// The duties of a member. Every member holds the catalog and forwards any request to the member that must answer it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +87,9 @@ pub enum MemberPhase {
 pub struct ReportedAddresses {
     /// Host and port for Kafka clients: `--kafka-advertise`, else the listening address unless that is a wildcard.
     pub kafka: Option<(String, u16)>,
+    /// The same for its named listeners.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub listeners: BTreeMap<String, (String, u16)>,
     /// The address where it serves TessariQL.
     pub serve: Option<String>,
     /// `--rack`.
@@ -116,6 +123,9 @@ pub struct Member {
     pub http_at: Option<String>,
     /// Its address for Kafka clients.
     pub kafka: KafkaAddress,
+    /// The same for named listeners, as far as it is declared. At most [`MAX_LISTENERS`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub listeners: BTreeMap<String, KafkaAddress>,
     /// `RACK`. See [`Member::rack`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared_rack: Option<String>,
@@ -130,10 +140,21 @@ pub struct Member {
 }
 
 impl Member {
-    /// Host and port for Kafka clients, if there is one.
-    pub fn kafka_address(&self) -> Option<&(String, u16)> {
-        match &self.kafka {
-            KafkaAddress::Reported => self.reported.kafka.as_ref(),
+    /// What the row declares for a Kafka listener; `None` is the unnamed one.
+    pub fn declared_kafka(&self, listener: Option<&str>) -> &KafkaAddress {
+        match listener {
+            None => &self.kafka,
+            Some(name) => self.listeners.get(name).unwrap_or(&KafkaAddress::Reported),
+        }
+    }
+
+    /// Host and port for the Kafka clients of a listener, if there is one.
+    pub fn kafka_address(&self, listener: Option<&str>) -> Option<&(String, u16)> {
+        match self.declared_kafka(listener) {
+            KafkaAddress::Reported => match listener {
+                None => self.reported.kafka.as_ref(),
+                Some(name) => self.reported.listeners.get(name),
+            },
             KafkaAddress::At(address) => Some(address),
             KafkaAddress::Hidden => None,
         }
@@ -183,6 +204,9 @@ pub struct MemberSpec {
     pub kafka_at: Option<String>,
     /// Whether the member is hidden from Kafka clients.
     pub hidden: bool,
+    /// The addresses of named listeners. `None` hides the member from that listener's clients.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub listeners: BTreeMap<String, Option<String>>,
     /// The node id. Without it, the node found at `at`.
     pub node: Option<NodeId>,
     /// Its roles. Without them, all.
@@ -201,6 +225,8 @@ pub enum MemberChange {
     ClientsAt(Option<String>),
     HttpAt(Option<String>),
     KafkaAt(Option<String>),
+    /// The same for the listener with this name.
+    ListenerAt(String, Option<String>),
     Roles(Roles),
     Leads(Option<u32>),
     /// Its rack.

@@ -201,6 +201,7 @@ mod tests {
         let mut state = store();
         assert_eq!(two(&state, &seen(None, false)), MemberState::Joining(None));
         let mut report = ReplicaReport {
+            is_stalled: false,
             lag_entries: 1 << 20,
             lag_bytes: 5000,
             heard: true,

@@ -140,13 +140,20 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         }),
     };
     let digest = |&(RangeId(range), StateDigest { index, hash })| proto::RangeDigest { range, index, hash };
-    let ReportedAddresses { kafka, serve, rack } = status.client_addresses.clone();
+    let ReportedAddresses {
+        kafka,
+        listeners,
+        serve,
+        rack,
+    } = status.client_addresses.clone();
+    let address = |(host, port): (String, u16)| HostPort {
+        host,
+        port: port.into(),
+    };
     let join_errors = status.join_errors.iter().map(|(member, why)| (member.0, why.clone()));
     proto::StatusReport {
-        kafka: kafka.map(|(host, port)| HostPort {
-            host,
-            port: port.into(),
-        }),
+        kafka: kafka.map(address),
+        listeners: listeners.into_iter().map(|(name, at)| (name, address(at))).collect(),
         serve: serve.unwrap_or_default(),
         led: status.led.iter().map(range).collect(),
         stopping: status.stopping,
@@ -175,10 +182,11 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
     }
     let disk = status.disk();
     let digest = |proto::RangeDigest { range, index, hash }| (RangeId(range), StateDigest { index, hash });
-    let kafka = status.kafka.map(|at| match u16::try_from(at.port) {
+    let address = |at: HostPort| match u16::try_from(at.port) {
         Ok(port) => Ok((at.host, port)),
         Err(_) => Err(Status::invalid_argument("a port must be below 65536")),
-    });
+    };
+    let listeners = status.listeners.into_iter().map(|(name, at)| Ok((name, address(at)?)));
     let replica = |report: proto::ReplicaReport| {
         let replica = ReplicaReport {
             voter: report.voter,
@@ -206,7 +214,8 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
     Ok(StatusReport {
         clock_ms: status.clock_ms,
         client_addresses: ReportedAddresses {
-            kafka: kafka.transpose()?,
+            kafka: status.kafka.map(address).transpose()?,
+            listeners: listeners.collect::<Result<_, Status>>()?,
             serve: Some(status.serve).filter(|serve| !serve.is_empty()),
             rack: Some(status.rack).filter(|rack| check_rack(rack).is_ok()),
         },
@@ -311,6 +320,7 @@ mod tests {
             client_addresses: ReportedAddresses {
                 rack: Some("a".into()),
                 kafka: Some(("fd00::1".into(), 9092)),
+                listeners: [("outside".into(), ("lb".into(), 9094))].into(),
                 serve: Some("db:9080".into()),
             },
             led: [(RangeId(0), range)].into(),

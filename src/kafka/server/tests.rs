@@ -13,6 +13,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::*;
+use tokio::net::TcpListener;
 
 const TOPIC: &str = "shop.orders.orders";
 
@@ -48,7 +49,7 @@ async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_right_meanwhile() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (config, broker) = (KafkaConfig::new("store".into()), store.broker.clone());
     let groups = Coordinator::new(broker.clone(), GroupConfig::default());
-    let server = KafkaServer::start(listener, Acceptor::plain(), config, NODE, broker, groups, auth);
+    let server = KafkaServer::start(crate::BoundListener::only(listener), config, NODE, broker, groups, auth);
 
     let grow = async {
         let topic = CreatePartitionsTopic::default()

@@ -282,7 +282,10 @@ impl Recovery<'_> {
                     "to keep {name}, stop it and run this command there with --incarnation {id}"
                 )?;
             }
-            if let KafkaAddress::At((host, port)) = &member.kafka {
+            for declared in member.listeners.values().chain([&member.kafka]) {
+                let KafkaAddress::At((host, port)) = declared else {
+                    continue;
+                };
                 writeln!(
                     steps,
                     "KAFKA AT of {name} is removed; it had host {host} and port {port}"

@@ -56,6 +56,7 @@ impl ScriptRun<'_> {
 fn names(kind: ObjectKind, rights: &Rights<'_>) -> Vec<String> {
     let state = rights.state;
     match kind {
+        ObjectKind::Listener => Vec::new(),
         ObjectKind::Namespace => {
             let seen = state
                 .namespaces()

@@ -5,6 +5,7 @@ use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
 use cluster::peer::proto::MemberLoad;
 use cluster::routes::{MemberStatus, Move, Routes};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
@@ -108,7 +109,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         KafkaAddress::Hidden => Value::None,
         // Not hidden, but the member has no address for Kafka clients.
         KafkaAddress::Reported if is_row && member.reported.kafka.is_none() => Value::Null,
-        KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address().map(host_and_port).into(),
+        KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address(None).map(host_and_port).into(),
     };
     let clients_at = member.clients_at.as_deref().or(member.reported.serve.as_deref());
     Value::object([
@@ -120,6 +121,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         ("copies", observed.map(|observed| observed.copies as u64).into()),
         ("http_at", member.http_at.as_deref().into()),
         ("kafka_at", kafka),
+        ("kafka_listeners", named_listeners(member)),
         ("lag", observed.map(|observed| observed.lag).into()),
         ("leading", observed.map(|observed| observed.leading as u64).into()),
         (
@@ -168,6 +170,26 @@ fn host_and_port((host, port): &(String, u16)) -> String {
     } else {
         format!("{host}:{port}")
     }
+}
+
+/// The address of each named listener; NULL where the member is hidden.
+fn named_listeners(member: &Member) -> Value {
+    let names: BTreeSet<&String> = member
+        .listeners
+        .keys()
+        .chain(member.reported.listeners.keys())
+        .collect();
+    if names.is_empty() {
+        return Value::None;
+    }
+    let describe = |name: &String| {
+        let at = member.kafka_address(Some(name)).map(host_and_port);
+        Value::object([
+            ("at", at.map_or(Value::Null, Value::from)),
+            ("name", name.as_str().into()),
+        ])
+    };
+    Value::Array(names.into_iter().map(describe).collect())
 }
 
 #[cfg(test)]

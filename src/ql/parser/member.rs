@@ -4,6 +4,7 @@ use super::super::ast::{Administration, Statement};
 use super::super::error::Error;
 use super::Parser;
 use cluster::catalog::{MemberChange, MemberSpec, MoveChange, ObjectKind, Roles};
+use std::collections::BTreeMap;
 use storage::ids::NodeId;
 
 impl Parser<'_> {
@@ -12,10 +13,11 @@ impl Parser<'_> {
         let name = self.name(ObjectKind::Replica)?;
         let (mut at, mut clients_at, mut http_at, mut kafka) = (None, None, None, None);
         let (mut node, mut roles, mut rack) = (None, None, None);
+        let mut listeners = BTreeMap::new();
         while self.clause(&mut at, "AT", Self::string)?
             || self.clause(&mut clients_at, "CLIENTS AT", Self::string)?
             || self.clause(&mut http_at, "HTTP AT", Self::string)?
-            || self.clause(&mut kafka, "KAFKA", Self::address_or_none)?
+            || self.kafka_clause(&mut kafka, &mut listeners)?
             || self.clause(&mut node, "NODE", Self::node_id)?
             || self.clause(&mut rack, "RACK", Self::string)?
             || self.clause(&mut roles, "ROLES", Self::roles)?
@@ -30,6 +32,7 @@ impl Parser<'_> {
             http_at,
             hidden: kafka == Some(None),
             kafka_at: kafka.flatten(),
+            listeners,
             node,
             roles,
             rack,
@@ -43,6 +46,9 @@ impl Parser<'_> {
             "AT" => MemberChange::At(self.string()?),
             "CLIENTS" => MemberChange::ClientsAt(self.address_or_none()?),
             "HTTP" => MemberChange::HttpAt(self.address_or_none()?),
+            "KAFKA" if self.eat("LISTENER")? => {
+                MemberChange::ListenerAt(self.name(ObjectKind::Listener)?, self.address_or_none()?)
+            }
             "KAFKA" => MemberChange::KafkaAt(self.address_or_none()?),
             "RACK" => MemberChange::Rack(self.or_none(Self::string)?),
             "ROLES" => MemberChange::Roles(self.roles()?),
@@ -78,6 +84,26 @@ impl Parser<'_> {
     pub(super) fn node_roles(&mut self) -> Result<Administration, Error> {
         self.expect("ROLES")?;
         self.roles().map(Administration::NodeRoles)
+    }
+
+    /// Parses `KAFKA [LISTENER name] AT '..' | NONE`. False if it is not there.
+    fn kafka_clause(
+        &mut self,
+        unnamed: &mut Option<Option<String>>,
+        named: &mut BTreeMap<String, Option<String>>,
+    ) -> Result<bool, Error> {
+        if !self.eat("KAFKA")? {
+            return Ok(false);
+        }
+        if !self.eat("LISTENER")? {
+            return self.once(unnamed, "KAFKA", Self::address_or_none);
+        }
+        let name = self.name(ObjectKind::Listener)?;
+        if named.contains_key(&name) {
+            return Err(self.invalid("the listener is given twice"));
+        }
+        named.insert(name, self.address_or_none()?);
+        Ok(true)
     }
 
     fn address_or_none(&mut self) -> Result<Option<String>, Error> {

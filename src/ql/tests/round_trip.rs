@@ -285,6 +285,7 @@ fn administration() -> impl Strategy<Value = Statement> {
         of(text()).prop_map(MemberChange::ClientsAt),
         of(text()).prop_map(MemberChange::HttpAt),
         of(text()).prop_map(MemberChange::KafkaAt),
+        (name(), of(text())).prop_map(|(name, at)| MemberChange::ListenerAt(name, at)),
         roles().prop_map(MemberChange::Roles),
         of(any::<u32>()).prop_map(MemberChange::Leads),
     ];
@@ -307,6 +308,7 @@ fn administration() -> impl Strategy<Value = Statement> {
     let spec = (name(), addresses, of(any::<u128>().prop_map(NodeId)), of(roles()));
     let spec = spec.prop_map(|(name, (at, clients_at, http_at, kafka), node, roles)| MemberSpec {
         rack: http_at.clone(),
+        listeners: kafka.iter().map(|at| (name.clone(), at.clone())).collect(),
         name,
         at,
         clients_at,

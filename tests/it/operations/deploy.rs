@@ -82,7 +82,7 @@ fn parse_config(arguments: &[String], variables: &[(String, String)]) -> Config 
 /// Every way to run a node has plain names, auto-creation and the console.
 fn assert_works_like_kafka(config: &Config) {
     assert!(config.kafka.kafka_plain_names && config.kafka.kafka_auto_create);
-    assert!(config.listen.serve.is_some() && config.listen.kafka.is_some());
+    assert!(config.listen.serve.is_some() && config.kafka_address(None).is_some());
 }
 
 /// Checks that the arguments of `tessaridb form` name the members of `config`, and the HTTP port of the first one.

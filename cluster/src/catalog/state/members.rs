@@ -3,10 +3,12 @@
 use super::super::command::CatalogReply;
 use super::super::error::{CatalogError, ObjectKind};
 use super::super::member::{
-    KafkaAddress, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses, Roles, check_rack,
+    KafkaAddress, MAX_LISTENERS, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses,
+    Roles, check_rack,
 };
 use super::super::names::check_name;
 use super::{CatalogState, name_taken, unknown};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
@@ -159,6 +161,8 @@ impl CatalogState {
                 member.kafka = KafkaAddress::Reported;
             }
             member.reported.kafka = None;
+            member.listeners.retain(|_, address| *address == KafkaAddress::Hidden);
+            member.reported.listeners.clear();
             member.inherited_at.clone_from(&member.at);
             self.put_member(member);
         }
@@ -178,6 +182,7 @@ impl CatalogState {
             clients_at: None,
             http_at: None,
             kafka: KafkaAddress::Reported,
+            listeners: BTreeMap::new(),
             declared_rack: None,
             roles: Roles::ALL,
             leads: None,
@@ -226,6 +231,9 @@ impl CatalogState {
             None if spec.hidden => KafkaAddress::Hidden,
             None => KafkaAddress::Reported,
         };
+        for (listener, at) in spec.listeners {
+            set_listener(&mut member, listener, at)?;
+        }
         member.declared_rack = spec.rack.map(checked_rack).transpose()?;
         member.roles = spec.roles.unwrap_or(member.roles);
         let broker = member.broker;
@@ -245,6 +253,7 @@ impl CatalogState {
             MemberChange::HttpAt(at) => member.http_at = at.map(checked_url).transpose()?,
             MemberChange::KafkaAt(Some(at)) => member.kafka = KafkaAddress::At(host_and_port(&at)?),
             MemberChange::KafkaAt(None) => member.kafka = KafkaAddress::Hidden,
+            MemberChange::ListenerAt(listener, at) => set_listener(&mut member, listener, at)?,
             MemberChange::Leads(count) => member.leads = count,
             MemberChange::Rack(rack) => member.declared_rack = rack.map(checked_rack).transpose()?,
             MemberChange::Roles(roles) => return self.change_roles(member, roles),
@@ -332,6 +341,21 @@ fn existing(row: Option<&Arc<Member>>, name: impl ToString) -> Result<Member, Ca
 
 fn checked_address(text: String) -> Result<String, CatalogError> {
     host_and_port(&text).map(|_| text)
+}
+
+fn set_listener(member: &mut Member, name: String, at: Option<String>) -> Result<(), CatalogError> {
+    check_name(ObjectKind::Listener, &name)?;
+    let address = match at {
+        Some(at) => KafkaAddress::At(host_and_port(&at)?),
+        None => KafkaAddress::Hidden,
+    };
+    member.listeners.insert(name, address);
+    if member.listeners.len() > MAX_LISTENERS {
+        return Err(CatalogError::InvalidValue(format!(
+            "a member has at most {MAX_LISTENERS} named listeners"
+        )));
+    }
+    Ok(())
 }
 
 fn checked_rack(rack: String) -> Result<String, CatalogError> {

@@ -120,6 +120,7 @@ impl Cluster {
             };
             let status_report = StatusReport {
                 client_addresses: ReportedAddresses {
+                    listeners: [].into(),
                     rack: None,
                     kafka: Some((format!("k{}", node.0), 9092)),
                     serve: None,
@@ -213,7 +214,7 @@ fn three_rows_make_three_voters_of_everything() {
     assert!((1..=3).all(|node| cluster.member_phase(node) == Some(MemberPhase::Joined)));
     let leaders: BTreeSet<NodeId> = cluster.ranges.iter().skip(1).map(|(_, (leader, _))| *leader).collect();
     assert_eq!(leaders.len(), 2, "two ranges, two leaders");
-    let reported = cluster.state.member_named("m2").unwrap().kafka_address().cloned();
+    let reported = cluster.state.member_named("m2").unwrap().kafka_address(None).cloned();
     assert_eq!(reported, Some(("k2".into(), 9092)));
 }
 

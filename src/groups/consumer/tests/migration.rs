@@ -56,7 +56,7 @@ fn a_live_group_becomes_a_consumer_group_and_classic_again() {
     rig.fail_over();
     assert_eq!(
         (rig.group.group_type(), rig.commit("old", 1, 5)),
-        (GroupType::Consumer, Ok(()))
+        (GroupType::Consumer, Ok(true))
     );
     assert_eq!(rig.classic_heartbeat(1), Err(GroupError::RebalanceInProgress));
     let rejoin = |owned| classic_join("old", "", "cooperative-sticky", owned);
@@ -73,7 +73,7 @@ fn a_live_group_becomes_a_consumer_group_and_classic_again() {
     rig.fail_over();
     assert_eq!(
         (rig.group.group_type(), rig.commit("old", generation, 0)),
-        (GroupType::Classic, Ok(()))
+        (GroupType::Classic, Ok(true))
     );
     assert_eq!(rig.classic_heartbeat(generation), Err(GroupError::RebalanceInProgress));
     let joined = rig.join(rejoin(&[0, 1, 2])).unwrap();

@@ -40,8 +40,7 @@ impl TestPort {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
         let server = KafkaServer::start(
-            listener,
-            tls::Acceptor::plain(),
+            crate::BoundListener::only(listener),
             config,
             NodeId(1),
             broker,

@@ -19,7 +19,6 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use std::sync::Arc;
 use std::time::Duration;
-use tls::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -42,7 +41,14 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let broker = store.broker.clone();
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
-        let server = KafkaServer::start(listener, Acceptor::plain(), config, NODE, broker, groups.clone(), auth);
+        let server = KafkaServer::start(
+            crate::BoundListener::only(listener),
+            config,
+            NODE,
+            broker,
+            groups.clone(),
+            auth,
+        );
         Self {
             _store: store,
             server,

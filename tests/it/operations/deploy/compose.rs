@@ -41,7 +41,7 @@ fn members_get_the_balancers_address_and_their_own_certificate() {
     let published = strings(&services["haproxy"]["ports"]);
     for name in MEMBERS {
         let config = member(&services, name);
-        let (host, port) = config.kafka.kafka_advertise.expect("an address");
+        let (host, port) = config.advertised_address(None).expect("an address");
         assert_eq!(host, "localhost");
         assert!(published.contains(&format!("{port}:{port}")), "{published:?}");
         let cluster = config.cluster;

@@ -42,7 +42,7 @@ fn the_linter_has_nothing_to_say() {
 fn the_image_runs_a_node_and_checks_its_http_port() {
     let config: Config = parse_config(&arguments(), &[]);
     super::assert_works_like_kafka(&config);
-    let ports = [config.listen.serve.as_deref(), config.listen.kafka.as_deref()].map(super::port);
+    let ports = [config.listen.serve.as_deref(), config.kafka_address(None)].map(super::port);
     assert_eq!(instruction("EXPOSE"), format!("{} {} 9180", ports[0], ports[1]));
     assert_eq!(
         config.path.as_deref().and_then(|p| p.to_str()),

@@ -79,7 +79,10 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
     assert_eq!(service, "tessaridb-peers");
     let config = member(members, 1);
     let host = format!("tessaridb-1.{service}");
-    assert_eq!(config.kafka.kafka_advertise, Some((format!("{host}.shop.svc"), 9092)));
+    assert_eq!(
+        config.advertised_address(None),
+        Some((format!("{host}.shop.svc"), 9092))
+    );
     let cluster = &config.cluster;
     for (path, expected) in [
         (&cluster.cluster_credential, format!("/etc/tessaridb/pki/{host}.pem")),
@@ -90,7 +93,7 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
     }
     let listened: BTreeMap<&str, u16> = [
         ("http", config.listen.serve.as_deref()),
-        ("kafka", config.listen.kafka.as_deref()),
+        ("kafka", config.kafka_address(None)),
         ("peers", config.cluster.cluster_address.as_deref()),
     ]
     .map(|(name, address)| (name, port(address)))

@@ -251,7 +251,7 @@ fn unusable_addresses_are_refused() {
     for name in ["two", "three"] {
         s.apply(alter(name, MemberChange::KafkaAt(Some("[fd00::1]:9092".into()))))
             .unwrap();
-        let address = s.member_named(name).unwrap().kafka_address().cloned();
+        let address = s.member_named(name).unwrap().kafka_address(None).cloned();
         assert_eq!(address, Some(("fd00::1".into(), 9092)));
     }
 }
@@ -260,6 +260,7 @@ fn unusable_addresses_are_refused() {
 fn a_declared_kafka_address_overrides_the_reported_one() {
     let mut s = three();
     let addresses = ReportedAddresses {
+        listeners: [].into(),
         rack: None,
         kafka: Some(("told".into(), 9092)),
         serve: None,
@@ -272,7 +273,7 @@ fn a_declared_kafka_address_overrides_the_reported_one() {
     let address = |s: &CatalogState| {
         s.member_named("one")
             .unwrap()
-            .kafka_address()
+            .kafka_address(None)
             .map(|(host, _)| host.clone())
     };
     assert_eq!(address(&s).as_deref(), Some("told"));

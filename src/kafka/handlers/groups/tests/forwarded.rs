@@ -36,8 +36,7 @@ impl KafkaCluster {
             let config = KafkaConfig::new("store".into());
             let broker = member.broker.clone();
             let server = KafkaServer::start(
-                listener,
-                tls::Acceptor::plain(),
+                crate::BoundListener::only(listener),
                 config,
                 member.id,
                 broker,

@@ -1,0 +1,36 @@
+//! The listeners of the Kafka port. Clients on different networks need different addresses of the same members, so each
+//! client gets those of the listener that it has connected to (KIP-103).
+
+use tls::Acceptor;
+use tokio::net::TcpListener;
+
+/// What a listener tells its clients. The default is the unnamed listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listener {
+    /// Its name, which is the same on all members.
+    pub name: Option<String>,
+    /// Advertised host and port (`--kafka-advertise`); `None`: the address that the client connected to.
+    pub advertise: Option<(String, u16)>,
+}
+
+/// A listener with its socket.
+pub struct BoundListener {
+    /// What it tells its clients.
+    pub listener: Listener,
+    /// Accepts its connections.
+    pub socket: TcpListener,
+    /// Opens them, with or without TLS.
+    pub acceptor: Acceptor,
+}
+
+#[cfg(test)]
+impl BoundListener {
+    /// The unnamed listener alone, without TLS.
+    pub(crate) fn only(socket: TcpListener) -> Vec<Self> {
+        vec![Self {
+            listener: Listener::default(),
+            socket,
+            acceptor: Acceptor::plain(),
+        }]
+    }
+}
