@@ -123,6 +123,12 @@ pub struct Listen {
     /// Serve the Redis protocol (RESP2 and RESP3) here: topics as streams.
     #[arg(long = "resp", value_name = "HOST:PORT", env = "TESSARIDB_RESP", value_parser = address)]
     pub resp: Option<String>,
+
+    /// Addresses or networks of load balancers, such as 10.0.0.5,10.1.0.0/24. Their connections to the client ports must
+    /// begin with a PROXY header (version 1 or 2), which names the real client.
+    #[arg(long, value_name = "ADDRESS,..", env = "TESSARIDB_PROXY_PROTOCOL_FROM", value_delimiter = ',',
+          value_parser = values::network)]
+    pub proxy_protocol_from: Vec<ipnet::IpNet>,
 }
 
 /// The Schema Registry of the web console.

@@ -2,6 +2,8 @@
 
 use cluster::catalog::identifier::is_word;
 use cluster::catalog::{ObjectKind, check_name};
+use ipnet::IpNet;
+use std::net::IpAddr;
 
 pub(super) fn user(text: &str) -> Result<String, String> {
     let checked = check_name(ObjectKind::User, text);
@@ -25,7 +27,7 @@ pub(super) fn bare_address(text: &str) -> Result<String, String> {
 pub(super) fn advertised(text: &str) -> Result<(String, u16), String> {
     let (host, port) = host_port(text)?;
     let wildcard = host
-        .parse::<std::net::IpAddr>()
+        .parse::<IpAddr>()
         .is_ok_and(|ip| ip.to_canonical().is_unspecified());
     if wildcard || port == 0 {
         return Err(format!(
@@ -79,4 +81,14 @@ pub(super) fn member(text: &str) -> Result<(String, String), String> {
     check_name(ObjectKind::Replica, name).map_err(|error| error.to_string())?;
     advertised(at)?;
     Ok((name.to_owned(), at.to_owned()))
+}
+
+/// An IP address, or a network in CIDR notation.
+pub(super) fn network(text: &str) -> Result<IpNet, String> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_canonical().into()),
+        Err(_) => text
+            .parse()
+            .map_err(|_| format!("{text:?} is neither an IP address nor a network like 10.1.0.0/24")),
+    }
 }

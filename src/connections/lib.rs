@@ -12,6 +12,7 @@ mod denial_log;
 mod limits;
 mod memory;
 mod port;
+mod proxy;
 pub mod rate_limited_log;
 mod receive_buffer;
 mod registry;

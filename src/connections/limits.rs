@@ -1,6 +1,7 @@
 //! The limits of the client ports: what each port accepts, and when a connection is too slow.
 
 use super::memory::MemoryBudget;
+use ipnet::IpNet;
 use std::time::Duration;
 
 /// While requests wait for memory, an incomplete one must arrive at `MIN_RATE` bytes a second after this time.
@@ -35,6 +36,9 @@ pub struct PortLimits {
     pub budget: MemoryBudget,
     /// How long a stopping port waits for requests in progress. Default 5 s.
     pub drain: Duration,
+    /// The addresses of load balancers, whose connections must begin with a PROXY header. The limits then apply to the
+    /// client in the header. Default: none.
+    pub proxies: Vec<IpNet>,
 }
 
 impl Default for PortLimits {
@@ -49,6 +53,7 @@ impl Default for PortLimits {
             send_buffer: Some(512 << 10),
             budget: MemoryBudget::new(512 << 20),
             drain: Duration::from_secs(5),
+            proxies: Vec::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::activity::ConnectionActivity;
 use super::limits::PortLimits;
+use super::proxy::{ProxyError, ProxyReader};
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
 use futures::future::join_all;
@@ -79,6 +80,7 @@ pub struct Port {
 
 struct Listener<P> {
     index: usize,
+    proxy: ProxyReader,
     protocol: Arc<P>,
     acceptor: Acceptor,
     registry: Arc<ConnectionRegistry>,
@@ -100,6 +102,7 @@ impl Port {
         let listeners = join_all(sockets.into_iter().enumerate().map(|(index, (socket, acceptor))| {
             let listener = Listener {
                 index,
+                proxy: ProxyReader::new(&registry.limits),
                 protocol: protocol.clone(),
                 acceptor,
                 registry: registry.clone(),
@@ -194,6 +197,32 @@ impl<P: Protocol> Listener<P> {
     }
 
     fn accept(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr) {
+        match configure_socket(&stream, self.registry.limits.send_buffer) {
+            Ok(local) if self.proxy.is_proxy(remote) => {
+                self.connections
+                    .spawn(self.clone().admit_proxied(stream, remote, local));
+            }
+            Ok(local) => self.admit(stream, remote, local),
+            Err(error) => tracing::debug!(%remote, %error, "{} broke right after the accept", P::CONNECTION),
+        }
+    }
+
+    async fn admit_proxied(self: Arc<Self>, mut stream: TcpStream, remote: SocketAddr, local: SocketAddr) {
+        let header = self
+            .protocol
+            .stopping()
+            .run_until_cancelled(self.proxy.read(&mut stream));
+        match header.await {
+            Some(Ok(Some(client))) => self.admit(stream, client.source, client.destination),
+            Some(Ok(None)) => self.admit(stream, remote, local),
+            Some(Err(error @ ProxyError::Closed(_))) => self.log(remote, None, &error),
+            Some(Err(error)) => self.log(remote, Some(CloseReason::ProxyHeader), &error),
+            None => {}
+        }
+    }
+
+    /// Serves a connection in its own task, unless it exceeds a limit.
+    fn admit(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr, local: SocketAddr) {
         let close = self.closing.child_token();
         let is_admitted = !self.acceptor.is_tls() && self.protocol.allows_anonymous();
         let activity = Arc::new(ConnectionActivity::new(is_admitted));
@@ -211,12 +240,9 @@ impl<P: Protocol> Listener<P> {
                 return;
             }
         };
-        let local = match configure_socket(&stream, self.registry.limits.send_buffer) {
-            Ok(address) => LocalEnd {
-                address,
-                listener: self.index,
-            },
-            Err(error) => return tracing::debug!(%remote, %error, "{} broke right after the accept", P::CONNECTION),
+        let local = LocalEnd {
+            address: local,
+            listener: self.index,
         };
         let port = self.clone();
         self.connections.spawn(async move {

@@ -288,6 +288,8 @@ pub enum CloseReason {
     Unauthenticated,
     /// No sign-in in time.
     SignInTime,
+    /// A listed load balancer sent no valid PROXY header.
+    ProxyHeader,
     /// A client without TLS on a port with TLS.
     NoTls,
     /// A TLS client on an HTTP port without TLS. On other ports, its first bytes count as an invalid frame.
@@ -434,7 +436,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 15 + 10 + 14 + 5 + 2 + 2 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 15 + 11 + 14 + 5 + 2 + 2 + 3 * 6 + 1 + 2 + 3);
     }
 
     #[test]

@@ -184,6 +184,7 @@ fn port(config: &Config, budget: &MemoryBudget, connections: usize) -> PortLimit
         stall: Duration::from_secs(limits.stall_seconds),
         send_buffer: Some(limits.send_buffer_bytes as usize).filter(|bytes| *bytes > 0),
         budget: budget.clone(),
+        proxies: config.listen.proxy_protocol_from.clone(),
         ..PortLimits::default()
     }
 }
