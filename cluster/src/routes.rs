@@ -22,8 +22,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use storage::ids::{NodeId, RangeId};
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The member that answers for a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,8 @@ struct LatestTerm {
     serves_here: bool,
     /// Whether the leader's process has ended.
     ended: bool,
+    /// When this node last stopped serving the range.
+    served_until: Option<Instant>,
 }
 
 impl LatestTerm {
@@ -57,6 +60,7 @@ impl LatestTerm {
                 *self = Self {
                     term,
                     leader,
+                    served_until: self.serves_here.then(Instant::now).or(self.served_until),
                     ..Self::default()
                 }
             }
@@ -66,7 +70,11 @@ impl LatestTerm {
     /// Merges the leadership of this node's own range.
     fn merge_local(&mut self, now: Leadership) {
         self.merge(now.term, now.leader);
-        self.serves_here = now.serves_here && now.term == self.term;
+        let serves_here = now.serves_here && now.term == self.term;
+        if self.serves_here && !serves_here {
+            self.served_until = Some(Instant::now());
+        }
+        self.serves_here = serves_here;
     }
 }
 
@@ -208,6 +216,15 @@ impl Table {
     /// The members that are alive and in sync.
     pub fn members(&self) -> &MemberStatus {
         &self.members
+    }
+
+    /// The last time that this node stopped serving a data range which `leader` leads now.
+    pub fn lost_lead_to(&self, leader: NodeId) -> Option<Instant> {
+        let led = self
+            .terms
+            .iter()
+            .filter(|(range, known)| **range != SYSTEM_RANGE && known.leader == Some(leader));
+        led.filter_map(|(_, known)| known.served_until).max()
     }
 
     /// The leader of a range. `None` if it is unknown: there is an election, no member reported one, its process has

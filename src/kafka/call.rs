@@ -1,19 +1,20 @@
 //! The context of a request: the node's shared state, and the connection that sent it.
 
+#[cfg(doc)]
 use super::access::Access;
 use super::client_library::ClientLibrary;
 use super::config::KafkaConfig;
-use super::endpoints::{self, Brokers};
+use super::endpoints::Brokers;
 use super::fetch_sessions::FetchSessions;
+use super::listener::Listener;
 use super::pool::Pool;
+use super::redirect::{Redirects, Repeatable};
 use super::refused_batches::RefusedBatches;
 use super::response::{RequestError, encode};
 use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
 use super::watch::CatalogWatch;
-#[cfg(doc)]
-use crate::listener::Listener;
 use auth::topic_names::TopicNames;
 use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
@@ -77,6 +78,7 @@ impl KafkaPeer {
             ended: CancellationToken::new(),
             refusals: DenialLog::default(),
             refused_batches: RefusedBatches::default(),
+            redirects: Redirects::default(),
             subscribed: SubscribedNames::default(),
             library: OnceLock::new(),
         }
@@ -125,6 +127,7 @@ pub(crate) struct KafkaPeer {
     pub refusals: DenialLog,
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
+    pub redirects: Redirects,
     pub subscribed: SubscribedNames,
     /// The library that its first ApiVersions has named.
     pub library: OnceLock<ClientLibrary>,
@@ -195,12 +198,7 @@ impl KafkaCall {
     /// error if it does not lead the partition.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
         let leader = self.broker().ranges.remote_leader(topic, index)?;
-        (!self.must_redirect(leader)).then_some(leader)
-    }
-
-    /// Whether the client must send requests for `leader` to that member itself.
-    pub fn must_redirect(&self, leader: NodeId) -> bool {
-        endpoints::must_redirect(&self.view(), &self.peer.listener, self.shared.node, leader)
+        (!self.must_redirect(leader, Some(Repeatable::Records(topic.id)))).then_some(leader)
     }
 
     /// The brokers that this client may connect to.

@@ -16,7 +16,9 @@ pub(crate) enum ClientLibrary {
     Java,
     /// From [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during the new start.
     Librdkafka,
-    /// Any other. Old versions of librdkafka would confuse brokers that have the same address.
+    /// Earlier versions would confuse brokers that have the same address.
+    OldLibrdkafka,
+    /// Any other, or one that gives no name.
     Other,
 }
 
@@ -35,6 +37,8 @@ impl ClientLibrary {
             Self::Java
         } else if librdkafka.and_then(release) >= Some(FIRST_LIBRDKAFKA) {
             Self::Librdkafka
+        } else if librdkafka.is_some() {
+            Self::OldLibrdkafka
         } else {
             Self::Other
         }
@@ -47,7 +51,7 @@ impl ClientLibrary {
         match self {
             Self::Java => named != Some(0),
             Self::Librdkafka => named > Some(0) && !request.allow_auto_topic_creation,
-            Self::Other => false,
+            Self::OldLibrdkafka | Self::Other => false,
         }
     }
 }

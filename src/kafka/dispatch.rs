@@ -78,7 +78,10 @@ pub(crate) async fn execute(
         ApiKey::Fetch => fetch::fetch(&call, decode(version, body)?).boxed().await?,
         ApiKey::SaslHandshake => sasl::handshake(&call, &decode(version, body)?)?,
         ApiKey::SaslAuthenticate => Box::pin(sasl::authenticate(&call, decode(version, body)?)).await?,
-        _ => KafkaResponse::Whole(run(&call, body).await?),
+        _ => match run(&call, body).await? {
+            answer if call.peer.redirects.must_close() => KafkaResponse::Last(answer, RequestError::NoMajority),
+            answer => KafkaResponse::Whole(answer),
+        },
     }))
 }
 

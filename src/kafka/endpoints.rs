@@ -132,21 +132,6 @@ impl Brokers {
     }
 }
 
-/// Whether clients must contact `leader` themselves. Usually any member forwards their requests. But a member that is
-/// leaving the store must not: its clients would keep using it until it is gone, and might then know no other member.
-pub(crate) fn must_redirect(state: &CatalogState, listener: &Listener, own: NodeId, leader: NodeId) -> bool {
-    let is_leaving = state
-        .member(own)
-        .is_some_and(|member| member.phase == MemberPhase::Leaving);
-    let address = |node| {
-        state
-            .member(node)
-            .and_then(|member| member.kafka_address(listener.name.as_deref()))
-    };
-    // Without an address of its own, the leader can only be reached through other members.
-    is_leaving && address(leader).is_some_and(|at| Some(at) != address(own))
-}
-
 fn endpoint(member: &Member, (host, port): (String, u16)) -> Endpoint {
     Endpoint {
         broker: member.broker.0,

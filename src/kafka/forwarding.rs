@@ -19,6 +19,7 @@ use super::guard;
 use super::handlers::groups::{self, list_groups};
 use super::response::RequestError;
 use super::table::Api;
+use crate::redirect::Repeatable;
 use auth::{Principal, Subject};
 use bytes::{Buf, Bytes, BytesMut};
 use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
@@ -59,12 +60,14 @@ pub(super) async fn answer<Q: GroupRequest>(
     request.note_on(&call.peer);
     let places = coordinators(call, &request).await;
     let first = places.first().copied().flatten();
+    let is_heartbeat = matches!(call.api.key, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat);
+    let repeatable = is_heartbeat.then_some(Repeatable::Heartbeat);
     let response = match first {
         _ if places.iter().any(|place| *place != first) => split(call, &request, &places, handler).await?,
         None => handler.run(call, request).await,
         // FindCoordinator does not know the topics of an OffsetFetch. For a group without a namespace, it may name this
         // node again.
-        Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node) => {
+        Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node, repeatable) => {
             handler.run(&refused(call), request).await
         }
         Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {

@@ -31,6 +31,7 @@ mod plain;
 mod pool;
 #[cfg(feature = "testing")]
 mod probe;
+mod redirect;
 mod refused_batches;
 mod response;
 mod schema;

@@ -50,6 +50,8 @@ pub(crate) enum RequestError {
     CatalogLags(#[from] cluster::catalog::CatalogLags),
     #[error(transparent)]
     AboveQuota(#[from] auth::AboveQuota),
+    #[error("this member has no majority, so the client must try another one")]
+    NoMajority,
     /// The sign-in has expired (KIP-368).
     #[error("the sign-in has expired")]
     SessionExpired,

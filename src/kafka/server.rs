@@ -9,6 +9,7 @@ use super::frame::FrameError;
 use super::pool::Pool;
 use super::watch::{self, CatalogWatch};
 use crate::listener::BoundListener;
+use crate::response::RequestError;
 use auth::Auth;
 use broker::Broker;
 use connections::rate_limited_log::RateLimitedLog;
@@ -123,6 +124,7 @@ impl Protocol for KafkaContext {
     fn reason(ended: &KafkaEnd) -> Option<CloseReason> {
         match ended {
             KafkaEnd::Stopping
+            | KafkaEnd::Refused(RequestError::NoMajority)
             | KafkaEnd::Write(_)
             | KafkaEnd::Frame(FrameError::End | FrameError::Cut | FrameError::Io(_)) => None,
             KafkaEnd::Frame(_) => Some(CloseReason::Frame),

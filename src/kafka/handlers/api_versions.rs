@@ -18,6 +18,7 @@ const METADATA_VERSION_LEVELS: (i16, i16) = (7, 30);
 pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let response = ApiVersionsResponse::default();
     if call.version < 3 {
+        call.peer.library.get_or_init(|| ClientLibrary::Other);
         return response.with_api_keys(TABLE.iter().map(row).collect());
     }
     if !is_name(&request.client_software_name) || !is_name(&request.client_software_version) {

@@ -56,6 +56,12 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
         Some(requested) if !(requested.is_empty() && call.version == 0) => topics.requested(requested),
         _ => topics.all(),
     };
+    // A request without topics is for the controller. An unknown topic may have been declared elsewhere.
+    let is_served =
+        |topic: &MetadataResponseTopic| topic.error_code == 0 && topic.partitions.iter().all(|p| p.error_code == 0);
+    if topics.is_empty() || !topics.iter().all(is_served) {
+        call.note_missing_leader();
+    }
     let mut response = MetadataResponse::default()
         .with_brokers(brokers)
         .with_cluster_id(Some(StrBytes::from_string(call.shared.config.cluster_id.clone())))

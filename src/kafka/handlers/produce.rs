@@ -67,7 +67,7 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
     let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
     let received = resolve(&call, &state, request, &mut response);
     let validated = validate(&call, received).await;
-    let (batches, submitted) = admit(&call, &state, validated, &mut response).await;
+    let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let deadline = Instant::now() + wait;
     // `None` if there was no room for the batches in time.
     let pending = if batches.is_empty() {

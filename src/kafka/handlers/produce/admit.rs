@@ -4,6 +4,7 @@
 use super::answers::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
 use crate::call::KafkaCall;
+use crate::redirect::Repeatable;
 use crate::refused_batches::Sequenced;
 use broker::AppendBatch;
 use cluster::catalog::{CatalogState, PreviousTopic};
@@ -24,6 +25,7 @@ pub(super) struct SubmittedBatch {
 pub(super) async fn admit(
     call: &KafkaCall,
     state: &CatalogState,
+    acks: i16,
     validated: Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)>,
     response: &mut ProduceResponse,
 ) -> (Vec<AppendBatch>, Vec<SubmittedBatch>) {
@@ -37,16 +39,12 @@ pub(super) async fn admit(
     let (mut batches, mut submitted) = (Vec::with_capacity(validated.len()), Vec::with_capacity(validated.len()));
     let mut redirected = Vec::new();
     for (ReceivedBatch { target, .. }, outcome) in validated {
-        let leader = call
-            .broker()
-            .ranges
-            .remote_leader(&target.topic, target.partition.index);
         match outcome {
             Err(error) => refuse(call, response, &target, error),
             Ok(batch) if batch.header.producer_id >= next_producer_id => {
                 refuse(call, response, &target, unknown_producer(&batch.header));
             }
-            Ok(batch) if leader.is_some_and(|leader| call.must_redirect(leader)) => {
+            Ok(batch) if must_redirect(call, acks, &target, &batch) => {
                 let sequenced = Sequenced::new(batch.partition, &batch.header).into_iter();
                 sequenced.for_each(|batch| call.peer.refused_batches.refused(batch));
                 refuse(call, response, &target, ResponseError::NotLeaderOrFollower.into());
@@ -60,6 +58,17 @@ pub(super) async fn admit(
     }
     name_leaders(call, response, &redirected);
     (batches, submitted)
+}
+
+fn must_redirect(call: &KafkaCall, acks: i16, target: &Target, batch: &AppendBatch) -> bool {
+    let leader = call
+        .broker()
+        .ranges
+        .remote_leader(&target.topic, target.partition.index);
+    leader.is_some_and(|leader| {
+        let repeats = acks != 0 && batch.header.producer_id >= 0;
+        call.must_redirect(leader, repeats.then_some(Repeatable::Records(target.topic.id)))
+    })
 }
 
 /// Marks the batch if its producer wrote to an earlier topic of this name or to an earlier store, and may go on here.

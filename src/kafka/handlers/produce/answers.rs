@@ -109,6 +109,9 @@ pub(super) fn fill(
                 answer.log_append_time_ms = appended.log_append_time;
                 answer.log_start_offset = appended.log_start.0;
                 sequenced.into_iter().for_each(|batch| known.stored(batch));
+                if sequenced.is_none() && has_moved(call, target) {
+                    moved.push(batch.target);
+                }
             }
             Some(Err(error)) => {
                 let code = error_code(call, &batch, &error);
@@ -132,6 +135,14 @@ pub(super) fn fill(
     name_leaders(call, response, &moved);
 }
 
+fn has_moved(call: &KafkaCall, target: &Target) -> bool {
+    let leader = call
+        .broker()
+        .ranges
+        .remote_leader(&target.topic, target.partition.index);
+    leader.is_some_and(|leader| call.hints_at(leader))
+}
+
 /// A gap in a producer's sequences is retriable if the missing batches were refused, or may still arrive.
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
@@ -141,7 +152,8 @@ fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> 
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().reaches_others());
         // The decision at arrival counts, too: the waiting time may have passed by now.
-        if batch.is_gap_retriable || !is_java && may_close() {
+        let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);
+        if awaits_first || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;
         }
     }
