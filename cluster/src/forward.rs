@@ -19,6 +19,7 @@
 //! Memory is bounded: a stream holds [`STREAM_BYTES`] of unanswered commands on either side, or one larger command.
 
 mod forward_stream;
+mod hand_over;
 mod requests;
 mod salvage;
 mod serve;

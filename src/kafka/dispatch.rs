@@ -3,7 +3,9 @@
 use super::call::KafkaCall;
 use super::forwarding;
 use super::guard;
-use super::handlers::{acls, admin_topics, api_versions, cluster_info, configs, fetch, groups, list_offsets, metadata};
+use super::handlers::{
+    acls, admin_topics, api_versions, cluster_info, configs, elections, fetch, groups, list_offsets, metadata, quorum,
+};
 use super::handlers::{produce, producer_ids, quotas, sasl, scram};
 use super::response::{KafkaResponse, RequestError, encode};
 use super::sign_in::Admission;
@@ -118,11 +120,13 @@ fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
         ApiKey::AlterConfigs => answer(call, body, configs::alter_configs).boxed(),
         ApiKey::DescribeLogDirs => answer(call, body, cluster_info::describe_log_dirs).boxed(),
         ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions).boxed(),
+        ApiKey::ElectLeaders => answer(call, body, elections::elect_leaders).boxed(),
         ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs).boxed(),
         ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments).boxed(),
         ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas).boxed(),
         ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas).boxed(),
         ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).boxed(),
+        ApiKey::DescribeQuorum => answer(call, body, quorum::describe_quorum).boxed(),
         ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster).boxed(),
         _ => run_group_request(call, body),
     }

@@ -6,7 +6,8 @@ use crate::peer::proto::forward_server::{Forward as ForwardRpc, ForwardServer};
 use crate::peer::proto::propose_request::Message as RequestMessage;
 use crate::peer::proto::propose_response::Message as ResponseMessage;
 use crate::peer::proto::{
-    self, AwaitedReply, AwaitedRequest, OpenForwardStream, PeerAnswer, PeerRequest, ProposeRequest, ProposeResponse,
+    self, AwaitedReply, AwaitedRequest, HandOverReply, HandOverRequest, OpenForwardStream, PeerAnswer, PeerRequest,
+    ProposeRequest, ProposeResponse,
 };
 use crate::raft::{Applied, ProposeError};
 use bytes::Bytes;
@@ -63,6 +64,13 @@ impl ForwardRpc for Service {
     async fn request(&self, request: Request<PeerRequest>) -> Result<Response<Self::RequestStream>, Status> {
         let from = caller(&request)?;
         Ok(Response::new(self.0.answer(from, request.into_inner())?))
+    }
+
+    async fn hand_over(&self, request: Request<HandOverRequest>) -> Result<Response<HandOverReply>, Status> {
+        let HandOverRequest { range, to } = request.into_inner();
+        let transfer = self.0.hand_over_local(RangeId(range), proto::node_id(&to)?);
+        transfer.await.map_err(Status::aborted)?;
+        Ok(Response::new(HandOverReply {}))
     }
 
     async fn awaited(&self, request: Request<AwaitedRequest>) -> Result<Response<AwaitedReply>, Status> {

@@ -41,6 +41,10 @@ pub(super) fn status(
     // After a restart, the reports of the others say for a moment that they can't call this node.
     let is_connected = |node: &NodeId| alive(node) && (starting || are_connected(seen, me, *node));
     let cut_off = seen.recent(me).map(|report| report.broken_links.cut_off.clone());
+    let versions = seen
+        .reports
+        .iter()
+        .map(|(node, report)| (*node, (report.catalog.version, report.clock_ms)));
     let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(|n| !alive(n)).collect(),
@@ -49,6 +53,7 @@ pub(super) fn status(
         cut_off: cut_off.unwrap_or_default(),
         broken_links: broken_links(seen),
         catalog_voters,
+        catalog_versions: versions.collect(),
         full: seen.live.iter().copied().filter(is_full).collect(),
         move_time_left: time_left(seen, &moves),
         moves,

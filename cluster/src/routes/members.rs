@@ -27,6 +27,8 @@ pub struct MemberStatus {
     pub full: BTreeSet<NodeId>,
     /// The members that vote on the catalog.
     pub catalog_voters: Vec<NodeId>,
+    /// The version of each member's catalog, and the time of that report in milliseconds since the epoch.
+    pub catalog_versions: BTreeMap<NodeId, (u64, i64)>,
     /// The ranges that are on their way to other members.
     pub moves: BTreeMap<RangeId, Move>,
     /// How long these will take at the recent rates. `None` if a member makes no progress.

@@ -377,6 +377,26 @@ const MATRIX: &[Row] = &[
         [X, 31, 31, 0, 31, 31, 31, 31],
     ),
     (
+        ApiKey::ElectLeaders,
+        "",
+        |wire, _, _| {
+            let answer: Option<ElectLeadersResponse> =
+                wire.ask(ApiKey::ElectLeaders, 2, &ElectLeadersRequest::default());
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 31, 31, 0, 31, 31, 31, 31],
+    ),
+    (
+        ApiKey::DescribeQuorum,
+        "without a topic",
+        |wire, _, _| {
+            let answer: Option<DescribeQuorumResponse> =
+                wire.ask(ApiKey::DescribeQuorum, 2, &DescribeQuorumRequest::default());
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 31, 31, 42, 31, 31, 31, 31],
+    ),
+    (
         ApiKey::DescribeClientQuotas,
         "",
         |wire, _, _| {

@@ -1,0 +1,48 @@
+//! Forwards an operator's request for a leader transfer.
+
+use super::{Forward, ForwardError};
+use crate::peer::proto::forward_client::ForwardClient;
+use crate::peer::proto::{HandOverRequest, node_bytes};
+use crate::peer::{Class, PeerError};
+use std::time::Duration;
+use storage::ids::{NodeId, RangeId};
+use tokio::time::timeout;
+
+/// Time limit for a transfer. A failed one ends after two elections.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Forward {
+    /// Makes the leader of a range hand over to the voter `to`.
+    ///
+    /// # Errors
+    /// The range has no leader, or the transfer failed or took too long.
+    pub async fn hand_over(&self, range: RangeId, to: NodeId) -> Result<(), ForwardError> {
+        let parts = &self.inner.parts;
+        let leader = parts.leaders.table().range(range);
+        let leader = leader.ok_or_else(|| ForwardError::NotSent("the range has no leader".into()))?;
+        let transfer = async {
+            if leader.node == parts.node {
+                return self.hand_over_local(range, to).await.map_err(ForwardError::Unknown);
+            }
+            let mut client = ForwardClient::new(self.peers()?.channel(leader.node, Class::Forward)?);
+            let request = HandOverRequest {
+                range: range.0,
+                to: node_bytes(to),
+            };
+            client.hand_over(request).await.map_err(PeerError::from)?;
+            Ok(())
+        };
+        timeout(HAND_OVER_TIMEOUT, transfer)
+            .await
+            .map_err(|_| ForwardError::late())?
+    }
+
+    /// The error is for operators.
+    pub(super) async fn hand_over_local(&self, range: RangeId, to: NodeId) -> Result<(), String> {
+        let host = self.inner.parts.host.clone();
+        // It must outlive its caller: a leader whose transfer has failed takes no commands until it resigns.
+        let transfer = tokio::spawn(async move { host.transfer_leader(range, to).await });
+        let outcome = transfer.await.map_err(|error| error.to_string())?;
+        outcome.map_err(|error| error.to_string())
+    }
+}
