@@ -59,6 +59,8 @@ pub enum Bug {
     StartsOutdated,
     /// A copy is given up although the remaining ones are damaged or can't be written.
     IgnoresRemainingCopies,
+    /// No member offers to relay calls.
+    NeverRelays,
 }
 
 /// Whether this process has the bug.

@@ -16,9 +16,7 @@ pub(crate) enum ClientLibrary {
     Java,
     /// From [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during the new start.
     Librdkafka,
-    /// Earlier versions would confuse brokers that have the same address.
-    OldLibrdkafka,
-    /// Any other, or one that gives no name.
+    /// Any other, or one that gives no name. Old versions of librdkafka would confuse brokers that have the same address.
     Other,
 }
 
@@ -37,8 +35,6 @@ impl ClientLibrary {
             Self::Java
         } else if librdkafka.and_then(release) >= Some(FIRST_LIBRDKAFKA) {
             Self::Librdkafka
-        } else if librdkafka.is_some() {
-            Self::OldLibrdkafka
         } else {
             Self::Other
         }
@@ -51,7 +47,7 @@ impl ClientLibrary {
         match self {
             Self::Java => named != Some(0),
             Self::Librdkafka => named > Some(0) && !request.allow_auto_topic_creation,
-            Self::OldLibrdkafka | Self::Other => false,
+            Self::Other => false,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Derives which members are alive and in sync from their status reports.
 
-use super::connectivity::{are_connected, broken_links};
+use super::connectivity::{are_connected, broken_links, is_isolated};
 use super::disks;
 use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, RangeRow};
@@ -40,6 +40,8 @@ pub(super) fn status(
     });
     // After a restart, the reports of the others say for a moment that they can't call this node.
     let is_connected = |node: &NodeId| alive(node) && (starting || are_connected(seen, me, *node));
+    // An isolated member may still report, but it can serve no client.
+    let is_unreachable = |node: &NodeId| !alive(node) || *node != me && is_isolated(seen, *node, &catalog_voters);
     let cut_off = seen.recent(me).map(|report| report.broken_links.cut_off.clone());
     let versions = seen
         .reports
@@ -47,7 +49,7 @@ pub(super) fn status(
         .map(|(node, report)| (*node, (report.catalog.version, report.clock_ms)));
     let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
     MemberStatus {
-        unreachable: state.members().filter_map(|m| m.node).filter(|n| !alive(n)).collect(),
+        unreachable: state.members().filter_map(|m| m.node).filter(is_unreachable).collect(),
         in_sync: Some(in_sync.collect()),
         no_majority: no_majority(state, &catalog_voters, is_connected),
         cut_off: cut_off.unwrap_or_default(),

@@ -10,6 +10,7 @@ use super::Class;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::planted::{self, Bug};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -116,6 +117,9 @@ impl LinkTable {
 
     /// The paths that this node offers to others.
     pub fn paths(&self) -> Vec<Path> {
+        if planted::has(Bug::NeverRelays) {
+            return Vec::new();
+        }
         let path = |(node, link): (&NodeId, &Link)| match &link.detour {
             Some(detour) => Some(detour.path.clone()),
             None => link.up_since.map(|_| vec![*node]),

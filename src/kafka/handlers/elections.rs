@@ -27,7 +27,7 @@ type ResolvedTopic = (TopicName, Vec<(i32, Result<RangeId, ResponseError>)>);
 pub(crate) async fn elect_leaders(call: &KafkaCall, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let state = call.view();
     let access = Access::new(call, &state);
-    let allowed = access.cluster(Action::Alter).and(match request.election_type {
+    let allowed = access.cluster(Action::Administer).and(match request.election_type {
         PREFERRED | UNCLEAN => Ok(()),
         _ => Err(ResponseError::InvalidRequest),
     });

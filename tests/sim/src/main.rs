@@ -22,8 +22,9 @@
 //!
 //! ```text
 //!   cargo test --test sim                                     4 seeds; one twice
-//!   cargo test --test sim -- --ignored                        6 more seeds; every planted bug
+//!   cargo test --test sim -- --ignored                        10 more seeds; every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
+//!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
 //!   cargo test --test sim -- --twice 17
 //! ```
@@ -163,7 +164,10 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     if requested.wants("more_seeds") {
         let three = (4..=8).map(|seed| job(seed, 3));
-        well &= many([job(10, 5)].into_iter().chain(three).collect())?;
+        // Node 0 is isolated; sends no large packets; can't be called. And a random pattern among five.
+        let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5)]
+            .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
+        well &= many([job(10, 5)].into_iter().chain(three).chain(links).collect())?;
     }
     if requested.wants("planted") {
         well &= planted::all()?;

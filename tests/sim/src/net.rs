@@ -141,6 +141,16 @@ impl Net {
         inner.ways.entry((from, to)).or_default().hold(now);
     }
 
+    /// A call is lost with its first large piece from `from` to `to`, until the way is freed.
+    pub fn drop_large(&self, from: NodeId, to: NodeId) {
+        self.inner.lock().ways.entry((from, to)).or_default().drops_large = true;
+    }
+
+    /// All calls of `from` to `to` are lost, until the way is freed. Calls in the other direction are answered.
+    pub fn drop_connections(&self, from: NodeId, to: NodeId) {
+        self.inner.lock().ways.entry((from, to)).or_default().drops_connections = true;
+    }
+
     /// All ways are free again.
     pub fn free_all(&self) {
         self.inner.lock().free_all();

@@ -2,6 +2,7 @@
 //!
 //! Depends on nothing but the seed and the number of nodes. Times are milliseconds of the simulation.
 
+pub mod links;
 pub mod pairs;
 
 use crate::damage::Damage;
@@ -207,6 +208,8 @@ pub struct Plan {
     pub awaits_removals: bool,
     /// Whether it has exactly two faults of the fault model, at the same time.
     pub is_pair: bool,
+    /// Broken links, in place of all other faults.
+    pub links: Option<links::LinkPattern>,
     /// In order of their beginnings.
     pub episodes: Vec<Episode>,
 }
@@ -233,8 +236,19 @@ impl Plan {
             has_racks: seed.is_multiple_of(3),
             awaits_removals: seed.is_multiple_of(8),
             is_pair: seed % 5 >= 3,
+            links: links::LinkPattern::of(seed, nodes, r),
             episodes: Vec::new(),
         };
+        if plan.links.is_some() {
+            return Self {
+                partitions: 6,
+                pause: 1_000,
+                grows: false,
+                awaits_removals: false,
+                is_pair: false,
+                ..plan
+            };
+        }
         if plan.is_pair {
             plan.grows = false;
             plan.length = pairs::LENGTH;

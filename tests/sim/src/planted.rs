@@ -2,7 +2,7 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
-use crate::plan::{Fault, Plan, Slip, pairs};
+use crate::plan::{Fault, Plan, Slip, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
@@ -30,6 +30,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyFolder => "identity",
         Bug::IgnoresRemainingCopies => "majority",
+        Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
     }
@@ -43,6 +44,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let slips = |wanted| plan.has(|fault| matches!(fault, Fault::Slip { slip, .. } if *slip == wanted));
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
+        Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
         Bug::KeepsIncarnation => slips(Slip::Drill),
         Bug::AdoptsAnyFolder => slips(Slip::ForeignFolder),
         Bug::StartsOutdated => slips(Slip::OldFolder) && !plan.moves_ranges(),
@@ -95,7 +97,8 @@ fn is_noticed(bug: Bug) -> anyhow::Result<bool> {
         only: Some(wanted.to_owned()),
     };
     let found = Mutex::new(None);
-    let seeds = (1..).filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
+    let first = if bug == Bug::NeverRelays { links::FIRST_SEED } else { 1 };
+    let seeds = (first..).filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
     campaign::run(seeds.take(SEEDS).map(job).collect(), |ran: &Ran| {
         let noticed = ran.broke.as_deref() == Some(wanted);
         if noticed {

@@ -1,5 +1,7 @@
 //! A simulation from its beginning to its end.
 
+pub mod links;
+
 use crate::copies;
 use crate::history::{History, Violation};
 use crate::invariants::{FORMING, HEALING, LIVENESS, compaction, scrubbed};
@@ -93,7 +95,10 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         let _within = world.clients.enter();
         clients.start()
     };
-    befall(world, plan, &topic)?;
+    match &plan.links {
+        Some(pattern) => links::befall(world, pattern, &clients)?,
+        None => befall(world, plan, &topic)?,
+    }
     heal(world, plan);
     stage.send_replace(Stage::Healed);
     while !world.operators_are_done() && world.now < plan.limit(FORMING + HEALING) + plan.length {

@@ -100,10 +100,15 @@ impl Clients {
         working
     }
 
-    /// Has every partition take a record through every node.
+    /// Has every partition take a batch through every node.
     pub fn probe(&self) -> Vec<JoinHandle<()>> {
-        let probe = |node| tokio::spawn(producer::probe(self.clone(), node));
+        let probe = |node| self.probe_through(node, 0, (0..self.plan.partitions).collect());
         (0..self.plan.nodes).map(probe).collect()
+    }
+
+    /// Has these partitions take a batch through one node. Each round has a producer of its own.
+    pub fn probe_through(&self, node: usize, round: u32, partitions: Vec<u32>) -> JoinHandle<()> {
+        tokio::spawn(producer::probe(self.clone(), node, round, partitions))
     }
 
     fn is_over(&self) -> bool {

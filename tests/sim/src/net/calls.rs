@@ -14,6 +14,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
 
+/// The most bytes of a piece that is not large.
+const PACKET_BYTES: usize = 1400;
+
 /// A call that is not over.
 pub struct Call {
     pub from: NodeId,
@@ -121,6 +124,15 @@ impl Event {
         }
     }
 
+    fn is_large(&self) -> bool {
+        match self {
+            Self::Ask { piece: Some(piece), .. } | Self::Answer { piece: Some(piece), .. } => {
+                piece.data_ref().is_some_and(|data| data.len() > PACKET_BYTES)
+            }
+            _ => false,
+        }
+    }
+
     /// 0: to who is called, 1: to the caller.
     fn direction(&self) -> usize {
         match self {
@@ -213,6 +225,19 @@ impl Inner {
             return;
         };
         if call.lost && !matches!(event, Event::Cancel { .. } | Event::Break { .. }) {
+            return;
+        }
+        let way = [(call.from, call.to), (call.to, call.from)][direction];
+        let is_dropped = self.ways.get(&way).is_some_and(|way| way.drops_large) && event.is_large()
+            || self
+                .ways
+                .get(&(call.from, call.to))
+                .is_some_and(|way| way.drops_connections);
+        if let Some(id) = event.call().filter(|_| is_dropped) {
+            call.lost = true;
+            self.sent += 1;
+            self.queue
+                .insert((self.now + SILENCE, self.sent), Event::Break { call: id });
             return;
         }
         if let (Event::Ask { piece, .. }, Some((request, pieces))) = (&event, &mut call.again) {

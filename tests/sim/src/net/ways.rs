@@ -16,6 +16,8 @@ pub struct Way {
     /// The connections of before are gone.
     broken: bool,
     kept: Vec<Event>,
+    pub drops_large: bool,
+    pub drops_connections: bool,
 }
 
 impl Way {

@@ -62,20 +62,22 @@ pub async fn run(clients: Clients, producer: u32) {
 
 /// Number of a node's prober among the producers.
 const PROBER: u32 = 100;
+/// Records in its batches, which exceed a packet.
+const PROBE_RECORDS: u64 = 8;
 
-/// Has every partition take a record through one node.
-pub async fn probe(clients: Clients, node: usize) {
-    let producer = PROBER + node as u32;
+/// Has these partitions take a batch through one node.
+pub async fn probe(clients: Clients, node: usize, round: u32, partitions: Vec<u32>) {
+    let producer = PROBER * (1 + round) + node as u32;
     let id = producer_id(&clients, || node).await;
-    for partition in 0..clients.plan.partitions {
+    for partition in partitions {
         let sends = Sends {
             clients: clients.clone(),
             producer,
             id,
             partition,
         };
-        let mut window = VecDeque::from([sends.batch(0, 1)]);
-        clients.shared.sent.lock().insert((partition, producer), 1);
+        let mut window = VecDeque::from([sends.batch(0, PROBE_RECORDS)]);
+        clients.shared.sent.lock().insert((partition, producer), PROBE_RECORDS);
         while !sends.send(node, &mut window).await {
             clients.endpoints.pause(100).await;
         }
