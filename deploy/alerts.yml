@@ -48,6 +48,15 @@ groups:
           description: Find them with INFO FOR NODE. If they run, check the network and the certificates between members.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
+      - alert: TessaridbLinkBroken
+        expr: max by (job) (tessaridb_broken_links) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Some members reach each other only through another one.
+          description: INFO FOR HEALTH names the link. Check its firewall, its routes and its MTU.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbUnderReplicatedPartitions
         expr: sum by (job) (tessaridb_under_replicated_partitions) > 0
         for: 10m

@@ -5,8 +5,8 @@
 # Kafka clients connect to localhost:9092, and the console is at http://localhost:9080. compose.secure.yaml adds TLS and
 # users. Two services create certificates and form the store. They change nothing when they run again.
 #
-# If clients run inside the compose network, set
-# BALANCER=haproxy:9092 for `up`, because they can't reach the machine's localhost.
+# Containers in the network `tessaridb_default` connect to the members directly: one:9092,two:9092,three:9092. For clients
+# on other machines, set BALANCER=THIS-MACHINE:9092 for `up`. If 172.30.92.0/24 is in use, replace it in this file.
 name: tessaridb
 
 x-image: &image
@@ -22,6 +22,13 @@ x-confined: &confined
 
 x-member: &member
   <<: [*image, *confined]
+  command:
+    - /var/lib/tessaridb
+    - --serve=0.0.0.0:9080
+    - --kafka=0.0.0.0:9092
+    - --kafka=outside=0.0.0.0:9094
+    - --kafka-plain-names
+    - --kafka-auto-create
   restart: unless-stopped
   # SIGTERM hands over what the member leads first.
   stop_grace_period: 60s
@@ -49,15 +56,14 @@ services:
   one:
     <<: *member
     environment: &settings
-      TESSARIDB_KAFKA_ADVERTISE: ${BALANCER:-localhost:9092}
+      TESSARIDB_KAFKA_ADVERTISE: one:9092,outside=${BALANCER:-localhost:9092}
       TESSARIDB_CLUSTER_ADDRESS: 0.0.0.0:9180
       TESSARIDB_CLUSTER_CREDENTIAL: /etc/tessaridb/pki/one.pem
       TESSARIDB_CLUSTER_KEY: /etc/tessaridb/pki/one.key
       TESSARIDB_CLUSTER_AUTHORITY: /etc/tessaridb/pki/ca.pem
       # A member that lost its volume first asks these addresses for its store.
       TESSARIDB_CLUSTER_MEMBERS: one:9180,two:9180,three:9180
-      # All clients come from the balancer's one address.
-      TESSARIDB_MAX_CONNECTIONS_PER_ADDRESS: 8000
+      TESSARIDB_PROXY_PROTOCOL_FROM: &haproxy 172.30.92.200
     volumes:
       - one:/var/lib/tessaridb
       - pki:/etc/tessaridb/pki:ro
@@ -66,6 +72,7 @@ services:
     <<: *member
     environment:
       <<: *settings
+      TESSARIDB_KAFKA_ADVERTISE: two:9092,outside=${BALANCER:-localhost:9092}
       TESSARIDB_CLUSTER_CREDENTIAL: /etc/tessaridb/pki/two.pem
       TESSARIDB_CLUSTER_KEY: /etc/tessaridb/pki/two.key
     volumes:
@@ -76,6 +83,7 @@ services:
     <<: *member
     environment:
       <<: *settings
+      TESSARIDB_KAFKA_ADVERTISE: three:9092,outside=${BALANCER:-localhost:9092}
       TESSARIDB_CLUSTER_CREDENTIAL: /etc/tessaridb/pki/three.pem
       TESSARIDB_CLUSTER_KEY: /etc/tessaridb/pki/three.key
     volumes:
@@ -104,6 +112,9 @@ services:
     depends_on:
       form:
         condition: service_completed_successfully
+    networks:
+      default:
+        ipv4_address: *haproxy
     ports:
       - "9092:9092"
       - "9080:9080"
@@ -114,6 +125,14 @@ services:
       interval: 5s
       timeout: 5s
       retries: 12
+
+networks:
+  default:
+    ipam:
+      config:
+        - subnet: 172.30.92.0/24
+          # No other container may get the address of haproxy, which members trust.
+          ip_range: 172.30.92.0/25
 
 volumes:
   authority:

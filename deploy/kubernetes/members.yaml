@@ -61,6 +61,9 @@ spec:
             - --kafka-plain-names
             - --kafka-auto-create
             - --kafka-advertise=$(POD_NAME).tessaridb-peers.$(POD_NAMESPACE).svc:9092
+            # For clients/outside.yaml. Replace localhost by the name of its load balancer.
+            - --kafka=outside=0.0.0.0:9094
+            - --kafka-advertise=outside=localhost:9094
             - --cluster-address=0.0.0.0:9180
             - --cluster-credential=/etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.pem
             - --cluster-key=/etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.key
@@ -86,6 +89,8 @@ spec:
               containerPort: 9080
             - name: kafka
               containerPort: 9092
+            - name: outside
+              containerPort: 9094
             - name: peers
               containerPort: 9180
           # A new member opens its ports only when the others have taken it in.

@@ -1,5 +1,5 @@
 # Where clients begin. Kafka clients then get each member's own address (tessaridb-N.tessaridb-peers.NAMESPACE.svc),
-# which reaches them within the cluster; for clients outside, put a load balancer's address in --kafka-advertise.
+# which reaches them within the cluster. outside.yaml is for all other clients.
 apiVersion: v1
 kind: Service
 metadata:

@@ -63,6 +63,8 @@ impl Members {
                 Process::start(&[
                     "--kafka-advertise",
                     &advertised,
+                    "--proxy-protocol-from",
+                    haproxy::SOURCE,
                     "--cluster-address",
                     &address,
                     "--cluster-credential",

@@ -14,6 +14,9 @@ use tempfile::TempDir;
 /// haproxy and its dependencies that a minimal system lacks.
 const PACKAGES: [&str; 4] = ["haproxy", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1"];
 
+/// The address from which haproxy connects. Members must list it in `--proxy-protocol-from`.
+pub const SOURCE: &str = "127.0.0.2";
+
 /// The configuration in deploy/.
 pub fn configuration() -> PathBuf {
     paths::root().join("deploy/haproxy/haproxy.cfg")
@@ -46,6 +49,7 @@ impl Balancer {
     /// The environment variables with which the configuration finds its members.
     pub fn environment(members: [MemberPorts; 3], kafka: u16, http: u16) -> Vec<(String, String)> {
         let mut all = vec![
+            ("BALANCE_SOURCE".to_owned(), SOURCE.to_owned()),
             ("BALANCE_KAFKA".to_owned(), format!("127.0.0.1:{kafka}")),
             ("BALANCE_HTTP".to_owned(), format!("127.0.0.1:{http}")),
         ];

@@ -24,12 +24,12 @@ fn every_member_is_reached_and_checked_at_the_usual_ports() {
     let servers: Vec<Vec<&str>> = text
         .lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>())
-        .filter(|words| words.first() == Some(&"server"))
+        .filter(|words| words.first() == Some(&"server") && !words.contains(&"no-check"))
         .collect();
     assert_eq!(servers.len(), 6, "three members, for Kafka clients and for TessariQL");
     for words in servers {
         let (name, address) = (words[1], words[2]);
-        let kafka = address.ends_with(&format!("_KAFKA-{name}:9092}}\""));
+        let kafka = address.ends_with(&format!("_KAFKA-{name}:9094}}\""));
         let http = address.ends_with(&format!("_HTTP-{name}:9080}}\""));
         assert!(kafka || http, "{words:?}");
         if kafka {

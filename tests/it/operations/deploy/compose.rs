@@ -1,6 +1,6 @@
 //! Validates the compose file: its schema, its consistency, and the certificates that it creates.
 
-use super::{checked, image, image_tag, parse_config, port, strings, text};
+use super::{checked, image_tag, parse_config, port, strings, text};
 use harness::paths;
 use serde_json::Value;
 use std::path::Path;
@@ -19,19 +19,21 @@ fn variables(service: &Value) -> Vec<(String, String)> {
     let all = service["environment"].as_object().expect("variables");
     let one = |(name, value): (&String, &Value)| {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let default = value.strip_prefix("${").and_then(|v| v.strip_suffix('}'));
-        let value = default
-            .and_then(|v| v.split_once(":-"))
-            .map_or_else(|| value.clone(), |(_, d)| d.to_owned());
-        (name.clone(), value)
+        (name.clone(), with_default(&value).unwrap_or(value))
     };
     all.iter().map(one).collect()
 }
 
+/// Replaces a `${NAME:-default}`, if the text has one.
+fn with_default(text: &str) -> Option<String> {
+    let (before, rest) = text.split_once("${")?;
+    let (default, after) = rest.split_once(":-")?.1.split_once('}')?;
+    Some(format!("{before}{default}{after}"))
+}
+
 fn member(services: &Value, name: &str) -> Config {
     let service = &services[name];
-    assert!(service["command"].is_null(), "the image's own command runs");
-    parse_config(&image::arguments(), &variables(service))
+    parse_config(&strings(&service["command"]), &variables(service))
 }
 
 #[test]
@@ -41,7 +43,14 @@ fn members_get_the_balancers_address_and_their_own_certificate() {
     let published = strings(&services["haproxy"]["ports"]);
     for name in MEMBERS {
         let config = member(&services, name);
-        let (host, port) = config.advertised_address(None).expect("an address");
+        super::assert_works_like_kafka(&config);
+        assert_eq!(config.advertised_address(None), Some((name.to_owned(), 9092)));
+        assert_eq!(port(config.kafka_address(Some("outside"))), 9094);
+        assert_eq!(
+            services[name]["environment"]["TESSARIDB_PROXY_PROTOCOL_FROM"],
+            services["haproxy"]["networks"]["default"]["ipv4_address"]
+        );
+        let (host, port) = config.advertised_address(Some("outside")).expect("an address");
         assert_eq!(host, "localhost");
         assert!(published.contains(&format!("{port}:{port}")), "{published:?}");
         let cluster = config.cluster;
@@ -163,7 +172,10 @@ fn the_secured_members_have_tls_and_the_owner_that_forms_the_store() {
         let (owner, tls) = owner_and_rest(name);
         assert_eq!(owner.len(), 2);
         assert_eq!(owner, owner_and_rest("form").0);
-        let config = parse_config(&image::arguments(), &[variables(&services[name]), tls].concat());
+        let config = parse_config(
+            &strings(&services[name]["command"]),
+            &[variables(&services[name]), tls].concat(),
+        );
         assert_eq!(config.tls.tls_cert, config.cluster.cluster_credential);
         assert_eq!(config.tls.tls_key, config.cluster.cluster_key);
         parse_config(&strings(&secure[name]["healthcheck"]["test"])[2..], &[]);

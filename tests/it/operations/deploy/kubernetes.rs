@@ -13,7 +13,7 @@ fn resources() -> Vec<String> {
     assert_eq!(tag, env!("CARGO_PKG_VERSION"));
     let mut all = strings(&kustomization["resources"]);
     // Applied by hand, once the cluster has formed.
-    all.push("clients/service.yaml".to_owned());
+    all.extend(["clients/service.yaml", "clients/outside.yaml"].map(str::to_owned));
     all.iter().map(|name| format!("{FOLDER}/{name}")).collect()
 }
 
@@ -64,6 +64,7 @@ fn the_manifests_are_those_that_are_known_and_follow_their_schemas() {
             "Job tessaridb-form",
             "PodDisruptionBudget tessaridb",
             "Service tessaridb",
+            "Service tessaridb-outside",
             "Service tessaridb-peers",
             "StatefulSet tessaridb"
         ]
@@ -94,6 +95,7 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
     let listened: BTreeMap<&str, u16> = [
         ("http", config.listen.serve.as_deref()),
         ("kafka", config.kafka_address(None)),
+        ("outside", config.kafka_address(Some("outside"))),
         ("peers", config.cluster.cluster_address.as_deref()),
     ]
     .map(|(name, address)| (name, port(address)))
@@ -110,7 +112,11 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
         })
         .collect();
     assert_eq!(shown, listened);
-    for service in ["Service tessaridb", "Service tessaridb-peers"] {
+    for service in [
+        "Service tessaridb",
+        "Service tessaridb-outside",
+        "Service tessaridb-peers",
+    ] {
         for p in manifests[service]["spec"]["ports"].as_array().expect("ports") {
             let target = p["targetPort"].as_str().expect("a name");
             assert_eq!(p["port"].as_u64(), Some(u64::from(listened[target])), "{service}");
@@ -162,6 +168,7 @@ fn members_are_selected_kept_apart_and_stopped_one_at_a_time() {
         &apart["labelSelector"]["matchLabels"],
         &budget["selector"]["matchLabels"],
         &manifests["Service tessaridb"]["spec"]["selector"],
+        &manifests["Service tessaridb-outside"]["spec"]["selector"],
         &manifests["Service tessaridb-peers"]["spec"]["selector"],
     ] {
         assert_eq!(selector, labels);
