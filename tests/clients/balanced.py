@@ -1,6 +1,6 @@
 """Produces, and consumes in a group, through whatever happens to the members behind one address.
 
-    balanced.py BOOTSTRAP TOPIC GROUP NAME PARTITIONS
+    balanced.py BOOTSTRAP TOPIC GROUP NAME PARTITIONS KEY_BYTES
 
 Prints one JSON object a line: {"at": microseconds, ..} with one of `acked` ([[partition, offset, number]]), `sent`
 (how many in all), `assigned` and `revoked` ([partition]), `read` ([[partition, offset, value]]), `committed`
@@ -27,7 +27,7 @@ def report(**what):
         print(json.dumps({"at": time.time_ns() // 1000, **what}), flush=True)
 
 
-def produce(bootstrap, topic, name, partitions, enough):
+def produce(bootstrap, topic, name, partitions, key, enough):
     producer = Producer(
         {
             "bootstrap.servers": bootstrap,
@@ -35,7 +35,6 @@ def produce(bootstrap, topic, name, partitions, enough):
             "acks": "all",
             "linger.ms": 5,
             "delivery.timeout.ms": 300000,
-            "reconnect.backoff.max.ms": 500,
         }
     )
     acked = []
@@ -61,7 +60,7 @@ def produce(bootstrap, topic, name, partitions, enough):
     while not enough.is_set():
         for _ in range(BURST):
             try:
-                producer.produce(topic, f"{name}-{sent}", partition=sent % partitions, on_delivery=delivered(sent))
+                producer.produce(topic, f"{name}-{sent}", key, partition=sent % partitions, on_delivery=delivered(sent))
                 sent += 1
             except BufferError:
                 break
@@ -81,7 +80,6 @@ def consume(bootstrap, topic, group, end):
             "partition.assignment.strategy": "range",
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
-            "reconnect.backoff.max.ms": 500,
         }
     )
     pending = {}
@@ -138,10 +136,10 @@ def consume(bootstrap, topic, group, end):
 
 
 def main():
-    bootstrap, topic, group, name, partitions = sys.argv[1:]
+    bootstrap, topic, group, name, partitions, key_bytes = sys.argv[1:]
     enough, end = threading.Event(), threading.Event()
     threads = [
-        threading.Thread(target=produce, args=(bootstrap, topic, name, int(partitions), enough)),
+        threading.Thread(target=produce, args=(bootstrap, topic, name, int(partitions), bytes(int(key_bytes)), enough)),
         threading.Thread(target=consume, args=(bootstrap, topic, group, end)),
     ]
     for thread in threads:

@@ -69,7 +69,8 @@ impl Authority {
 pub struct Cluster {
     /// The members, in the order of their declaration.
     pub nodes: Vec<Process>,
-    peers: Vec<u16>,
+    /// Their ports for each other.
+    pub peers: Vec<u16>,
     /// Whether the nodes have the ids from [`node_id`].
     numbered: bool,
     /// Signs the members' certificate.

@@ -11,6 +11,8 @@ pub mod certificates;
 pub mod cluster;
 pub mod connection;
 pub mod daemon;
+#[cfg(target_os = "linux")]
+pub mod firewall;
 pub mod install;
 pub mod node_info;
 pub mod paths;

@@ -7,6 +7,8 @@ mod failover;
 mod formation;
 mod forwarding;
 mod growth;
+#[cfg(target_os = "linux")]
+mod links;
 mod lost_disk;
 mod moves;
 mod opening;

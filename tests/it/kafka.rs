@@ -2,6 +2,7 @@
 
 mod differential;
 mod groups;
+mod listeners;
 mod names;
 mod plain_names;
 mod protocol;

@@ -2,6 +2,7 @@
 
 mod abuse;
 mod authorization;
+mod proxy;
 mod quotas;
 mod sasl;
 mod tls;

@@ -46,7 +46,7 @@ public class Balanced {
         var enough = new AtomicBoolean();
         var end = new AtomicBoolean();
         var threads = List.of(
-                new Thread(() -> produce(a[0], a[1], a[3], Integer.parseInt(a[4]), enough)),
+                new Thread(() -> produce(a[0], a[1], a[3], Integer.parseInt(a[4]), "k".repeat(Integer.parseInt(a[5])), enough)),
                 new Thread(() -> consume(a[0], a[1], a[2], end)));
         threads.forEach(Thread::start);
         var in = new BufferedReader(new InputStreamReader(System.in));
@@ -60,14 +60,13 @@ public class Balanced {
         report("\"left\": true");
     }
 
-    private static void produce(String bootstrap, String topic, String name, int partitions, AtomicBoolean enough) {
+    private static void produce(String bootstrap, String topic, String name, int partitions, String key, AtomicBoolean enough) {
         var settings = new Properties();
         settings.put("bootstrap.servers", bootstrap);
         settings.put("enable.idempotence", "true");
         settings.put("acks", "all");
         settings.put("linger.ms", "5");
         settings.put("delivery.timeout.ms", "300000");
-        settings.put("reconnect.backoff.max.ms", "500");
         settings.put("key.serializer", StringSerializer.class.getName());
         settings.put("value.serializer", StringSerializer.class.getName());
         var sent = 0L;
@@ -76,7 +75,7 @@ public class Balanced {
                 for (var n = 0; n < BURST; n++) {
                     var number = sent++;
                     var record = new ProducerRecord<String, String>(
-                            topic, (int) (number % partitions), null, name + "-" + number);
+                            topic, (int) (number % partitions), key, name + "-" + number);
                     producer.send(record, (stored, error) -> {
                         if (error != null) {
                             fail(number + " was not delivered", error);
@@ -105,7 +104,6 @@ public class Balanced {
         settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer.RangeAssignor");
         settings.put("auto.offset.reset", "earliest");
         settings.put("enable.auto.commit", "false");
-        settings.put("reconnect.backoff.max.ms", "500");
         settings.put("key.deserializer", StringDeserializer.class.getName());
         settings.put("value.deserializer", StringDeserializer.class.getName());
         var pending = new HashMap<TopicPartition, OffsetAndMetadata>();

@@ -6,7 +6,7 @@
 use harness::cluster::Cluster;
 use harness::install;
 use harness::process::Process;
-use harness::wait::TIMEOUT;
+use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use std::process::{Command, Stdio};
@@ -137,13 +137,11 @@ fn kafkas_tools_list_live_members_only() {
         assert!(start.elapsed() < GONE, "it says that it is ready");
         std::thread::sleep(Duration::from_millis(50));
     }
-    // Consumers can still read the partitions that it led before.
-    let reported = metadata(left);
-    let mut partitions = reported.topics.iter().flat_map(|topic| &topic.partitions);
-    assert!(
-        partitions.all(|p| [-1, 3].contains(&p.leader_id.0) && p.isr_nodes.len() < 2 && p.offline_replicas.len() == 2),
-        "{reported:?}"
-    );
+    until("it leads nothing, and shows the others as offline", || {
+        let reported = metadata(left);
+        let mut partitions = reported.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.all(|p| p.leader_id.0 == -1 && p.isr_nodes.len() < 2 && p.offline_replicas.len() == 2)
+    });
 
     for frozen in [0, 1] {
         cluster.nodes[frozen].signal(libc::SIGCONT);
@@ -167,4 +165,38 @@ fn until_in_sync(cluster: &Cluster, at: usize) {
         assert!(start.elapsed() < TIMEOUT, "{answer:?}\n{}", cluster.logs());
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+#[test]
+#[ignore = "needs Java"]
+fn the_tools_for_elections_and_the_quorum_work() {
+    let cluster = Cluster::form(3);
+    cluster.define_topic("t", PARTITIONS);
+    cluster.until_healthy(&[0, 1, 2]);
+    let at = &cluster.nodes[1];
+    let status = tool(at, "MetadataQuorumCommand", &["describe", "--status"]);
+    let voters = status
+        .lines()
+        .find(|line| line.starts_with("CurrentVoters"))
+        .expect("voters");
+    assert_eq!(voters.matches(r#""id""#).count(), 3, "{status}");
+    let replicas = tool(
+        at,
+        "MetadataQuorumCommand",
+        &["describe", "--replication", "--human-readable"],
+    );
+    assert_eq!(
+        ["Leader", "Follower"].map(|role| replicas.matches(role).count()),
+        [1, 2],
+        "{replicas}"
+    );
+
+    tool(
+        at,
+        "LeaderElectionCommand",
+        &["--election-type=preferred", "--all-topic-partitions"],
+    );
+    let one = ["--election-type=preferred", "--topic", TOPIC, "--partition=0"];
+    let elected = tool(at, "LeaderElectionCommand", &one);
+    assert!(elected.contains(&format!("{TOPIC}-0")), "{elected}");
 }

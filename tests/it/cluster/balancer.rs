@@ -5,16 +5,15 @@
 //! `TESSARIDB_BALANCED_SECONDS=300` it takes 5 minutes.
 //!
 //! * [`haproxy`]: Debian's haproxy, with deploy/haproxy/haproxy.cfg;
-//! * [`client`]: the clients;
+//! * [`client`]: the clients; [`watch`]: waits for their progress;
 //! * [`history`]: their reports, and the check.
 
 mod client;
 pub(crate) mod haproxy;
 mod history;
+pub(super) mod watch;
 
-use crate::support::acknowledged::{next, watermarks};
 use crate::support::requests;
-use client::{Client, Reporter, Task};
 use haproxy::{Balancer, MemberPorts};
 use harness::certificates::Certificates;
 use harness::daemon::free_port;
@@ -22,20 +21,15 @@ use harness::paths;
 use harness::process::{Process, http};
 use harness::wait::TIMEOUT;
 use harness::wire::Wire;
-use history::{ClientReport, History, Log};
 use rand::Rng;
-use rdkafka::config::ClientConfig;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::message::Message;
-use rdkafka::{Offset, TopicPartitionList};
 use record::BatchHeader;
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
-use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
+use watch::Watch;
 
-const PARTITIONS: i32 = 6;
+pub(super) const PARTITIONS: i32 = 6;
 pub(super) const TOPIC: &str = "shop.orders.balanced";
 const CLIENTS: [&str; 3] = ["python", "java", "rust"];
 
@@ -107,49 +101,6 @@ pub(super) fn all_vote(nodes: &[Process]) -> bool {
         .all(|node| node.node_info().is_some_and(|info| info.voting() == 3))
 }
 
-struct Watch {
-    history: History,
-    said: Receiver<(&'static str, ClientReport)>,
-    left: usize,
-}
-
-impl Watch {
-    /// Receives reports until the condition holds.
-    fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let start = Instant::now();
-        while !holds(self) {
-            // Receive in short intervals, because the condition may also depend on members, which send no reports.
-            let end = Instant::now() + Duration::from_millis(100);
-            while let Ok((client, said)) = self.said.recv_timeout(end.saturating_duration_since(Instant::now())) {
-                assert_eq!(said.failed, None, "{client}");
-                self.left += usize::from(said.left);
-                self.history.add(client, said);
-            }
-            let acked = CLIENTS.map(|client| self.history.acked(client));
-            assert!(
-                start.elapsed() < 5 * TIMEOUT,
-                "{what}: {acked:?} acknowledged, read up to {:?}",
-                self.history.ends()
-            );
-        }
-    }
-
-    /// Waits until each client has new acknowledgements, and new records of each partition were read.
-    fn goes_on(&mut self, what: &str) {
-        let acked = CLIENTS.map(|client| self.history.acked(client));
-        let ends = self.history.ends().clone();
-        self.until(what, |watch| {
-            let now = watch.history.ends();
-            let read = |partition| now.get(&partition) > ends.get(&partition);
-            (0..PARTITIONS).all(read)
-                && CLIENTS
-                    .iter()
-                    .zip(acked)
-                    .all(|(client, before)| watch.history.acked(client) > before)
-        });
-    }
-}
-
 #[test]
 #[ignore = "run by hand: it takes an idle machine, with Python, Java and apt"]
 fn clients_of_three_languages_behind_one_address_lose_nothing_while_members_come_and_go() {
@@ -159,25 +110,7 @@ fn clients_of_three_languages_behind_one_address_lose_nothing_while_members_come
     let balancer = Balancer::start(command, members.behind(), address);
     declare(balancer.http);
 
-    let (to, said) = channel();
-    let task = Task {
-        bootstrap: format!("127.0.0.1:{address}"),
-        topic: TOPIC.to_owned(),
-        group: "balanced".to_owned(),
-        partitions: PARTITIONS,
-    };
-    let [python, java, rust] = CLIENTS.map(|name| Reporter { name, to: to.clone() });
-    let mut clients = [
-        Client::python(python, &task),
-        Client::java(java, &task),
-        Client::rust(rust, &task),
-    ];
-    let mut watch = Watch {
-        history: History::default(),
-        said,
-        left: 0,
-    };
-    watch.goes_on("the clients begin");
+    let mut watch = Watch::start(&format!("127.0.0.1:{address}"), &CLIENTS, 0);
 
     let mut random = rand::rng();
     let (start, length) = (Instant::now(), length());
@@ -203,23 +136,12 @@ fn clients_of_three_languages_behind_one_address_lose_nothing_while_members_come
         rounds += 1;
     }
 
-    clients.iter_mut().for_each(Client::enough);
-    watch.until("all end producing", |watch| {
-        CLIENTS.iter().all(|client| watch.history.sent(client).is_some())
-    });
-    let log = read_all(&task.bootstrap);
-    let ends: Vec<i64> = log.values().map(|values| values.len() as i64).collect();
-    watch.until("all is read", |watch| watch.history.ends().values().eq(&ends));
-    clients.iter_mut().for_each(Client::end);
-    watch.until("all leave", |watch| watch.left >= CLIENTS.len());
-    let silences = CLIENTS.map(|client| (client, watch.history.longest_silence(client)));
     println!(
-        "{rounds} rounds in {} s; {} records, {} reads; longest time without an acknowledgement (ms): {silences:?}",
+        "{rounds} rounds in {} s; {}",
         start.elapsed().as_secs(),
-        ends.iter().sum::<i64>(),
-        watch.history.read()
+        watch.longest_waits()
     );
-    let verdict = watch.history.check(&log, PARTITIONS);
+    let verdict = watch.finish();
     if verdict.is_err() {
         let batches = Path::new(env!("CARGO_TARGET_TMPDIR")).join("balanced-batches.txt");
         std::fs::write(&batches, batches_of(members.nodes[0].kafka)).expect("written");
@@ -280,31 +202,4 @@ pub(super) fn declare(port: u16) {
         );
         std::thread::sleep(Duration::from_millis(100));
     }
-}
-
-/// Reads every partition from its beginning, without a group.
-fn read_all(bootstrap: &str) -> Log {
-    let consumer: BaseConsumer = ClientConfig::new()
-        .set("bootstrap.servers", bootstrap)
-        .set("group.id", "none")
-        .set("check.crcs", "true")
-        .create()
-        .expect("a consumer");
-    let mut log = Log::new();
-    for partition in 0..PARTITIONS {
-        let (low, high) = watermarks(&consumer, TOPIC, partition);
-        assert_eq!(low, 0);
-        let mut list = TopicPartitionList::new();
-        list.add_partition_offset(TOPIC, partition, Offset::Offset(0))
-            .expect("an offset");
-        consumer.assign(&list).expect("an assignment");
-        let mut values = Vec::new();
-        while (values.len() as i64) < high {
-            let message = next(&consumer);
-            assert_eq!(message.offset(), values.len() as i64, "offsets are dense");
-            values.push(String::from_utf8_lossy(message.payload().unwrap_or_default()).into_owned());
-        }
-        log.insert(partition, values);
-    }
-    log
 }

@@ -13,7 +13,7 @@ use harness::process::Process;
 use harness::wait::until;
 use std::time::Duration;
 
-const STREAM: Stream = Stream {
+pub(super) const STREAM: Stream = Stream {
     topic: TOPIC,
     partitions: 6,
     pace: Duration::from_millis(400),

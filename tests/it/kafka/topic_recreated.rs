@@ -1,8 +1,11 @@
-//! A topic is dropped and declared again under the same name, while librdkafka clients write to it and read from it.
+//! A topic is dropped and declared again under the same name, while clients write to it and read from it.
 
+use crate::support::requests::{batch, create, produce_one};
+use crate::support::watcher::Watcher;
 use harness::cluster::Cluster;
 use harness::process::Process;
 use harness::wait::{TIMEOUT, until};
+use harness::wire::Wire;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -132,4 +135,23 @@ fn clients_of_three_members_go_on_when_their_topic_is_dropped_and_declared_again
         cluster.anywhere(&[0], &format!("USE NAMESPACE shop DATABASE orders; {drop}"));
         cluster.define_topic("again", 4);
     });
+}
+
+/// Java commits before it gives up a partition, and repeats a refused commit for five minutes.
+#[test]
+#[ignore = "needs Java"]
+fn a_java_consumer_of_kip_848_reads_the_new_topic() {
+    let node = Process::with_database();
+    let mut wire = Wire::connect(node.kafka);
+    create(&mut wire, "again", 1, &[]);
+    let watcher = Watcher::start("java", &node.bootstrap());
+    watcher.join("readers/1", "consumer", TOPIC);
+    let next = || watcher.groups()["readers"].next.get(&0).copied();
+    assert_eq!(produce_one(&mut wire, TOPIC, batch(5)).0, 0);
+    until("the old topic is read", || next() == Some(5));
+    node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC again; DEFINE TOPIC again");
+    until("the new topic is led", || {
+        produce_one(&mut wire, TOPIC, batch(2)).0 == 0
+    });
+    until("the new topic is read", || next() == Some(2));
 }

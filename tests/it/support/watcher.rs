@@ -67,11 +67,20 @@ pub struct Watcher {
 impl Watcher {
     /// `client`: one of [`CLIENTS`].
     pub fn start(client: &'static str, bootstrap: &str) -> Self {
+        Self::start_with(client, bootstrap, |command| command)
+    }
+
+    /// The same, with a change to the command.
+    pub fn start_with(
+        client: &'static str,
+        bootstrap: &str,
+        change: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Self {
         let (mut command, program) = match client {
             "java" => (install::java(), "java/Watcher.java"),
             _ => (Command::new(install::python()), "watcher.py"),
         };
-        command.arg(install::program(program)).arg(bootstrap);
+        change(&mut command).arg(install::program(program)).arg(bootstrap);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let groups = Arc::<Mutex<BTreeMap<String, GroupEvents>>>::default();
         let (lines, noted) = (BufReader::new(child.stdout.take().unwrap()).lines(), groups.clone());

@@ -35,6 +35,7 @@ pub struct Task {
     pub topic: String,
     pub group: String,
     pub partitions: i32,
+    pub key_bytes: usize,
 }
 
 /// Sends a client's reports, with its name.
@@ -112,6 +113,7 @@ impl Program {
         let mut child = command
             .args([&task.bootstrap, &task.topic, &task.group, reporter.name])
             .arg(task.partitions.to_string())
+            .arg(task.key_bytes.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

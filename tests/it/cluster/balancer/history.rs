@@ -29,15 +29,16 @@ pub type Log = BTreeMap<i32, Vec<String>>;
 pub struct History {
     said: BTreeMap<String, Vec<ClientReport>>,
     // Updated with each report, because long runs have many.
-    acked: BTreeMap<String, usize>,
-    read: usize,
+    acked: BTreeMap<(String, i32), i64>,
     ends: BTreeMap<i32, i64>,
 }
 
 impl History {
     pub fn add(&mut self, client: &str, said: ClientReport) {
-        *self.acked.entry(client.to_owned()).or_insert(0) += said.acked.len();
-        self.read += said.read.len();
+        for (partition, offset, _) in &said.acked {
+            let last = self.acked.entry((client.to_owned(), *partition)).or_insert(0);
+            *last = (*offset).max(*last);
+        }
         for (partition, offset, _) in &said.read {
             let end = self.ends.entry(*partition).or_insert(0);
             *end = (offset + 1).max(*end);
@@ -45,8 +46,9 @@ impl History {
         self.said.entry(client.to_owned()).or_default().push(said);
     }
 
-    pub fn acked(&self, client: &str) -> usize {
-        self.acked.get(client).copied().unwrap_or(0)
+    /// By client and partition, the last acknowledged offset.
+    pub fn acked(&self) -> &BTreeMap<(String, i32), i64> {
+        &self.acked
     }
 
     /// Total number of records that the client sent, once it has stopped producing.
@@ -54,9 +56,8 @@ impl History {
         self.of(client).find_map(|said| said.sent)
     }
 
-    /// Number of records read by all clients, including repeated ones.
-    pub fn read(&self) -> usize {
-        self.read
+    pub fn has_read(&self, client: &str) -> bool {
+        self.of(client).any(|said| !said.read.is_empty())
     }
 
     /// By partition, the offset after the last record that any client has read.
@@ -64,11 +65,24 @@ impl History {
         &self.ends
     }
 
-    /// The client's longest time without an acknowledgement, in milliseconds.
-    pub fn longest_silence(&self, client: &str) -> u64 {
-        let reported: Vec<u64> = self.of(client).filter(|s| !s.acked.is_empty()).map(|s| s.at).collect();
-        let gaps = reported.windows(2).map(|two| two[1].saturating_sub(two[0]) / 1000);
-        gaps.max().unwrap_or(0)
+    /// For each client's producer and consumer, the longest time between two records of a partition, in milliseconds.
+    /// Only waits that end after `since` count.
+    pub fn longest_waits(&self, since: u64) -> BTreeMap<String, u64> {
+        let mut longest = BTreeMap::new();
+        for (client, reports) in &self.said {
+            let mut last = BTreeMap::new();
+            for said in reports {
+                let writes = said.acked.iter().map(|(partition, ..)| ("writes", *partition));
+                let reads = said.read.iter().map(|(partition, ..)| ("reads", *partition));
+                for (side, partition) in writes.chain(reads) {
+                    if let Some(before) = last.insert((side, partition), said.at).filter(|_| said.at > since) {
+                        let wait = longest.entry(format!("{client} {side}")).or_insert(0);
+                        *wait = (said.at.saturating_sub(before) / 1000).max(*wait);
+                    }
+                }
+            }
+        }
+        longest
     }
 
     fn of(&self, client: &str) -> impl Iterator<Item = &ClientReport> {

@@ -1,0 +1,104 @@
+//! Breaks links between the members of a [`Cluster`], with nftables in a network namespace of the test's own. Needs root.
+//!
+//! All processes share one loopback device. Each member runs with its own group id, by which the firewall marks the
+//! connections that it opens.
+
+use crate::cluster::Cluster;
+use crate::install::run;
+use std::process::Command;
+
+/// The group id of member 0.
+const FIRST_GROUP: usize = 61_000;
+
+/// What a link loses in one direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// All packets.
+    Everything,
+    /// Packets of more than 1,400 bytes.
+    LargePackets,
+    /// The connections that are opened from now on.
+    NewConnections,
+    /// The connections that were opened until now.
+    OpenConnections,
+}
+
+/// The firewall of a thread's network.
+pub struct Firewall {
+    /// The upper bits of the marks of new connections. The lowest byte names the member that opens them.
+    generation: usize,
+}
+
+fn nft(script: &str) {
+    run(Command::new("nft").arg(script));
+}
+
+impl Firewall {
+    /// Moves this thread into a new network, with all threads and processes that it starts. They can install nothing.
+    pub fn enter() -> Self {
+        // SAFETY: a system call without pointers.
+        let status = unsafe { libc::unshare(libc::CLONE_NEWNET) };
+        assert_eq!(status, 0, "{}", std::io::Error::last_os_error());
+        run(Command::new("ip").args(["link", "set", "lo", "mtu", "1500", "up"]));
+        // Packets are dropped on arrival, so that their senders get no error.
+        nft("add table ip test; \
+             add chain ip test marks { type filter hook output priority 0; }; \
+             add chain ip test faults { type filter hook input priority 0; }");
+        let mut firewall = Self { generation: 0 };
+        firewall.begin_generation();
+        firewall
+    }
+
+    /// The group id for member `number`, below 8. Clients may use the numbers that no member has.
+    pub fn group(number: usize) -> u32 {
+        (FIRST_GROUP + number) as u32
+    }
+
+    fn begin_generation(&mut self) {
+        self.generation += 256;
+        let rule = |number| {
+            let (group, mark) = (Self::group(number), self.generation + number + 1);
+            format!("; add rule ip test marks ct state new meta skgid {group} ct mark set {mark}")
+        };
+        nft(&format!(
+            "flush chain ip test marks{}",
+            (0..8).map(rule).collect::<String>()
+        ));
+    }
+
+    /// Breaks links, each from one member to another.
+    pub fn cut(&mut self, cluster: &Cluster, links: &[(usize, usize)], loss: Loss) {
+        self.begin_generation();
+        let mut filters = Vec::new();
+        for &(from, to) in links {
+            let calls = format!("ct mark & 255 == {} tcp dport {}", from + 1, cluster.peers[to]);
+            let answers = format!("ct mark & 255 == {} tcp sport {}", to + 1, cluster.peers[from]);
+            match loss {
+                Loss::Everything => filters.extend([calls, answers]),
+                Loss::LargePackets => filters.extend([calls, answers].map(|all| all + " meta length > 1400")),
+                Loss::NewConnections => filters.push(format!("{calls} ct mark >= {}", self.generation)),
+                Loss::OpenConnections => filters.push(format!("{calls} ct mark < {}", self.generation)),
+            }
+        }
+        self.drop_packets(&filters);
+    }
+
+    /// Drops all packets to a port, or only those from the group with this number.
+    pub fn close(&self, port: u16, from: Option<usize>) {
+        let source = from.map_or_else(String::new, |from| format!("ct mark & 255 == {}", from + 1));
+        self.drop_packets(&[format!("{source} tcp dport {port}")]);
+    }
+
+    fn drop_packets(&self, filters: &[String]) {
+        let rules: Vec<String> = filters
+            .iter()
+            .map(|filter| format!("add rule ip test faults {filter} drop"))
+            .collect();
+        nft(&rules.join("; "));
+    }
+
+    /// Ends all faults.
+    pub fn mend(&self) {
+        nft("flush chain ip test faults");
+    }
+}

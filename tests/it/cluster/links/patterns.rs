@@ -1,0 +1,95 @@
+//! Measures how long clients wait in each distinct pattern of broken links. docs/operate/networks.md has the results.
+//!
+//! ```text
+//! cargo test --release --test it -- links::patterns --ignored --nocapture
+//! ```
+
+use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients};
+use harness::firewall::Loss::{self, Everything, LargePackets, NewConnections, OpenConnections};
+use std::time::Duration;
+
+type Links = &'static [(usize, usize)];
+
+/// Members 1 and 2 stay connected. All other patterns of that kind differ only in the numbers of the members.
+const WITH_MAJORITY: [(Links, &[Loss]); 17] = [
+    (&[(0, 1)], &[Everything]),
+    (&[(0, 1), (1, 0)], &[Everything]),
+    (&[(0, 1), (0, 2)], &[Everything]),
+    (&[(1, 0), (2, 0)], &[Everything]),
+    (&[(0, 1), (2, 0)], &[Everything]),
+    (&[(0, 1), (1, 0), (0, 2)], &[Everything]),
+    (&[(0, 1), (1, 0), (2, 0)], &[Everything]),
+    (&LINKS_OF_FIRST, &[Everything]),
+    (&[(0, 1)], &[LargePackets]),
+    (&[(0, 1), (0, 2)], &[LargePackets]),
+    (&[(1, 0), (2, 0)], &[LargePackets]),
+    (&LINKS_OF_FIRST, &[LargePackets]),
+    (&LINKS_OF_FIRST, &[NewConnections]),
+    (&LINKS_OF_FIRST, &[OpenConnections]),
+    (&[(0, 1)], &[NewConnections, OpenConnections]),
+    (&[(0, 1), (0, 2)], &[NewConnections, OpenConnections]),
+    (&[(1, 0), (2, 0)], &[NewConnections, OpenConnections]),
+];
+
+/// No two members are connected. TCP needs both directions, so the other patterns of that kind act like these.
+const WITHOUT_MAJORITY: [Links; 2] = [
+    &[(0, 1), (1, 2), (2, 0)],
+    &[(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)],
+];
+
+/// How long a pattern lasts at least.
+const FAULT_TIME: Duration = Duration::from_secs(8);
+
+fn measure(name: &str, mut network: Network, bootstrap: &str) {
+    let mut clients = clients(bootstrap);
+    let outages = WITHOUT_MAJORITY.map(|links| (links, [Everything].as_slice()));
+    for (links, losses) in WITH_MAJORITY.into_iter().chain(outages) {
+        let what = format!("{name}, {losses:?} of {links:?}");
+        losses.iter().for_each(|loss| network.cut(links, *loss));
+        clients.pass(FAULT_TIME);
+        if !WITHOUT_MAJORITY.contains(&links) {
+            clients.goes_on(&what);
+        }
+        network.restore();
+        // Direct clients return to the member.
+        clients.pass(Duration::from_secs(3));
+        clients.goes_on(&what);
+        println!("{what}: {}", clients.longest_waits());
+    }
+    assert_eq!(clients.finish(), Ok(()));
+}
+
+fn measure_direct(name: &str, hidden: Option<usize>) {
+    let network = Network::form();
+    if let Some(member) = hidden {
+        network
+            .cluster
+            .anywhere(&[0], &format!("ALTER REPLICA m{member} KAFKA NONE"));
+    }
+    let bootstrap = network.direct();
+    measure(name, network, &bootstrap);
+}
+
+#[test]
+#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+fn direct_clients_go_on() {
+    measure_direct("direct", None);
+}
+
+#[test]
+#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+fn clients_behind_a_balancer_go_on() {
+    measure("haproxy", Network::form(), BALANCER);
+}
+
+#[test]
+#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+fn clients_go_on_if_a_hidden_member_is_hit() {
+    measure_direct("m0 hidden", Some(0));
+}
+
+#[test]
+#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+fn clients_go_on_if_a_stand_in_is_hit() {
+    measure_direct("m1 hidden", Some(1));
+}
