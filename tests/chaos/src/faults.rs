@@ -28,12 +28,33 @@ pub enum Fault {
     Cut { member: usize },
     /// No traffic from one member to another.
     CutWay { from: usize, to: usize },
+    /// A member drops some packets of one other member, or of all. Its clients still reach it.
+    Filter {
+        member: usize,
+        from: Option<usize>,
+        packets: Packets,
+    },
     /// Limited bandwidth, in kilobits per second.
     Slow { member: usize, kilobits: u32 },
     /// A full disk.
     Full { member: usize },
     /// A clock that is wrong by this many seconds.
     Clock { member: usize, seconds: i64 },
+}
+
+/// The packets that a [`Fault::Filter`] drops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Packets {
+    /// All.
+    All,
+    /// Those of more than 1,400 bytes.
+    Large,
+    /// Those that open a connection.
+    Opening,
+    /// Those on connections that the other member has opened.
+    Calls,
+    /// Those on connections that this member has opened.
+    Answers,
 }
 
 impl fmt::Display for Fault {
@@ -43,6 +64,7 @@ impl fmt::Display for Fault {
             Self::Pause { member } => write!(f, "pause {member}"),
             Self::Cut { member } => write!(f, "cut {member} off"),
             Self::CutWay { from, to } => write!(f, "cut the way from {from} to {to}"),
+            Self::Filter { member, from, packets } => write!(f, "drop {packets:?} at {member}, from {from:?}"),
             Self::Slow { member, kilobits } => write!(f, "slow {member} to {kilobits} kbit/s"),
             Self::Full { member } => write!(f, "fill the disk of {member}"),
             Self::Clock { member, seconds } => write!(f, "set the clock of {member} {seconds:+} s"),
@@ -80,7 +102,7 @@ impl Schedule {
 
     fn fault(&mut self, member: usize) -> Fault {
         let Tools { net, disk, clock } = self.tools;
-        let kinds = [true, true, true, net, net, net, disk, clock];
+        let kinds = [true, true, true, net, net, net, disk, clock, net, net, net, net, net];
         let kind = loop {
             let kind = self.random.random_range(0..kinds.len());
             if kinds[kind] {
@@ -100,10 +122,25 @@ impl Schedule {
                 kilobits: self.random.random_range(500..8000),
             },
             6 => Fault::Full { member },
-            _ => Fault::Clock {
+            7 => Fault::Clock {
                 member,
                 seconds: self.random.random_range(-3000..3000),
             },
+            _ => {
+                let other = (member + self.random.random_range(1..self.members)) % self.members;
+                let kinds = [
+                    Packets::All,
+                    Packets::Large,
+                    Packets::Opening,
+                    Packets::Calls,
+                    Packets::Answers,
+                ];
+                Fault::Filter {
+                    member,
+                    from: self.random.random_bool(0.5).then_some(other),
+                    packets: kinds[self.random.random_range(0..kinds.len())],
+                }
+            }
         }
     }
 }
@@ -120,9 +157,11 @@ impl Iterator for Schedule {
             faults.push(self.fault(second));
         }
         let millis = |random: &mut StdRng, range| Duration::from_millis(random.random_range(range));
+        // Members take some seconds to go around a link, and as long to return to it.
+        let has_filter = faults.iter().any(|fault| matches!(fault, Fault::Filter { .. }));
         Some(Step {
             faults,
-            hold: millis(&mut self.random, 100..6000),
+            hold: millis(&mut self.random, 100..if has_filter { 15_000 } else { 6000 }),
             quiet: millis(&mut self.random, 200..4000),
         })
     }
@@ -144,7 +183,7 @@ mod tests {
         assert_ne!(steps(7), steps(8));
         let faults: Vec<Fault> = steps(7).into_iter().flat_map(|step| step.faults).collect();
         let kinds: std::collections::HashSet<_> = faults.iter().map(std::mem::discriminant).collect();
-        assert_eq!(kinds.len(), 7);
+        assert_eq!(kinds.len(), 8);
         let own = |fault: &Fault| matches!(fault, Fault::CutWay { from, to } if from == to);
         assert!(!faults.iter().any(own));
     }

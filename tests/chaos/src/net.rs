@@ -7,6 +7,7 @@
 //!
 //! Names include the process id, so that a later run can remove the leftovers of a killed one.
 
+use crate::faults::Packets;
 use anyhow::{Context, bail};
 use std::process::{Command, Stdio};
 
@@ -39,11 +40,13 @@ fn ip(arguments: &str) -> anyhow::Result<String> {
     run("ip", &arguments.split_whitespace().collect::<Vec<_>>())
 }
 
-/// Whether this machine supports such networks: it needs root and kernel support.
+/// Whether this machine supports such networks: it needs root, iproute2, nftables and kernel support.
 pub fn possible() -> bool {
     // SAFETY: a system call without arguments.
     let root = unsafe { libc::geteuid() } == 0;
-    root && run("ip", &["-V"]).is_ok() && std::path::Path::new("/proc/self/ns/net").exists()
+    root && run("ip", &["-V"]).is_ok()
+        && run("nft", &["-v"]).is_ok()
+        && std::path::Path::new("/proc/self/ns/net").exists()
 }
 
 /// Removes the leftovers of runs that have ended.
@@ -136,6 +139,40 @@ impl Net {
             "-n {} route {change} blackhole {}/32",
             self.namespace(from),
             self.address(to)
+        ))
+        .map(drop)
+    }
+
+    /// Makes a member drop packets from one other member, or from all.
+    ///
+    /// # Errors
+    /// `nft` fails.
+    pub fn filter(&self, member: usize, from: Option<usize>, packets: Packets) -> anyhow::Result<()> {
+        let others = (0..self.members).filter(|other| *other != member && from.is_none_or(|from| from == *other));
+        let sources = others.map(|other| self.address(other)).collect::<Vec<_>>().join(",");
+        let condition = match packets {
+            Packets::All => "",
+            Packets::Large => "meta length > 1400",
+            Packets::Opening => "tcp flags syn / syn,ack",
+            Packets::Calls => "tcp dport 9180",
+            Packets::Answers => "tcp sport 9180",
+        };
+        ip(&format!(
+            "netns exec {} nft add table ip chaos; add chain ip chaos faults {{ type filter hook input priority 0; }}; \
+             add rule ip chaos faults ip saddr {{ {sources} }} {condition} drop",
+            self.namespace(member)
+        ))
+        .map(drop)
+    }
+
+    /// Ends [`Self::filter`].
+    ///
+    /// # Errors
+    /// `nft` fails.
+    pub fn end_filter(&self, member: usize) -> anyhow::Result<()> {
+        ip(&format!(
+            "netns exec {} nft delete table ip chaos",
+            self.namespace(member)
         ))
         .map(drop)
     }

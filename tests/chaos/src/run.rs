@@ -223,6 +223,7 @@ impl Store {
             }
             Fault::Cut { member } => self.net()?.cut(member, true),
             Fault::CutWay { from, to } => self.net()?.cut_way(from, to, true),
+            Fault::Filter { member, from, packets } => self.net()?.filter(member, from, packets),
             Fault::Slow { member, kilobits } => self.net()?.slow(member, Some(kilobits)),
             Fault::Full { member } => self.members[member].fill(true),
             Fault::Clock { member, seconds } => self.members[member].set_clock(seconds),
@@ -238,6 +239,7 @@ impl Store {
             }
             Fault::Cut { member } => self.net()?.cut(member, false),
             Fault::CutWay { from, to } => self.net()?.cut_way(from, to, false),
+            Fault::Filter { member, .. } => self.net()?.end_filter(member),
             Fault::Slow { member, .. } => self.net()?.slow(member, None),
             Fault::Full { member } => self.members[member].fill(false),
             Fault::Clock { member, .. } => self.members[member].set_clock(0),
