@@ -154,13 +154,29 @@ pub fn document_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compatibility.md")
 }
 
+/// The requests of Kafka's brokers that tessaridb does not serve.
+const NOT_SERVED: &str = "\
+| requests that are not served | instead |
+|---|---|
+| AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit, DescribeTransactions, ListTransactions, DescribeProducers | idempotent producers |
+| CreateAcls, DeleteAcls | `GRANT` and `REVOKE` |
+| AlterUserScramCredentials; CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken | `DEFINE USER` |
+| AlterPartitionReassignments, AlterReplicaLogDirs | the store places its copies |
+| AddRaftVoter, RemoveRaftVoter, UnregisterBroker | `DEFINE REPLICA` and `DROP REPLICA` |
+| UpdateFeatures | the store version rises by itself |
+| DescribeTopicPartitions | clients fall back to Metadata |
+| ListConfigResources, GetTelemetrySubscriptions, PushTelemetry | |
+| all requests of share groups and of streams groups | consumer groups |
+| requests between Kafka's brokers and controllers | |
+";
+
 /// Generates the document for `rows`.
 pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<String> {
     let mut text = String::new();
     writeln!(
         text,
         "# Differences from Apache Kafka\n\n\
-         Unchanged Kafka clients work with tessaridb. This page lists every answer that differs from Apache Kafka 4.3.1, and why.\n\n\
+         Unchanged Kafka clients work with tessaridb. This page lists the requests that are not served, and the answers that differ from Apache Kafka 4.3.1.\n\n\
          | feature of Kafka | here |\n\
          |---|---|\n\
          | produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |\n\
@@ -169,7 +185,8 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          | topics that are created by their first use | with `--kafka-auto-create` |\n\
          | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](../use/compaction.md) | yes |\n\n\
-         The list is complete for {exchanges} requests in {scenarios} scenarios. They cover each served request in each version, with good,\n\
+         {NOT_SERVED}\n\
+         The differences below were found with {exchanges} requests in {scenarios} scenarios. They cover the served requests in each version, with good,\n\
          unusual and broken bodies. Both servers get the same bytes, and their answers are compared field by field. Not compared are\n\
          generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\
          The scenarios about names, lists, creation and settings run a second time with the two flags.\n\n\
