@@ -5,9 +5,10 @@ use super::proto::links_client::LinksClient;
 use super::proto::links_server::{Links, LinksServer};
 use super::proto::{self, ProbeReply, ProbeRequest, node_bytes, node_id};
 use super::relay::Relay;
-use super::{Class, PeerError, PeerServer, Peers};
+use super::{Class, PeerChannel, PeerError, PeerServer, Peers};
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::select_ok;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage::clock::next_tick;
@@ -70,7 +71,7 @@ impl Peers {
         let mut was_down = false;
         loop {
             let began = Instant::now();
-            let answer = timeout(DOWN_AFTER, self.probe(node, Class::Urgent, &PADDING)).await;
+            let answer = timeout(DOWN_AFTER, self.probe_link(node, was_down)).await;
             match answer.unwrap_or_else(|_| Err(PeerError::Unreachable("no answer in time".into()))) {
                 Ok(state) => {
                     failing_since = None;
@@ -84,8 +85,6 @@ impl Peers {
                         tracing::warn!(peer = %node, %error, "a link is down");
                     }
                     self.change_links(|links| links.set_state(node, LinkState::Down));
-                    // A firewall may have forgotten only the open connections.
-                    self.disconnect(node);
                 }
                 Err(_) => {}
             }
@@ -95,6 +94,20 @@ impl Peers {
                 Ok(()) = broken.changed() => settled_at = Instant::now() + SETTLING_TIME,
             }
         }
+    }
+
+    /// A link that is down is tried on the open connection and on a new one, because either kind alone may fail.
+    async fn probe_link(&self, node: NodeId, is_down: bool) -> Result<LinkState, PeerError> {
+        let open = self.probe(node, Class::Urgent, &PADDING);
+        if !is_down {
+            return open.await;
+        }
+        let new = async {
+            let state = send_probe(self.connection(&self.address(node)?, Some(node))?, &PADDING).await?;
+            self.disconnect(node);
+            Ok(state)
+        };
+        Ok(select_ok([open.boxed(), new.boxed()]).await?.0)
     }
 
     /// Keeps a connection open, and notices if only new connections fail. A probe ends with its connection or its link.
@@ -117,16 +130,20 @@ impl Peers {
     }
 
     async fn probe(&self, node: NodeId, class: Class, padding: &'static [u8]) -> Result<LinkState, PeerError> {
-        let mut client = LinksClient::new(self.direct_channel(node, class)?);
-        let padding = Bytes::from_static(padding);
-        let reply = match client.probe(ProbeRequest { padding }).await.map_err(PeerError::from) {
-            Err(PeerError::Refused(_) | PeerError::Dropped(_)) => return Ok(LinkState::Untested),
-            reply => reply?.into_inner(),
-        };
-        let decode = |path: &proto::Path| path.nodes.iter().map(|node| node_id(node)).collect();
-        let paths: Result<Vec<Path>, Status> = reply.paths.iter().map(decode).collect();
-        Ok(LinkState::Up(paths?))
+        send_probe(self.direct_channel(node, class)?, padding).await
     }
+}
+
+async fn send_probe(channel: PeerChannel, padding: &'static [u8]) -> Result<LinkState, PeerError> {
+    let mut client = LinksClient::new(channel);
+    let padding = Bytes::from_static(padding);
+    let reply = match client.probe(ProbeRequest { padding }).await.map_err(PeerError::from) {
+        Err(PeerError::Refused(_) | PeerError::Dropped(_)) => return Ok(LinkState::Untested),
+        reply => reply?.into_inner(),
+    };
+    let decode = |path: &proto::Path| path.nodes.iter().map(|node| node_id(node)).collect();
+    let paths: Result<Vec<Path>, Status> = reply.paths.iter().map(decode).collect();
+    Ok(LinkState::Up(paths?))
 }
 
 #[tonic::async_trait]

@@ -4,8 +4,9 @@
 //! cargo test --release --test it -- links::patterns --ignored --nocapture
 //! ```
 
-use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients};
+use super::network::{ALL, BALANCER, LINKS_OF_FIRST, Network, clients};
 use harness::firewall::Loss::{self, Everything, LargePackets, NewConnections, OpenConnections};
+use harness::wait::until;
 use std::time::Duration;
 
 type Links = &'static [(usize, usize)];
@@ -92,4 +93,20 @@ fn clients_go_on_if_a_hidden_member_is_hit() {
 #[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
 fn clients_go_on_if_a_stand_in_is_hit() {
     measure_direct("m1 hidden", Some(1));
+}
+
+#[test]
+#[ignore = "run by hand: it takes an idle machine, with Python, Java, apt and nftables"]
+fn open_connections_outlive_a_short_outage_while_new_ones_fail() {
+    let mut network = Network::form();
+    network.cut(&LINKS_OF_FIRST, NewConnections);
+    let nodes = &network.cluster.nodes;
+    let outages = || [1, 2].map(|member| nodes[member].log().matches("a link is down").count());
+    let before = outages();
+    nodes[0].signal(libc::SIGSTOP);
+    until("both links are down", || {
+        outages().iter().zip(before).all(|(now, before)| *now > before)
+    });
+    nodes[0].signal(libc::SIGCONT);
+    network.cluster.until_healthy(&ALL);
 }
