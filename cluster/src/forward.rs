@@ -176,6 +176,15 @@ impl Forward {
         let mut command = command;
         let mut changed = self.inner.parts.leaders.changed();
         loop {
+            if let Some(transfer) = self
+                .inner
+                .parts
+                .host
+                .range(range)
+                .and_then(|local| local.transfer_end())
+            {
+                let _ = timeout_at(deadline, transfer.cancelled()).await;
+            }
             changed.borrow_and_update();
             match self.route(range)? {
                 Some(CommandRoute::Local(local)) => return self.submit_local(local, command).await,
@@ -257,7 +266,9 @@ impl Forward {
             return forwarded(stream);
         }
         if leader.node == parts.node {
-            return Ok(local.filter(|_| leader.serves_here).map(CommandRoute::Local));
+            // The table may not know yet that the range has handed over.
+            let serves = |local: &Range| leader.serves_here && local.leadership().borrow().serves_here;
+            return Ok(local.filter(serves).map(CommandRoute::Local));
         }
         let Some(peers) = parts.peers.as_ref().filter(|_| is_local_idle) else {
             return Err(refused);

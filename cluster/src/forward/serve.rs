@@ -14,14 +14,18 @@ use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;
+use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::Payload;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Most unanswered commands of one forwarding stream. The range limits their bytes.
 const MAX_UNANSWERED: usize = 8 << 10;
+/// How long a new stream waits until a new leader has committed its first entry.
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service that receives forwarded commands and requests.
 pub(super) fn server(forward: Forward) -> ForwardServer<impl ForwardRpc> {
@@ -125,6 +129,12 @@ async fn propose(
     let proposing = async {
         // Waits until the previous stream has proposed its last command.
         let _turn = session.turn.lock().await;
+        // The caller may know of an election before its winner takes commands.
+        if let Some(range) = forward.inner.parts.host.range(id) {
+            let (mut leadership, me) = (range.leadership(), forward.inner.parts.node);
+            let settled = leadership.wait_for(|now| now.serves_here || now.leader.is_some_and(|leader| leader != me));
+            let _ = timeout(NEW_LEADER_TIMEOUT, settled).await;
+        }
         while let Ok(Some(ProposeRequest {
             message: Some(RequestMessage::Command(proto::Command { head, parts })),
         })) = commands.message().await

@@ -449,3 +449,19 @@ async fn unknown_requests_are_refused() {
     let refused = crate::peer::PeerError::from(unknown.map(drop).unwrap_err());
     assert!(matches!(ForwardError::from(refused), ForwardError::NotSent(_)));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_waits_for_a_leader_transfer() {
+    let cluster = RaftCluster::formed(3, config(), None).await;
+    // On a busy machine, a transfer may fail.
+    for number in 0..10 {
+        let (leader, _) = cluster.led().await;
+        let forward = forward(&cluster, leader);
+        let submit = async { forward.submit(RANGE, command(number, 0), soon()).await?.await };
+        let ((), outcome) = tokio::join!(handing_over(&cluster, leader, leader % 3 + 1), submit);
+        if outcome.is_ok() && cluster.led().await.0 != leader {
+            return;
+        }
+    }
+    panic!("the command was refused in each transfer");
+}

@@ -165,6 +165,7 @@ impl RangeHost {
             return Err(ChangeError::Behind(to));
         }
         let mut ended = self.inner.ended.subscribe();
+        let _transfer = local.begin_transfer().await;
         local.raft().trigger().transfer_leader(to).await?;
         let moved =
             leadership.wait_for(|now| now.term > progress.term && now.leader.is_some_and(|leader| leader != me));

@@ -22,12 +22,15 @@ use storage::wal::{ReplicationHold, Space, hold_for_replication};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The longest command, in bytes. Several times what the client ports accept.
 pub const MAX_COMMAND: usize = 512 << 20;
 
 /// A range is stalled if it applies nothing for this long while commands wait. It then refuses commands.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a leader transfer waits for the answers to earlier commands.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Why a command failed. Each variant names its outcome class.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -119,6 +122,8 @@ struct Inner {
     abandoned: Arc<Notify>,
     /// The last term in which this node has resigned because it was isolated.
     resigned_in: AtomicU64,
+    /// Cancelled when the last leader transfer has ended.
+    transfer: Mutex<Option<CancellationToken>>,
 }
 
 impl Range {
@@ -145,6 +150,7 @@ impl Range {
                 replaced_in: AtomicU64::default(),
                 abandoned: Arc::default(),
                 resigned_in: AtomicU64::default(),
+                transfer: Mutex::default(),
             }),
         }
     }
@@ -322,6 +328,28 @@ impl Range {
     /// Whether this copy is installing a snapshot.
     pub(crate) fn is_installing(&self) -> bool {
         self.inner.state.is_installing.load(Relaxed)
+    }
+
+    /// Announces a leader transfer until the guard is dropped, and waits briefly until all commands are answered.
+    pub(super) async fn begin_transfer(&self) -> DropGuard {
+        let inner = &self.inner;
+        let guard = inner
+            .transfer
+            .lock()
+            .insert(CancellationToken::new())
+            .clone()
+            .drop_guard();
+        // Commands that take longer may be refused.
+        let _ = timeout(DRAIN_TIMEOUT, inner.free_capacity.acquire_many(inner.capacity as u32)).await;
+        guard
+    }
+
+    /// The end of the leader transfer that is in progress. Commands are refused until then, and a client without
+    /// idempotence may reorder refused ones. So callers should wait, and then turn to the new leader.
+    pub(crate) fn transfer_end(&self) -> Option<CancellationToken> {
+        let mut transfer = self.inner.transfer.lock();
+        transfer.take_if(|transfer| transfer.is_cancelled());
+        transfer.clone()
     }
 
     /// Whether all submitted commands were answered.
