@@ -11,7 +11,7 @@
 //!
 //! * [`Membership`]: the control loop, and the overview for operators.
 //! * [`Identity`]: what peers know of this node, and the addresses of the others.
-//! * [`placement`]: the desired voters and leader of each range.
+//! * `placement`: the desired voters and leader of each range.
 //! * `redundancy`: whether a copy may be given up.
 
 mod adoption;

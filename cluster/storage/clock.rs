@@ -62,7 +62,7 @@ impl Clock {
         }
     }
 
-    /// Waits until the clock was compared once, but no longer than [`FIRST_COMPARISON`]. A node that starts with a
+    /// Waits until the clock was compared once, but no longer than `FIRST_COMPARISON`. A node that starts with a
     /// wrong clock must not stamp records before.
     pub async fn confirmed(&self) {
         if self.is_unconfirmed.load(Ordering::Acquire) {

@@ -6,7 +6,7 @@
 //!
 //! It is updated at checkpoints only; the write-ahead log covers the changes since.
 //!
-//! The store is verified as a whole when it is opened, and each row again when it is read: see [`rows`]. An [`Anchor`]
+//! The store is verified as a whole when it is opened, and each row again when it is read: see `rows.rs`. An anchor
 //! reveals a file that is missing or older than its last write.
 
 mod file;

@@ -131,7 +131,7 @@ impl Declarations {
         }
     }
 
-    /// Waits until every live member knows the declaration, at most [`MEMBER_TIMEOUT`].
+    /// Waits until every live member knows the declaration, at most `MEMBER_TIMEOUT`.
     pub async fn wait_for_members(&self, declared: DeclarationTarget) {
         let others = (self.live)();
         let DeclarationTarget { index, topics } = &declared;

@@ -125,7 +125,7 @@ impl ReadPass {
 
 impl LocalReader {
     /// Checks the client's epochs and reads from a partition that this node leads. Both `limit` and `from`
-    /// limit the read. `None`, only with [`DiskAccess::Avoid`]: the data is cold, and the caller must [`Self::warm`] it first.
+    /// limit the read. `None`, only with [`DiskAccess::Avoid`]: the data is cold, and [`Self::read_pass`] loads it.
     pub fn fetch(
         &self,
         topic: &Topic,
