@@ -10,10 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.set("bootstrap.servers", "127.0.0.1:9092");
     let producer: FutureProducer = config.clone().set("partitioner", "murmur2_random").create()?;
     let record = FutureRecord::to("payments").key("c-17").payload("from Rust");
-    producer
-        .send(record, Duration::ZERO)
-        .await
-        .map_err(|(error, _)| error)?;
+    producer.send(record, Duration::ZERO).await.map_err(|(error, _)| error)?;
 
     config.set("group.id", "rust").set("auto.offset.reset", "earliest");
     let consumer: StreamConsumer = config.create()?;
