@@ -54,6 +54,19 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
+/// The same for a range with these `voters` that no leader reports on. A new leader reports only after its first commit,
+/// and members with full disks may have to take its log for that.
+pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
+    let live = voters.iter().filter(|node| seen.live.contains(node));
+    let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);
+    if seen.range(range).is_some() || writable.len() * 2 > voters.len() {
+        return None;
+    }
+    full.into_iter()
+        .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
+        .min()
+}
+
 /// Whether clients should leave `me` alone: its disk is not sound, and those of most members are.
 pub(super) fn steps_back(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
     let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
@@ -109,6 +122,30 @@ mod tests {
             .zip(reports)
             .for_each(|(node, report)| gossip.put(NodeId(node), report));
         gossip.seen()
+    }
+
+    #[test]
+    fn a_range_without_a_leader_needs_its_full_members() {
+        let voters = [1, 2, 3].map(NodeId);
+        for (full, is_short) in [(1, false), (2, true)] {
+            let report = |node: NodeId| {
+                let disk = if node.0 <= full {
+                    DiskState::Full
+                } else {
+                    DiskState::Sound
+                };
+                (
+                    node,
+                    StatusReport {
+                        disk,
+                        ..StatusReport::default()
+                    }
+                    .into(),
+                )
+            };
+            let seen = ClusterView::new(voters.map(report).into(), voters.into());
+            assert_eq!(shortage_without_leader(&seen, RangeId(1), &voters).is_some(), is_short);
+        }
     }
 
     #[test]

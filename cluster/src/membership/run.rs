@@ -365,8 +365,11 @@ impl Membership {
         }
         work.probation.observe(&seen, me);
         for range in store.host.running_ranges() {
-            range.set_isolated(is_isolated(&seen, me, &range.voters()));
-            range.set_shortage(disks::shortage(&seen, range.id()));
+            let (id, voters) = (range.id(), range.voters());
+            range.set_isolated(is_isolated(&seen, me, &voters));
+            range.set_shortage(
+                disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
+            );
             if seen.disk(me) == DiskState::Slow && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();
             }

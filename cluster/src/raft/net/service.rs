@@ -84,7 +84,10 @@ fn requests(
             if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
                 return Err(predates_split());
             }
-            if !host.admit_as_follower(RangeId(range), request.entries.iter().filter_map(command)) {
+            // A new leader sends old entries while it looks for the end of this log. They take no space.
+            let applied = running(&host, range)?.state().next.load(Relaxed);
+            let new = request.entries.iter().filter(|entry| entry.log_id.index >= applied);
+            if !host.admit_as_follower(RangeId(range), new.filter_map(command)) {
                 return Err(disk_is_full());
             }
             Ok(request)
