@@ -22,7 +22,7 @@ use std::time::Duration;
 fn finish(what: &str, network: &Network, mut clients: Watch) {
     println!("{what}: {}", clients.longest_waits());
     network.firewall.mend();
-    network.cluster.until_healthy(&ALL);
+    network.until_whole();
     assert_eq!(clients.finish(), Ok(()));
 }
 
@@ -91,7 +91,7 @@ fn a_flapping_member_leads_again_only_after_its_probation() {
         clients.pass(Duration::from_secs(2));
         clients.goes_on("a member is unplugged");
         network.firewall.mend();
-        network.cluster.until_healthy(&ALL);
+        network.until_whole();
         println!("outage {round}: {}", clients.longest_waits());
     }
     clients.pass(Duration::from_secs(8));

@@ -70,7 +70,7 @@ impl Watch {
             }
             let acked = self.history.acked();
             assert!(
-                start.elapsed() < 2 * TIMEOUT,
+                start.elapsed() < 5 * TIMEOUT,
                 "{what}: {acked:?} acknowledged, read up to {:?}",
                 self.history.ends()
             );

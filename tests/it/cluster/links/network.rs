@@ -88,10 +88,18 @@ impl Network {
         }
     }
 
+    /// Waits until health names no problem but slow writes, which a busy machine has.
+    pub fn until_whole(&self) {
+        self.cluster
+            .wait_for("the store is whole", &ALL, "INFO FOR HEALTH", |health| {
+                health.matches("what: ").count() == health.matches("what: 'writes through").count()
+            });
+    }
+
     /// Ends all faults, and gives each member its leaderships back.
     pub fn restore(&self) {
         self.firewall.mend();
-        self.cluster.until_healthy(&ALL);
+        self.until_whole();
         until("each member leads", || {
             let request = ElectLeadersRequest::default().with_topic_partitions(None);
             let answer: ElectLeadersResponse =

@@ -4,7 +4,7 @@
 //! cargo test --release --test it -- links::patterns --ignored --nocapture
 //! ```
 
-use super::network::{ALL, BALANCER, LINKS_OF_FIRST, Network, clients};
+use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients};
 use harness::firewall::Loss::{self, Everything, LargePackets, NewConnections, OpenConnections};
 use harness::wait::until;
 use std::time::Duration;
@@ -108,5 +108,5 @@ fn open_connections_outlive_a_short_outage_while_new_ones_fail() {
         outages().iter().zip(before).all(|(now, before)| *now > before)
     });
     nodes[0].signal(libc::SIGCONT);
-    network.cluster.until_healthy(&ALL);
+    network.until_whole();
 }
