@@ -164,6 +164,7 @@ async fn read<R: AsyncRead + Unpin>(
         let mut throttle = Duration::ZERO;
         let opened = decode_header(frame.bytes, hold, shared, peer).and_then(|mut arrival| {
             if let Arrival::Request(request) = &mut arrival {
+                peer.redirects.note_request(request.call.correlation);
                 request.call.charge_arrival(request.body.len())?;
                 throttle = request.call.throttle;
             }

@@ -11,6 +11,7 @@ use cluster::catalog::MemberPhase;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::atomic::AtomicI32;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
@@ -39,9 +40,16 @@ pub(crate) struct Redirects {
     /// When each notice of a new leader began.
     notices: Mutex<HashMap<(Repeatable, NodeId), Instant>>,
     must_close: AtomicBool,
+    /// The correlation id of the last request that has arrived.
+    last_request: AtomicI32,
 }
 
 impl Redirects {
+    /// Notes that a request has arrived.
+    pub fn note_request(&self, correlation: i32) {
+        self.last_request.store(correlation, Relaxed);
+    }
+
     /// Whether the connection closes after the current answer.
     pub fn must_close(&self) -> bool {
         self.must_close.load(Relaxed)
@@ -88,9 +96,12 @@ impl KafkaCall {
 
     /// Whether the answer for a stored batch names `leader` (KIP-951). A producer without idempotence would reorder
     /// refused batches. librdkafka follows this hint, although Kafka sends it only with errors.
+    ///
+    /// Its next batch then goes to the leader, and would overtake those that wait here. So only the last answer has a hint.
     pub(crate) fn hints_at(&self, leader: NodeId) -> bool {
         let lost = self.broker().routes().table().lost_lead_to(leader);
-        lost.is_some_and(|lost| NOTICE_PERIOD.contains(&lost.elapsed())) && self.can_reach(leader)
+        let is_last = self.peer.redirects.last_request.load(Relaxed) == self.correlation;
+        is_last && lost.is_some_and(|lost| NOTICE_PERIOD.contains(&lost.elapsed())) && self.can_reach(leader)
     }
 
     /// Whether the client has another address for `leader` than for this member.
