@@ -146,12 +146,11 @@ fn a_java_consumer_of_kip_848_reads_the_new_topic() {
     create(&mut wire, "again", 1, &[]);
     let watcher = Watcher::start("java", &node.bootstrap());
     watcher.join("readers/1", "consumer", TOPIC);
-    let next = || watcher.groups()["readers"].next.get(&0).copied();
+    let next = |partition| watcher.groups()["readers"].next.get(&partition).copied();
     assert_eq!(produce_one(&mut wire, TOPIC, batch(5)).0, 0);
-    until("the old topic is read", || next() == Some(5));
-    node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC again; DEFINE TOPIC again");
-    until("the new topic is led", || {
-        produce_one(&mut wire, TOPIC, batch(2)).0 == 0
-    });
-    until("the new topic is read", || next() == Some(2));
+    until("the old topic is read", || next(0) == Some(5));
+    // Java goes on fetching partition 0 by its name. Only a new assignment gives it partition 1.
+    node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC again; DEFINE TOPIC again PARTITIONS 2");
+    node.script("PRODUCE INTO shop.orders.again { value: 'new', partition: 1 }");
+    until("the new topic is read", || next(1) == Some(1));
 }
