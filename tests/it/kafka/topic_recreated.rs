@@ -150,7 +150,8 @@ fn a_java_consumer_of_kip_848_reads_the_new_topic() {
     assert_eq!(produce_one(&mut wire, TOPIC, batch(5)).0, 0);
     until("the old topic is read", || next(0) == Some(5));
     // Java goes on fetching partition 0 by its name. Only a new assignment gives it partition 1.
-    node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC again; DEFINE TOPIC again PARTITIONS 2");
+    // In one step: a commit that finds no topic is not repeated.
+    node.script("USE shop.orders; BEGIN; DROP TOPIC again; DEFINE TOPIC again PARTITIONS 2; COMMIT");
     node.script("PRODUCE INTO shop.orders.again { value: 'new', partition: 1 }");
     until("the new topic is read", || next(1) == Some(1));
 }
