@@ -175,7 +175,7 @@ pub struct Kafka {
     #[arg(long, env = "TESSARIDB_KAFKA_AUTO_CREATE")]
     pub kafka_auto_create: bool,
 
-    /// Create no topic by its first use once the store has this many.
+    /// Create no topic by its first use once its database has this many.
     #[arg(long, value_name = "TOPICS", env = "TESSARIDB_KAFKA_AUTO_CREATE_LIMIT", default_value_t = 10_000,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub kafka_auto_create_limit: u32,

@@ -7,9 +7,11 @@
 //!
 //! A proposal's answer arrives after the view that contains it is published on this node.
 
+mod accounts;
 mod cleanup;
 mod command;
 mod error;
+mod grants;
 mod handle;
 pub mod identifier;
 mod lag;
@@ -25,9 +27,11 @@ mod state;
 mod users;
 mod version;
 
+pub use accounts::{Account, Charge, Charges};
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
+pub use grants::{Grant, Grants, Operation, Resource, ResourceKind};
 pub use handle::{Catalog, CatalogSource};
 pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
@@ -36,13 +40,15 @@ pub use member::{
     Roles, check_rack,
 };
 pub use model::{
-    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, Privileges, RangeRow, Role, Scope, Split, Topic,
-    User, WrongPasswords,
+    Acknowledge, Database, Namespace, PasswordHash, PreviousTopic, RangeRow, Role, Scope, Split, Topic, User,
 };
 pub use moves::{MoveChange, MoveSettings};
-pub use names::{MAX_NAME, MAX_TOPIC_NAME, check_name};
+pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
-pub use sign_ins::{KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES};
-pub use state::{CatalogState, GroupSetting, GroupSettings, MAX_PARTITIONS, MAX_REPLICAS};
+pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
+pub use state::{
+    CatalogState, GroupRecord, GroupSetting, GroupSettings, MAX_DECLARED_BYTES, MAX_GROUP_RECORD_BYTES, MAX_PARTITIONS,
+    MAX_REPLICAS,
+};
 
 pub(crate) use state::Candidate;

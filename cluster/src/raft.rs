@@ -37,6 +37,7 @@ pub use change::{ChangeError, MemberProgress, RangeProgress};
 pub use config::HostConfig;
 pub use disk::DiskState;
 pub use host::{HostError, RangeHost, Start};
+pub use net::MAX_SNAPSHOT;
 pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};
 pub use split::child_marker;
 pub use state_machine::StateDigest;

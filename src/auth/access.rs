@@ -2,30 +2,84 @@
 //!
 //! | role | on the user's scope and everything within |
 //! |---|---|
-//! | viewer | Describe, Read |
-//! | editor | Describe, Read, Write, Declare |
+//! | none | nothing |
+//! | viewer | Describe, DescribeConfigs, Read |
+//! | editor | all but Administer |
 //! | owner | everything |
 //!
-//! Once a user has been granted anything, its grants replace its role: Describe and Read, Describe and Write, or
-//! all three, on each granted topic within its scope.
+//! A grant adds one operation on topics, groups or the store, within the user's scope. From the first grant on topics
+//! on, the role counts as none. `access/groups.rs` has the rules for consumer groups.
+
+mod groups;
 
 use super::principal::Subject;
-use cluster::catalog::{CatalogState, Database, Namespace, Privileges, Role, Scope, Topic, User};
+use cluster::catalog::{Account, CatalogState, Database, Namespace, Operation, ResourceKind, Role, Scope, Topic, User};
 use storage::ids::UserId;
 
-/// An action that needs a right.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An action that needs a right. `Display` prints its name in TessariQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "snake_case")]
 pub enum Action {
-    /// See that an object exists, and its properties.
+    /// See that an object exists, and its state.
     Describe,
-    /// Read messages and store positions.
+    /// See its settings.
+    DescribeConfigs,
+    /// Read messages and store positions; be a member of a group.
     Read,
-    /// Append messages.
+    /// Append messages. On the store: get a producer id.
     Write,
-    /// Declare, alter or drop the direct children of an object; on a topic, alter or drop the topic itself.
+    /// Declare a topic. On the store: any topic.
+    Create,
+    /// Drop a topic or a group, or delete its records or offsets.
+    Delete,
+    /// Add partitions.
+    Alter,
+    /// Change the settings of a topic or a group.
+    AlterConfigs,
+    /// Declare, alter or drop namespaces and databases.
+    #[display("declaring")]
     Declare,
     /// Manage users and grants in this scope; on the store, also its members.
+    #[display("administering")]
     Administer,
+}
+
+impl Action {
+    /// The operation that grants it; `None` if only a role allows it.
+    pub fn operation(self) -> Option<Operation> {
+        match self {
+            Self::Describe => Some(Operation::Describe),
+            Self::DescribeConfigs => Some(Operation::DescribeConfigs),
+            Self::Read => Some(Operation::Read),
+            Self::Write => Some(Operation::Write),
+            Self::Create => Some(Operation::Create),
+            Self::Delete => Some(Operation::Delete),
+            Self::Alter => Some(Operation::Alter),
+            Self::AlterConfigs => Some(Operation::AlterConfigs),
+            Self::Declare | Self::Administer => None,
+        }
+    }
+
+    /// The lowest role that allows it.
+    fn role(self) -> Role {
+        match self {
+            Self::Describe | Self::DescribeConfigs | Self::Read => Role::Viewer,
+            Self::Write | Self::Create | Self::Delete | Self::Alter | Self::AlterConfigs | Self::Declare => {
+                Role::Editor
+            }
+            Self::Administer => Role::Owner,
+        }
+    }
+}
+
+/// The three parts of a topic's name. `Display` prints the full name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{namespace}.{database}.{topic}")]
+#[allow(missing_docs)]
+pub struct TopicPath<'a> {
+    pub namespace: &'a str,
+    pub database: &'a str,
+    pub topic: &'a str,
 }
 
 /// The object of an action.
@@ -36,6 +90,8 @@ pub enum AccessTarget<'a> {
     Namespace(&'a Namespace),
     Database(&'a Database),
     Topic(&'a Topic),
+    /// A topic that need not exist. Neither need its database.
+    Path(TopicPath<'a>),
 }
 
 impl<'a> AccessTarget<'a> {
@@ -80,7 +136,7 @@ pub fn access_rights<'v>(view: &'v CatalogState, subject: &Subject) -> Result<Ac
         Subject::Anonymous => return Err(NotAuthenticated::SignInRequired),
         Subject::User(principal) => {
             let user = view.user(&principal.name).map(|user| &**user);
-            let same = user.filter(|user| user.id == principal.id && user.credential == principal.credential);
+            let same = user.filter(|user| principal.is_valid_for(user));
             Some(same.ok_or(NotAuthenticated::UserChanged)?)
         }
     };
@@ -99,42 +155,76 @@ impl<'v> AccessRights<'v> {
         Some(Self { view, user })
     }
 
-    /// True if `action` is allowed on `on` itself. The namespace and the database around a visible object may be
+    /// True if `action` is allowed on `on` itself. The namespace and the database around a user's rights may be
     /// described, too. That reveals nothing else in them.
     pub fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {
         let Some(user) = self.user else { return true };
-        let on_the_way =
-            matches!(on, AccessTarget::Namespace(_) | AccessTarget::Database(_)) && action == Action::Describe;
-        if user.granted {
-            return match on {
-                AccessTarget::Topic(topic) => {
-                    let granted = user.grants.get(&topic.id).copied().unwrap_or_default();
-                    self.covers(on) && allows(granted, action)
-                }
-                _ => on_the_way && self.may_within(action, on),
-            };
+        if self.role() >= action.role() && self.covers(on) {
+            return true;
         }
-        role_allows(user.role, action) && (self.covers(on) || (on_the_way && self.overlaps(user, on)))
+        match on {
+            AccessTarget::Store => self.covers(on) && self.has_store_grant(action),
+            AccessTarget::Namespace(namespace) => {
+                action == Action::Describe && self.has_rights_in(user, Scope::Namespace(namespace.id))
+            }
+            AccessTarget::Database(database) => {
+                action == Action::Describe && self.has_rights_in(user, Scope::Database(database.id))
+            }
+            AccessTarget::Topic(topic) => self.covers(on) && self.has_topic_grant(action, topic.full_name()),
+            AccessTarget::Path(path) => self.covers(on) && self.has_topic_grant(action, path.to_string()),
+        }
     }
 
-    /// True if `action` is allowed on `on` or on anything in it.
-    pub fn may_within(&self, action: Action, on: AccessTarget<'_>) -> bool {
+    /// True if `action` is allowed on anything that is, or could be, in `scope`.
+    pub fn may_within(&self, action: Action, scope: Scope) -> bool {
         let Some(user) = self.user else { return true };
-        if user.granted {
-            return user.grants.keys().any(|id| {
-                let topic = self.view.topic_by_id(*id);
-                topic.is_some_and(|topic| holds(on, topic) && self.may(action, AccessTarget::Topic(topic)))
-            });
-        }
-        role_allows(user.role, action) && (self.covers(on) || self.overlaps(user, on))
+        self.common_scope(scope).is_some_and(|common| {
+            let is_granted = |operation| {
+                user.grants
+                    .allow_within(Some(operation), &self.view.name_prefix(common))
+            };
+            self.role() >= action.role() || action.operation().is_some_and(is_granted)
+        })
+    }
+
+    /// True if `action` is allowed on the user's scope, taken as a Kafka cluster of its own.
+    pub fn may_on_own_scope(&self, action: Action) -> bool {
+        self.role() >= action.role() || self.has_store_grant(action)
+    }
+
+    fn has_rights_in(&self, user: &User, scope: Scope) -> bool {
+        self.common_scope(scope).is_some_and(|common| {
+            self.role() > Role::None
+                || self.has_store_grant(Action::Create)
+                || user.grants.allow_within(None, &self.view.name_prefix(common))
+        })
+    }
+
+    fn has_grant(&self, operation: Option<Operation>, kind: ResourceKind, name: impl Into<String>) -> bool {
+        self.user
+            .zip(operation)
+            .is_some_and(|(user, operation)| user.grants.allow(operation, kind, name))
+    }
+
+    fn has_topic_grant(&self, action: Action, full_name: String) -> bool {
+        self.has_grant(action.operation(), ResourceKind::Topic, full_name)
+            || action == Action::Create && self.has_store_grant(action)
+    }
+
+    fn has_store_grant(&self, action: Action) -> bool {
+        let operation = match action {
+            Action::Write => Some(Operation::IdempotentWrite),
+            action => action.operation(),
+        };
+        self.has_grant(operation, ResourceKind::Store, "")
     }
 
     /// True if `on` lies within the user's scope.
     pub fn covers(&self, on: AccessTarget<'_>) -> bool {
-        let Some(user) = self.user else { return true };
-        match (user.scope, on) {
+        match (self.scope(), on) {
             (Scope::Store, _) => true,
             (_, AccessTarget::Store) => false,
+            (scope, AccessTarget::Path(path)) => path.to_string().starts_with(&self.view.name_prefix(scope)),
             (Scope::Namespace(id), AccessTarget::Namespace(namespace)) => namespace.id == id,
             (Scope::Namespace(id), AccessTarget::Database(database)) => database.namespace == id,
             (Scope::Namespace(id), AccessTarget::Topic(topic)) => topic.namespace == id,
@@ -144,15 +234,28 @@ impl<'v> AccessRights<'v> {
         }
     }
 
-    /// True if the user's scope lies within `on`.
-    fn overlaps(&self, user: &User, on: AccessTarget<'_>) -> bool {
-        match (user.scope, on) {
-            (Scope::Namespace(_) | Scope::Database(_), AccessTarget::Store) => true,
-            (Scope::Database(id), AccessTarget::Namespace(namespace)) => {
-                self.view.databases(namespace.id).any(|database| database.id == id)
-            }
-            _ => false,
+    /// What `other` and the user's scope have in common: the smaller one, if one contains the other.
+    fn common_scope(&self, other: Scope) -> Option<Scope> {
+        if self.view.is_within(other, self.scope()) {
+            Some(other)
+        } else {
+            Some(self.scope()).filter(|own| self.view.is_within(*own, other))
         }
+    }
+
+    /// The user's scope; the store without restrictions.
+    pub fn scope(&self) -> Scope {
+        self.user.map_or(Scope::Store, |user| user.scope)
+    }
+
+    /// The user's role, unless grants have replaced it; owner without restrictions.
+    pub fn role(&self) -> Role {
+        self.user.map_or(Role::Owner, User::effective_role)
+    }
+
+    /// Who pays for what the caller stores.
+    pub fn account(&self) -> Account {
+        self.view.account(self.user)
     }
 
     /// The user's name; `None` without restrictions.
@@ -163,32 +266,6 @@ impl<'v> AccessRights<'v> {
     /// The user; `None` without restrictions.
     pub fn user(&self) -> Option<&'v User> {
         self.user
-    }
-}
-
-fn role_allows(role: Role, action: Action) -> bool {
-    match action {
-        Action::Describe | Action::Read => true,
-        Action::Write | Action::Declare => role >= Role::Editor,
-        Action::Administer => role >= Role::Owner,
-    }
-}
-
-fn allows(granted: Privileges, action: Action) -> bool {
-    match action {
-        Action::Describe => !granted.is_empty(),
-        Action::Read => granted.read,
-        Action::Write => granted.write,
-        Action::Declare | Action::Administer => false,
-    }
-}
-
-fn holds(on: AccessTarget<'_>, topic: &Topic) -> bool {
-    match on {
-        AccessTarget::Store => true,
-        AccessTarget::Namespace(namespace) => topic.namespace == namespace.id,
-        AccessTarget::Database(database) => topic.database == database.id,
-        AccessTarget::Topic(one) => one.id == topic.id,
     }
 }
 

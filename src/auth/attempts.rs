@@ -7,7 +7,7 @@ use super::queue::SignInClient;
 use super::recent_clients::RecentClients;
 use super::sign_in::{SignInError, WallClock};
 use super::throttle::{self, UnrecordedFailures};
-use cluster::catalog::{Catalog, CatalogCommand, KnownClient};
+use cluster::catalog::{Catalog, CatalogCommand, Guess, KnownClient, WrongPasswords};
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -66,37 +66,54 @@ impl Attempts {
         self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
     }
 
+    /// What the catalog has of a count.
+    fn recorded_failures(&self, client: &SignInClient, count: Count) -> Option<WrongPasswords> {
+        match count {
+            Count::Address(_) => self.recorded(client)?.wrong,
+            Count::Name => self.catalog.view().wrong_passwords(&client.name),
+        }
+    }
+
     /// The client's count, unless it must wait because of it.
     pub fn admit(&self, client: &SignInClient) -> Result<Count, SignInError> {
-        let (count, recorded) = match client.address.filter(|_| self.is_known(client)) {
-            Some(address) => (
-                Count::Address(address),
-                self.recorded(client).and_then(|known| known.wrong),
-            ),
-            None => (Count::Name, self.catalog.view().wrong_passwords(&client.name)),
-        };
-        let wrong = self.unrecorded.lock().with(&count.key(client), recorded);
+        let count = client
+            .address
+            .filter(|_| self.is_known(client))
+            .map_or(Count::Name, Count::Address);
+        // The catalog is read under the lock. Else a failure could move there in between, and be seen in neither place.
+        let wrong = self
+            .unrecorded
+            .lock()
+            .with(&count.key(client), self.recorded_failures(client, count));
         match wrong.and_then(|wrong| throttle::wait(wrong, (self.clock)())) {
             Some(wait) => Err(SignInError::Throttled { wait }),
             None => Ok(count),
         }
     }
 
-    /// Counts a wrong password on this node. Call [`Self::record_failure`] next.
-    pub fn note_failure(&self, client: &SignInClient, count: Count) {
-        self.unrecorded.lock().add(&count.key(client), (self.clock)());
+    /// Counts a wrong password on this node. Returns false if it is counted already. Else call [`Self::record_failure`] next.
+    pub fn note_failure(&self, client: &SignInClient, count: Count, guess: Guess) -> bool {
+        let is_recorded = self
+            .recorded_failures(client, count)
+            .is_some_and(|wrong| wrong.includes(guess));
+        !is_recorded && self.unrecorded.lock().add(&count.key(client), guess, (self.clock)())
     }
 
     /// Counts a wrong password for all members.
-    pub async fn record_failure(&self, client: &SignInClient, count: Count) {
+    pub async fn record_failure(&self, client: &SignInClient, count: Count, guess: Guess) {
         let (name, now_ms) = (client.name.to_string(), (self.clock)());
         let command = match count {
-            Count::Name => CatalogCommand::CountWrongPassword { name, now_ms },
-            Count::Address(address) => CatalogCommand::CountWrongPasswordFrom { name, address, now_ms },
+            Count::Name => CatalogCommand::CountWrongPassword { guess, name, now_ms },
+            Count::Address(address) => CatalogCommand::CountWrongPasswordFrom {
+                guess,
+                name,
+                address,
+                now_ms,
+            },
         };
         let failure = "a wrong password is counted on this node only";
         if propose(self.catalog.clone(), command, failure).await {
-            self.unrecorded.lock().recorded(&count.key(client));
+            self.unrecorded.lock().recorded(&count.key(client), guess);
         }
     }
 

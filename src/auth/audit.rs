@@ -3,12 +3,14 @@
 //! They go to the node's log. `--log-format json` writes each as an object. `--log`
 //! filters them by target, as in `info,audit=off`.
 
-use super::principal::{Caller, Origin, Subject};
+use super::principal::{Origin, Subject};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// Maximum number of denials logged per second, as any client can cause them.
 const MAX_REFUSALS_PER_SECOND: u32 = 100;
+/// Most characters that describe a change or a denied request.
+const MAX_CHARACTERS: usize = 4096;
 
 /// Writes the audit log.
 #[derive(Default)]
@@ -55,11 +57,61 @@ fn remote(origin: &Origin) -> String {
     origin.remote.map_or_else(String::new, |remote| remote.to_string())
 }
 
+/// The start of a text that a client has chosen.
+fn shortened(what: &str) -> &str {
+    what.char_indices()
+        .nth(MAX_CHARACTERS)
+        .map_or(what, |(end, _)| &what[..end])
+}
+
+/// The outcome of a change that may have been applied.
+const UNKNOWN: &str = "unknown";
+
+/// A change in progress. It is logged when this is dropped, so a client can't hide a change by disconnecting.
+#[must_use]
+pub struct AuditEntry {
+    subject: Subject,
+    origin: Origin,
+    what: String,
+    /// `None`: nothing was changed.
+    outcome: Option<&'static str>,
+}
+
+impl AuditEntry {
+    /// Logs the change, unless it has surely failed. `is_unknown`: whether it may be applied in spite of an error.
+    pub fn finish<T, E>(mut self, result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) {
+        self.outcome = outcome(result, is_unknown);
+    }
+}
+
+fn outcome<T, E>(result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) -> Option<&'static str> {
+    match result {
+        Ok(_) => Some("done"),
+        Err(error) => is_unknown(error).then_some(UNKNOWN),
+    }
+}
+
+impl Drop for AuditEntry {
+    fn drop(&mut self) {
+        let Some(outcome) = self.outcome else { return };
+        tracing::info!(
+            target: "audit",
+            event = "change",
+            outcome,
+            user = name(&self.subject),
+            surface = %self.origin.surface,
+            remote = remote(&self.origin),
+            what = shortened(&self.what),
+        );
+    }
+}
+
 impl Audit {
-    pub(super) fn sign_in(&self, user: &str, origin: &Origin, outcome: &'static str) {
-        let passed_over = match outcome {
-            "good" => Some(0),
-            _ => self.refusals.lock().take(Instant::now()),
+    pub(super) fn sign_in(&self, user: &str, origin: &Origin, outcome: &'static str, is_good: bool) {
+        let passed_over = if is_good {
+            Some(0)
+        } else {
+            self.refusals.lock().take(Instant::now())
         };
         let Some(passed_over) = passed_over else { return };
         tracing::info!(
@@ -73,18 +125,14 @@ impl Audit {
         );
     }
 
-    /// Logs a change of users, grants or members. `outcome`: `done`, or `unknown` if the change may still be applied.
-    /// `what` is the statement without passwords.
-    pub fn changed(&self, caller: &Caller, outcome: &'static str, what: &str) {
-        tracing::info!(
-            target: "audit",
-            event = "change",
-            outcome,
-            user = name(&caller.subject),
-            surface = %caller.origin.surface,
-            remote = remote(&caller.origin),
+    /// Begins the entry for a change that is about to be proposed. `what` names it, without passwords.
+    pub fn begin(&self, subject: &Subject, origin: Origin, what: String) -> AuditEntry {
+        AuditEntry {
+            subject: subject.clone(),
+            origin,
             what,
-        );
+            outcome: Some(UNKNOWN),
+        }
     }
 
     /// Logs a denied request. `what` names it, without passwords or message contents.
@@ -98,7 +146,7 @@ impl Audit {
             user = name(subject),
             surface = %origin.surface,
             remote = remote(origin),
-            what,
+            what = shortened(what),
             passed_over,
         );
     }
@@ -107,6 +155,13 @@ impl Audit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_is_logged_unless_it_has_surely_failed() {
+        let outcomes =
+            [Ok(()), Err("timed out"), Err("refused")].map(|result| outcome(&result, |error| *error == "timed out"));
+        assert_eq!(outcomes, [Some("done"), Some("unknown"), None]);
+    }
 
     #[test]
     fn logged_denials_are_rate_limited_and_suppressed_ones_counted() {

@@ -25,7 +25,7 @@ pub mod topic_names;
 mod verified;
 
 pub use access::{AccessRights, AccessTarget, Action, NotAuthenticated, access_rights};
-pub use audit::Audit;
+pub use audit::{Audit, AuditEntry};
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
 pub use quotas::{AboveQuota, QuotaClient, Quotas};

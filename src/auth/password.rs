@@ -1,8 +1,8 @@
 //! Argon2id password hashing.
 
-use argon2::password_hash::{PasswordHash as Phc, PasswordHasher, PasswordVerifier, SaltString};
+use argon2::password_hash::{PasswordHash as Phc, PasswordHasher, SaltString};
 use argon2::{Algorithm, Argon2, Params, Version};
-use cluster::catalog::PasswordHash;
+use cluster::catalog::{Guess, PasswordHash};
 
 /// Maximum length of a password in bytes.
 pub const MAX_PASSWORD: usize = 4096;
@@ -98,15 +98,31 @@ fn argon2((memory, passes, parallelism): Cost) -> Option<Argon2<'static>> {
     Some(Argon2::new(Algorithm::Argon2id, Version::V0x13, params))
 }
 
-/// Takes as long as verifying a hash of this cost.
-pub(super) fn burn(cost: Cost, password: &[u8]) {
-    // Only the time matters, not the result.
-    let _ = argon2(cost).map(|argon2| argon2.hash_password_into(password, &[0; 16], &mut [0; 32]));
+/// Takes as long as verifying a hash of this cost. Returns what tells the password from others for this name.
+pub(super) fn burn(cost: Cost, name: &str, password: &[u8]) -> Guess {
+    let (salt, mut output) = (ring::digest::digest(&ring::digest::SHA256, name.as_bytes()), [0; 32]);
+    // The cost is that of a hash that was parsed, so neither step fails.
+    let _ = argon2(cost).map(|argon2| argon2.hash_password_into(password, salt.as_ref(), &mut output));
+    guess(&output)
 }
 
-pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> bool {
-    // Its cost comes from the hash.
-    parsed(hash.expose()).is_ok_and(|(hash, _)| Argon2::default().verify_password(password, &hash).is_ok())
+/// Checks a password. If it is wrong, returns what tells it from other wrong ones.
+pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> Result<(), Guess> {
+    let outputs = parsed(hash.expose()).ok().and_then(|(stored, params)| {
+        let given = Argon2::default().hash_password_customized(password, None, stored.version, params, stored.salt?);
+        stored.hash.zip(given.ok()?.hash)
+    });
+    match outputs {
+        // Outputs are compared in constant time.
+        Some((stored, given)) if stored == given => Ok(()),
+        Some((_, given)) => Err(guess(given.as_bytes())),
+        None => Err(Guess(0)),
+    }
+}
+
+/// The first bits of a hash. It has at least 16 bytes.
+fn guess(output: &[u8]) -> Guess {
+    Guess(u32::from_be_bytes(std::array::from_fn(|at| output[at])))
 }
 
 #[cfg(test)]
@@ -118,9 +134,9 @@ mod tests {
         let made = hash(b"correct horse").unwrap();
         assert!(made.expose().starts_with("$argon2id$v=19$m=19456,t=2,p=1$"));
         assert_eq!(parse_hash(made.expose()), Ok(made.clone()));
-        assert!(verify(&made, b"correct horse"));
-        assert!(!verify(&made, b"correct horsf"));
-        assert!(!verify(&made, b""));
+        assert!(verify(&made, b"correct horse").is_ok());
+        assert!(verify(&made, b"correct horsf").is_err());
+        assert!(verify(&made, b"").is_err());
         assert_ne!(made, hash(b"correct horse").unwrap(), "another salt");
     }
 
@@ -129,8 +145,8 @@ mod tests {
     fn a_hash_of_the_reference_implementation_is_verified() {
         let phc = "$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc";
         let given = parse_hash(phc).unwrap();
-        assert!(verify(&given, b"password"));
-        assert!(!verify(&given, b"passwore"));
+        assert!(verify(&given, b"password").is_ok());
+        assert!(verify(&given, b"passwore").is_err());
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The identity of a caller.
 
+use cluster::catalog::User;
+use connections::AnswerMemory;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use storage::ids::UserId;
@@ -37,6 +39,13 @@ pub struct Principal {
     pub credential: u64,
 }
 
+impl Principal {
+    /// Whether this is the same user, and the password of the sign-in is still valid.
+    pub fn is_valid_for(&self, user: &User) -> bool {
+        user.id == self.id && user.passwords().any(|(credential, _)| credential == self.credential)
+    }
+}
+
 /// The interface of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 #[allow(missing_docs)]
@@ -68,6 +77,8 @@ pub struct Caller {
     pub origin: Origin,
     /// Cancelled when the client disconnects. It does not get the answer then.
     pub disconnected: CancellationToken,
+    /// The memory of its answer. By default, it takes none of the shared memory.
+    pub answer: Arc<AnswerMemory>,
 }
 
 impl Caller {
@@ -77,6 +88,7 @@ impl Caller {
             subject,
             origin,
             disconnected: CancellationToken::new(),
+            answer: Arc::default(),
         }
     }
 }

@@ -81,12 +81,12 @@ impl Auth {
 
 impl Sessions {
     fn make_room(&mut self, principal: &Principal, now_ms: i64) {
-        // Sessions from before a password change are invalid.
+        // Only the last two passwords can be valid.
         self.0.retain(|_, open| {
-            let same = open.principal.name == principal.name;
-            now_ms < open.expires_ms && (!same || open.principal == *principal)
+            let is_outdated = open.principal.id != principal.id || open.principal.credential + 1 < principal.credential;
+            now_ms < open.expires_ms && !(open.principal.name == principal.name && is_outdated)
         });
-        let own = |open: &OpenSession| open.principal == *principal;
+        let own = |open: &OpenSession| open.principal.id == principal.id;
         if self.0.values().filter(|open| own(open)).count() >= MAX_PER_USER {
             self.end_oldest(own);
         }

@@ -4,18 +4,22 @@ use super::attempts::Attempts;
 use super::audit::Audit;
 use super::hasher::Hasher;
 use super::password::{self, Cost, HashError, MAX_PASSWORD, burn, cost, verify};
-use super::principal::{Caller, Origin, Principal, Subject, Surface};
+use super::principal::{Origin, Principal, Subject, Surface};
 use super::queue::{ClientClass, SignInClient};
 use super::quotas::Quotas;
 use super::sessions::Sessions;
 use super::verified::VerifiedPasswords;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    Catalog, CatalogCommand, CatalogFailure, CatalogLags, CatalogState, MAX_NAME, PasswordHash, Role, ScopeName, User,
+    Catalog, CatalogCommand, CatalogFailure, CatalogLags, CatalogState, Guess, MAX_NAME, PasswordHash, Role, ScopeName,
+    User,
 };
 use cluster::raft::ProposeError;
+use connections::QuotaHolder;
 use metrics::AuthMetrics;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -104,36 +108,41 @@ pub struct Auth {
     audit: Audit,
 }
 
-/// Number of other hash costs whose time is added to a wrong password.
-const MAX_OTHER_COSTS: usize = 4;
+/// The outcome of a sign-in with a password that is still valid, but has a successor.
+const OLD_PASSWORD: &str = "old_password";
+/// Most different hash costs whose time is added to a wrong password.
+const MAX_COSTS: usize = 4;
 
-/// The distinct costs of the store's hashes and of a hash made here, except `own`. Of more than [`MAX_OTHER_COSTS`],
-/// the highest.
-fn other_costs(view: &CatalogState, own: Cost) -> Vec<Cost> {
-    let hashes = view.users().map(|user| cost(Some(&user.hash)));
-    let mut costs: Vec<Cost> = hashes.chain([cost(None)]).filter(|cost| *cost != own).collect();
-    costs.sort_unstable();
-    costs.dedup();
-    costs.drain(..costs.len().saturating_sub(MAX_OTHER_COSTS));
-    costs
+/// The checks that make a wrong password take the same time for all names, after those of the costs `done`. Each cost in
+/// the store is paid once, or twice if a user has two passwords. Of more than [`MAX_COSTS`], the highest count.
+fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
+    let hashes = view
+        .users()
+        .flat_map(|user| user.passwords())
+        .map(|(_, hash)| Some(hash));
+    let costs: BTreeSet<Cost> = hashes.chain([None]).map(cost).collect();
+    let rounds = 1 + usize::from(view.users().any(|user| user.old_hash.is_some()));
+    let missing = |cost| std::iter::repeat_n(cost, rounds - done.iter().filter(|done| **done == cost).count());
+    costs.into_iter().rev().take(MAX_COSTS).flat_map(missing).collect()
 }
 
-/// The user, if the password matches its hash. A wrong password takes the same time for all names.
-fn verify_evenly<'u>(view: &CatalogState, user: Option<&'u User>, password: &[u8]) -> Option<&'u User> {
-    let own = cost(user.map(|user| &user.hash));
-    // A password beyond the limit is wrong. Its beginning is checked all the same, to take the same time.
-    let begin = &password[..password.len().min(MAX_PASSWORD)];
-    let right = match user {
-        Some(user) => verify(&user.hash, begin),
-        None => {
-            burn(own, begin);
-            false
+/// The user and the number of its password, if that is right. A wrong password takes the same time for all names.
+fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Result<(&'v User, u64), Guess> {
+    let (mut guess, mut done) = (None, Vec::new());
+    if let Some(user) = view.user(name).filter(|_| password.len() <= MAX_PASSWORD) {
+        for (credential, hash) in user.passwords() {
+            let Err(wrong) = verify(hash, password) else {
+                return Ok((user, credential));
+            };
+            guess.get_or_insert(wrong);
+            done.push(cost(Some(hash)));
         }
-    };
-    if !right {
-        other_costs(view, own).into_iter().for_each(|cost| burn(cost, begin));
     }
-    user.filter(|_| right && password.len() <= MAX_PASSWORD)
+    for cost in other_costs(view, &done) {
+        let burnt = burn(cost, name, password);
+        guess.get_or_insert(burnt);
+    }
+    Err(guess.expect("at least one hash was computed"))
 }
 
 impl Auth {
@@ -191,13 +200,14 @@ impl Auth {
         let client = SignInClient::new(origin.remote.map(|remote| remote.ip()), truncated(name));
         let result = self.check(name, password, &client, class).await;
         let (outcome, logged) = match &result {
+            Ok(principal) if self.is_old(principal) => (OLD_PASSWORD, OLD_PASSWORD),
             Ok(_) => ("good", "good"),
             Err(SignInError::Refused) => ("refused", "refused"),
             Err(SignInError::Throttled { .. }) => ("throttled", "throttled"),
             Err(SignInError::Crowded | SignInError::Busy) => ("busy", "not looked at"),
         };
         self.metrics.sign_ins.get_or_create(&[("outcome", outcome)]).inc();
-        self.audit.sign_in(truncated(name), origin, logged);
+        self.audit.sign_in(truncated(name), origin, logged, result.is_ok());
         result
     }
 
@@ -220,19 +230,22 @@ impl Auth {
         let check = move || {
             // Other sign-ins may have failed in the meantime.
             let count = auth.attempts.admit(&from)?;
-            let principal = auth.check_password(&owned, &password);
-            match principal {
-                Some(_) => auth.hasher.mark_known(&from),
-                None => auth.attempts.note_failure(&from, count),
+            let checked = auth.check_password(&owned, &password);
+            if checked.is_ok() {
+                auth.hasher.mark_known(&from);
             }
-            Ok((principal, count))
+            // Only a new guess is recorded.
+            let checked =
+                checked.map_err(|guess| guess.filter(|guess| auth.attempts.note_failure(&from, count, *guess)));
+            Ok((checked, count))
         };
-        let (principal, count) = self.hasher.run(class, client, check).await??;
-        match principal {
-            Some(_) => self.attempts.record_success(client, count).await,
-            None => self.attempts.record_failure(client, count).await,
+        let (checked, count) = self.hasher.run(class, client, check).await??;
+        match checked {
+            Ok(_) => self.attempts.record_success(client, count).await,
+            Err(Some(guess)) => self.attempts.record_failure(client, count, guess).await,
+            Err(None) => {}
         }
-        principal.ok_or(SignInError::Refused)
+        checked.map_err(|_| SignInError::Refused)
     }
 
     /// The user, if the password is right. Occupies the thread for tens of milliseconds, whether or not the user exists,
@@ -240,25 +253,34 @@ impl Auth {
     ///
     /// Even that quick check must wait for its turn. Otherwise a client could tell a wrong guess by the missing answer,
     /// and disconnect before it is counted.
-    fn check_password(&self, name: &str, password: &[u8]) -> Option<Principal> {
-        let view = self.catalog.view();
-        let user = view.user(name);
-        if !user.is_some_and(|user| self.verified.lock().has(user, password, self.now_ms())) {
-            let user = verify_evenly(&view, user.map(|user| &**user), password)?;
-            self.verified.lock().add(user, password, self.now_ms());
-        }
-        user.filter(|user| self.is_current(user)).map(|user| Principal {
-            name: user.name.as_str().into(),
+    fn check_password(&self, name: &str, password: &[u8]) -> Result<Principal, Option<Guess>> {
+        let (view, now_ms) = (self.catalog.view(), self.now_ms());
+        let recent = view
+            .user(name)
+            .and_then(|user| Some((&**user, self.verified.lock().find(user, password, now_ms)?)));
+        let (user, credential) = match recent {
+            Some(recent) => recent,
+            None => {
+                let (user, credential) = verify_evenly(&view, name, password)?;
+                self.verified.lock().add(user, credential, password, now_ms);
+                (user, credential)
+            }
+        };
+        let principal = Principal {
+            name: name.into(),
             id: user.id,
-            credential: user.credential,
-        })
+            credential,
+        };
+        // The password may have been changed during the check. It was no guess then.
+        let is_current = self.view().user(name).is_some_and(|user| principal.is_valid_for(user));
+        is_current.then_some(principal).ok_or(None)
     }
 
-    /// True if the user still exists and has the same password as in `user`. A check takes tens of milliseconds.
-    pub(super) fn is_current(&self, user: &User) -> bool {
-        let view = self.catalog.view();
-        let now = view.user(&user.name);
-        now.is_some_and(|now| now.id == user.id && now.credential == user.credential)
+    /// Whether the user has a newer password than that of this sign-in.
+    fn is_old(&self, principal: &Principal) -> bool {
+        self.view()
+            .user(&principal.name)
+            .is_some_and(|user| user.credential > principal.credential)
     }
 
     /// Waits until this node knows the current rights. Call it before each request of a client.
@@ -303,25 +325,37 @@ impl Auth {
             role: Role::Owner,
             hash: self.hash(password).await?,
         };
-        let declared = self.catalog.propose(command).await.map(drop);
-        let outcome = match declared {
-            Ok(()) => "done",
-            Err(CatalogFailure::Range(ProposeError::Unknown(_))) => "unknown",
-            Err(failure) => return Err(failure.into()),
-        };
         let origin = Origin {
             surface: Surface::Node,
             remote: None,
         };
-        let node = Caller::new(Subject::LocalShell, origin);
         let what = format!("DEFINE USER {} ROLE owner", Identifier(name));
-        self.audit.changed(&node, outcome, &what);
+        let entry = self.audit.begin(&Subject::LocalShell, origin, what);
+        let declared = self.catalog.propose(command).await.map(drop);
+        entry.finish(&declared, |failure| {
+            matches!(failure, CatalogFailure::Range(ProposeError::Unknown(_)))
+        });
         Ok(declared?)
     }
 
     /// The current catalog state, for [`super::access_rights`].
     pub fn view(&self) -> Arc<CatalogState> {
         self.catalog.view()
+    }
+
+    /// Whose quota of response memory a client uses.
+    pub fn quota_holder(&self, subject: &Subject, address: IpAddr) -> QuotaHolder {
+        let view = self.view();
+        match subject {
+            Subject::User(user) => {
+                let account = view.account(view.user(&user.name).map(|user| &**user));
+                match account.database {
+                    Some(database) => QuotaHolder::Database(account.tenant(), database.0),
+                    None => QuotaHolder::Tenant(account.tenant()),
+                }
+            }
+            Subject::Anonymous | Subject::LocalShell => QuotaHolder::Address(address.to_canonical()),
+        }
     }
 
     /// The audit log.
@@ -380,7 +414,7 @@ mod tests {
         }
         let spent = |name: &str| {
             let own = cost(state.user(name).map(|user| &user.hash));
-            let mut all = other_costs(&state, own);
+            let mut all = other_costs(&state, &[own]);
             all.push(own);
             all.sort_unstable();
             all

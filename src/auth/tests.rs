@@ -85,6 +85,11 @@ impl Store {
         store
     }
 
+    /// Tries a wrong password that was not tried before.
+    async fn guess(&self, name: &str) -> Result<Principal, SignInError> {
+        self.try_as(name, &uuid::Uuid::new_v4().to_string()).await
+    }
+
     async fn try_as(&self, name: &str, password: &str) -> Result<Principal, SignInError> {
         self.auth.sign_in(name, password.as_bytes(), &ORIGIN).await
     }
@@ -125,7 +130,7 @@ async fn a_user_signs_in_with_its_password_only() {
         access_rights(&store.catalog.view(), &subject).unwrap().name(),
         Some("ada")
     );
-    assert_eq!(store.try_as("ada", "wrong").await, Err(SignInError::Refused));
+    assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
     assert_eq!(store.try_as("ada", "").await, Err(SignInError::Refused));
     assert_eq!(store.try_as("Ada", "right").await, Err(SignInError::Refused));
     assert_eq!(store.try_as("", "right").await, Err(SignInError::Refused));
@@ -136,7 +141,7 @@ async fn three_wrong_passwords_throttle_any_name() {
     for name in ["ada", "nobody", "not an identifier"] {
         let store = Store::with_ada().await;
         for _ in 0..3 {
-            assert_eq!(store.try_as(name, "wrong").await, Err(SignInError::Refused), "{name}");
+            assert_eq!(store.guess(name).await, Err(SignInError::Refused), "{name}");
         }
         let version = store.version();
         for _ in 0..5 {
@@ -149,8 +154,8 @@ async fn three_wrong_passwords_throttle_any_name() {
         );
         for seconds in [2, 4, 8] {
             store.pass(Duration::from_secs(seconds / 2));
-            assert_eq!(store.try_as(name, "wrong").await, Err(SignInError::Refused), "{name}");
-            assert_eq!(store.try_as(name, "wrong").await, throttled(seconds), "{name}");
+            assert_eq!(store.guess(name).await, Err(SignInError::Refused), "{name}");
+            assert_eq!(store.guess(name).await, throttled(seconds), "{name}");
         }
         store.host.shutdown().await;
     }
@@ -161,7 +166,7 @@ async fn a_correct_password_resets_the_failure_count() {
     let store = Store::with_ada().await;
     for _ in 0..2 {
         for _ in 0..2 {
-            assert_eq!(store.try_as("ada", "wrong").await, Err(SignInError::Refused));
+            assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
         }
         store.try_as("ada", "right").await.unwrap();
         assert_eq!(store.catalog.view().wrong_passwords("ada"), None);
@@ -188,7 +193,7 @@ async fn failures_are_counted_across_nodes() {
     };
     let other = Arc::new(Auth::new(store.catalog.clone(), config));
     for _ in 0..2 {
-        assert_eq!(store.try_as("ada", "wrong").await, Err(SignInError::Refused));
+        assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
     }
     assert_eq!(other.sign_in("ada", b"wrong", &ORIGIN).await, Err(SignInError::Refused));
     assert_eq!(store.try_as("ada", "right").await, throttled(1));
@@ -198,7 +203,7 @@ async fn failures_are_counted_across_nodes() {
 #[tokio::test]
 async fn parallel_failures_are_all_counted() {
     let store = Store::with_ada().await;
-    let tries = futures::future::join_all((0..50).map(|_| store.try_as("ada", "wrong"))).await;
+    let tries = futures::future::join_all((0..50).map(|_| store.guess("ada"))).await;
     let looked_at = tries.iter().filter(|one| **one == Err(SignInError::Refused)).count();
     assert_eq!(looked_at, 3, "{tries:?}");
     assert_eq!(tries.iter().filter(|one| **one == throttled(1)).count(), 47);
@@ -314,12 +319,12 @@ async fn failures_are_counted_without_the_catalog() {
     let store = Store::with_ada().await;
     store.host.shutdown().await;
     for _ in 0..3 {
-        assert_eq!(store.try_as("ada", "wrong").await, Err(SignInError::Refused));
+        assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
     }
     assert_eq!(store.try_as("ada", "right").await, throttled(1));
     store.pass(Duration::from_secs(1));
     store.try_as("ada", "right").await.unwrap();
-    assert_eq!(store.try_as("ada", "wrong").await, Err(SignInError::Refused));
+    assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
 }
 
 #[tokio::test]
@@ -355,16 +360,37 @@ async fn a_too_long_name_is_unknown() {
 }
 
 #[tokio::test]
-async fn a_user_that_changes_while_its_password_is_checked_is_not_current() {
+async fn the_old_password_is_valid_until_it_is_discarded() {
     let store = Store::with_ada().await;
-    let checked = store.catalog.view().user("ada").unwrap().clone();
-    assert!(store.auth.is_current(&checked));
-    let alter = CatalogCommand::AlterUser {
-        user: user("ada"),
-        change: UserChange::Password(PasswordHash::new("other")),
+    let alter = |change| {
+        store.catalog.propose(CatalogCommand::AlterUser {
+            user: user("ada"),
+            change,
+        })
     };
-    store.catalog.propose(alter).await.unwrap();
-    assert!(!store.auth.is_current(&checked));
+    let is_valid = |principal: &Principal| principal.is_valid_for(store.catalog.view().user("ada").unwrap());
+    let before = store.try_as("ada", "right").await.unwrap();
+    let add = UserChange::AddPassword(store.auth.hash(b"new").await.unwrap());
+    alter(add.clone()).await.unwrap();
+    alter(add).await.expect_err("it would end the old password");
+    assert_eq!(store.try_as("ada", "right").await.as_ref(), Ok(&before));
+    let after = store.try_as("ada", "new").await.unwrap();
+    assert!(is_valid(&before));
+    alter(UserChange::DiscardOldPassword).await.unwrap();
+    assert_eq!((is_valid(&before), is_valid(&after)), (false, true));
+    assert_eq!(store.try_as("ada", "right").await, Err(SignInError::Refused));
+}
+
+#[tokio::test]
+async fn a_repeated_wrong_password_is_one_guess_for_all_members() {
+    let store = Store::with_ada().await;
+    for name in ["ada", "nobody"] {
+        for _ in 0..5 {
+            let member = Arc::new(Auth::new(store.catalog.clone(), AuthConfig::default()));
+            assert_eq!(member.sign_in(name, b"old", &ORIGIN).await, Err(SignInError::Refused));
+        }
+        assert_eq!(store.catalog.view().wrong_passwords(name).unwrap().count, 1);
+    }
 }
 
 #[tokio::test]
@@ -467,7 +493,10 @@ async fn wrong_passwords_from_elsewhere_do_not_lock_out_a_known_client() {
     ));
     for guesser in [&stale, &from("10.9.9.9")] {
         for _ in 0..3 {
-            assert_eq!(other.sign_in("ada", b"old", guesser).await, Err(SignInError::Refused));
+            assert_eq!(
+                other.sign_in("ada", uuid::Uuid::new_v4().as_bytes(), guesser).await,
+                Err(SignInError::Refused)
+            );
         }
         other.sign_in("ada", b"right", &known).await.unwrap();
         assert_eq!(
@@ -493,7 +522,8 @@ async fn a_verified_password_is_recognised_until_it_changes_or_time_passes() {
             .auth
             .verified
             .lock()
-            .has(view.user("ada").unwrap(), password, store.now.load(Relaxed))
+            .find(view.user("ada").unwrap(), password, store.now.load(Relaxed))
+            .is_some()
     };
     assert!(!is_recognised(b"right"));
     store.try_as("ada", "right").await.unwrap();

@@ -1,6 +1,6 @@
 //! Delays after wrong passwords. Pure: no clock and no store.
 
-use cluster::catalog::WrongPasswords;
+use cluster::catalog::{Guess, WrongPasswords};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
 pub(super) struct UnrecordedFailures(BTreeMap<String, WrongPasswords>);
 
 impl UnrecordedFailures {
-    pub(super) fn add(&mut self, name: &str, now_ms: i64) {
+    /// Returns false if the guess is counted already.
+    pub(super) fn add(&mut self, name: &str, guess: Guess, now_ms: i64) -> bool {
         if self.0.len() >= MAX_NAMES {
             // This happens only while the catalog accepts nothing. Expired delays go first, then all, to bound the
             // memory.
@@ -36,17 +37,16 @@ impl UnrecordedFailures {
                 self.0.clear();
             }
         }
-        let wrong = self
-            .0
-            .entry(name.to_owned())
-            .or_insert(WrongPasswords { count: 0, last_ms: 0 });
-        wrong.count = wrong.count.saturating_add(1);
-        wrong.last_ms = now_ms;
+        let wrong = self.0.entry(name.to_owned()).or_default();
+        let is_new = !wrong.includes(guess);
+        wrong.add(guess, now_ms);
+        is_new
     }
 
     /// The catalog has recorded one failure.
-    pub(super) fn recorded(&mut self, name: &str) {
+    pub(super) fn recorded(&mut self, name: &str, guess: Guess) {
         if let Some(wrong) = self.0.get_mut(name) {
+            wrong.guesses = wrong.guesses.map(|kept| kept.filter(|kept| *kept != guess));
             wrong.count -= 1;
             if wrong.count == 0 {
                 self.0.remove(name);
@@ -61,10 +61,20 @@ impl UnrecordedFailures {
     /// Adds the failures recorded in the catalog to those that are not.
     pub(super) fn with(&self, name: &str, recorded: Option<WrongPasswords>) -> Option<WrongPasswords> {
         match (self.0.get(name).copied(), recorded) {
-            (Some(here), Some(there)) => Some(WrongPasswords {
-                count: here.count.saturating_add(there.count),
-                last_ms: here.last_ms.max(there.last_ms),
-            }),
+            (Some(here), Some(there)) => {
+                // The catalog has a failure before its proposer learns of it.
+                let in_both = here
+                    .guesses
+                    .iter()
+                    .flatten()
+                    .filter(|guess| there.includes(**guess))
+                    .count();
+                Some(WrongPasswords {
+                    count: here.count.saturating_sub(in_both as u32).saturating_add(there.count),
+                    last_ms: here.last_ms.max(there.last_ms),
+                    ..here
+                })
+            }
             (here, there) => here.or(there),
         }
     }
@@ -74,9 +84,17 @@ impl UnrecordedFailures {
 mod tests {
     use super::*;
 
+    fn failures(count: u32, last_ms: i64) -> WrongPasswords {
+        WrongPasswords {
+            count,
+            last_ms,
+            ..WrongPasswords::default()
+        }
+    }
+
     #[test]
     fn waits_double_from_a_second_to_five_minutes() {
-        let after = |count| wait(WrongPasswords { count, last_ms: 1_000 }, 1_000);
+        let after = |count| wait(failures(count, 1_000), 1_000);
         let seconds: Vec<_> = [3, 4, 5, 11, 12, 13, u32::MAX]
             .map(|n| after(n).unwrap().as_secs())
             .to_vec();
@@ -86,10 +104,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_and_no_clock_makes_it_longer() {
-        let wrong = WrongPasswords {
-            count: 4,
-            last_ms: 10_000,
-        };
+        let wrong = failures(4, 10_000);
         assert_eq!(wait(wrong, 11_500), Some(Duration::from_millis(500)));
         assert_eq!(wait(wrong, 12_000), None);
         assert_eq!(wait(wrong, i64::MIN), Some(Duration::from_millis(2_000)));
@@ -99,22 +114,34 @@ mod tests {
     #[test]
     fn failures_not_recorded_count_besides_those_that_are() {
         let mut here = UnrecordedFailures::default();
-        here.add("ada", 5);
-        let there = WrongPasswords { count: 2, last_ms: 9 };
+        assert!(here.add("ada", Guess(1), 5));
+        assert!(!here.add("ada", Guess(1), 6), "a repeat");
+        let there = failures(2, 9);
         assert_eq!(
-            here.with("ada", Some(there)),
-            Some(WrongPasswords { count: 3, last_ms: 9 })
+            here.with("ada", Some(there)).map(|wrong| (wrong.count, wrong.last_ms)),
+            Some((3, 9))
         );
         assert_eq!(here.with("bob", Some(there)), Some(there));
-        here.recorded("ada");
+        here.recorded("ada", Guess(1));
         assert_eq!(here.with("ada", None), None);
+    }
+
+    #[test]
+    fn a_failure_counts_once_while_it_is_being_recorded() {
+        let (mut here, mut there) = (UnrecordedFailures::default(), WrongPasswords::default());
+        here.add("ada", Guess(1), 5);
+        here.add("ada", Guess(2), 5);
+        there.add(Guess(1), 5);
+        assert_eq!(here.with("ada", Some(there)).unwrap().count, 2);
+        here.recorded("ada", Guess(1));
+        assert_eq!(here.with("ada", Some(there)).unwrap().count, 2);
     }
 
     #[test]
     fn names_kept_here_are_bounded() {
         let mut here = UnrecordedFailures::default();
         for n in 0..2 * MAX_NAMES {
-            here.add(&n.to_string(), 1);
+            here.add(&n.to_string(), Guess(1), 1);
         }
         assert!(here.0.len() <= MAX_NAMES);
     }

@@ -4,13 +4,17 @@
 //! |---|---|
 //! | none | `<namespace>.<database>.<topic>` |
 //! | `--kafka-database` | also `<topic>` alone, in that database |
-//! | `--kafka-plain-names` | every name that Kafka allows, in that database. RESP also takes full names |
+//! | `--kafka-plain-names` | every name that Kafka allows, in that database or in the user's own. RESP also takes full names |
 //!
 //! Errors don't reveal whether a topic exists to a user who may not describe it: the answer is the same in both cases.
 
 use crate::{AccessRights, AccessTarget, Action};
-use cluster::catalog::{CatalogState, Database, MAX_NAME, MAX_TOPIC_NAME, Namespace, ObjectKind, Topic, check_name};
+use cluster::catalog::{CatalogState, MAX_NAME, MAX_TOPIC_NAME, ObjectKind, Scope, Topic, check_name};
+use std::borrow::Cow;
 use std::sync::Arc;
+use storage::ids::DatabaseId;
+
+pub use super::access::TopicPath;
 
 /// The database of plain names, unless `--kafka-database` names another.
 const DEFAULT_DATABASE: (&str, &str) = ("main", "main");
@@ -39,15 +43,6 @@ pub enum TopicAccessError {
     /// The user lacks the right, whether the topic exists or not.
     #[error("this user may not do this with this topic")]
     Forbidden,
-}
-
-/// The three parts of a topic name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub struct TopicPath<'a> {
-    pub namespace: &'a str,
-    pub database: &'a str,
-    pub topic: &'a str,
 }
 
 /// Whether a text may be a part of a full name on a node without plain names.
@@ -100,6 +95,24 @@ impl TopicNames {
             self.form = NameForm::PlainOrFull;
         }
         self
+    }
+
+    /// The names for the users of a scope. With plain names, the users of a database have that one for their names.
+    pub fn for_scope(&self, state: &CatalogState, scope: Scope) -> Cow<'_, Self> {
+        let own = self.plain_database().and_then(|_| {
+            let database = state.database_by_id(scope.database()?)?;
+            Some((
+                state.namespace_by_id(database.namespace)?.name.clone(),
+                database.name.clone(),
+            ))
+        });
+        match own {
+            Some(_) => Cow::Owned(Self {
+                database: own,
+                form: self.form,
+            }),
+            None => Cow::Borrowed(self),
+        }
     }
 
     /// Namespace and database of plain names; `None` without them.
@@ -190,8 +203,7 @@ impl TopicNames {
         }
     }
 
-    /// Whether `access_rights` would allow the action on a topic of this name, if there were one. The existing part of
-    /// its path decides.
+    /// Whether `access_rights` would allow the action on a topic of this name, if there were one.
     pub fn may_where(
         &self,
         state: &CatalogState,
@@ -199,28 +211,23 @@ impl TopicNames {
         action: Action,
         name: &str,
     ) -> bool {
-        // A user who may read everything here may know what does not exist. The right to describe is not enough.
-        let action = match action {
-            Action::Describe => Action::Read,
-            action => action,
-        };
-        let Ok(parts) = self.parse(state, name) else {
-            return false;
-        };
-        let on = match state.namespace(parts.namespace) {
-            None => AccessTarget::Store,
-            Some(namespace) => match state.database(parts.namespace, parts.database) {
-                None => AccessTarget::Namespace(namespace),
-                Some(database) => AccessTarget::Database(database),
-            },
-        };
-        access_rights.is_some_and(|s| s.may(action, on))
+        let path = self.parse(state, name).ok();
+        access_rights
+            .zip(path)
+            .is_some_and(|(rights, path)| rights.may(action, AccessTarget::Path(path)))
     }
 
-    /// Namespace and database of short names, if configured and declared.
-    pub fn bare<'s>(&self, state: &'s CatalogState) -> Option<(&'s Arc<Namespace>, &'s Arc<Database>)> {
+    /// The database of short names, if it is configured and declared.
+    pub fn default_database(&self, state: &CatalogState) -> Option<DatabaseId> {
         let (namespace, database) = self.database.as_ref()?;
-        Some((state.namespace(namespace)?, state.database(namespace, database)?))
+        Some(state.database(namespace, database)?.id)
+    }
+
+    /// How the full names in the database of short names begin, such as `main.main.`.
+    pub fn default_prefix(&self) -> Option<String> {
+        self.database
+            .as_ref()
+            .map(|(namespace, database)| format!("{namespace}.{database}."))
     }
 }
 

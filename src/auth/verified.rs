@@ -13,12 +13,11 @@ const LIFETIME_MS: i64 = 5 * 60 * 1000;
 
 pub(super) struct VerifiedPasswords {
     key: hmac::Key,
-    users: HashMap<UserId, Verified>,
+    /// By user, and by the number of its password.
+    users: HashMap<(UserId, u64), Verified>,
 }
 
 struct Verified {
-    /// Changes with the user's password.
-    credential: u64,
     digest: hmac::Tag,
     at_ms: i64,
 }
@@ -34,26 +33,19 @@ impl Default for VerifiedPasswords {
 }
 
 impl VerifiedPasswords {
-    /// Remembers the password that matches the user's hash.
-    pub(super) fn add(&mut self, user: &User, password: &[u8], at_ms: i64) {
+    /// Remembers the password that has this number among those of the user.
+    pub(super) fn add(&mut self, user: &User, credential: u64, password: &[u8], at_ms: i64) {
         self.users.retain(|_, verified| verified.is_recent(at_ms));
-        let (credential, digest) = (user.credential, hmac::sign(&self.key, password));
-        self.users.insert(
-            user.id,
-            Verified {
-                credential,
-                digest,
-                at_ms,
-            },
-        );
+        let digest = hmac::sign(&self.key, password);
+        self.users.insert((user.id, credential), Verified { digest, at_ms });
     }
 
-    /// Whether this is the user's current password, and was verified a moment ago.
-    pub(super) fn has(&self, user: &User, password: &[u8], now_ms: i64) -> bool {
-        self.users.get(&user.id).is_some_and(|verified| {
-            verified.credential == user.credential
-                && verified.is_recent(now_ms)
-                && hmac::verify(&self.key, password, verified.digest.as_ref()).is_ok()
+    /// The number of a valid password of the user, if it is this one and was verified a moment ago.
+    pub(super) fn find(&self, user: &User, password: &[u8], now_ms: i64) -> Option<u64> {
+        user.passwords().map(|(credential, _)| credential).find(|credential| {
+            self.users.get(&(user.id, *credential)).is_some_and(|verified| {
+                verified.is_recent(now_ms) && hmac::verify(&self.key, password, verified.digest.as_ref()).is_ok()
+            })
         })
     }
 }

@@ -5,7 +5,7 @@
 //!   range_markers    range u32                                the range's marker
 //!   partition_logs   range u32 | topic u64 | index u32        LogRow
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
-//!   positions        range u32 | namespace u32 | reader       ReaderRow
+//!   positions        range u32 | database u32 | reader       ReaderRow
 //!   dropped_topics   range u32 | topic u64                    nothing
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
 //!   splits           range u32                                SplitRow
@@ -25,7 +25,7 @@ use partition_log::{LogCheckpoint, Logs, Offset};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use storage::ids::{NamespaceId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
+use storage::ids::{DatabaseId, PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use storage::meta::{Change, MetaError, MetaStore};
 use tokio_util::sync::CancellationToken;
 
@@ -76,9 +76,9 @@ impl RangeState {
                     .insert(partition_of(key)?, Offset(i64::decode(value)?)),
             ),
             POSITIONS => {
-                let namespace = NamespaceId(row.try_get_u32()?);
+                let database = DatabaseId(row.try_get_u32()?);
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
-                self.positions.restore(namespace, name, StoredReader::decode(value)?);
+                self.positions.restore(database, name, StoredReader::decode(value)?);
             }
             SPLITS => self.splits = SplitRow::decode(value)?,
             _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
@@ -267,8 +267,8 @@ impl CheckpointRows {
     }
 
     /// `reader`: `None` to delete it.
-    pub(super) fn reader(&mut self, namespace: NamespaceId, name: &str, reader: Option<&StoredReader>) {
-        let key = self.key(&[&namespace.0.to_be_bytes(), name.as_bytes()]);
+    pub(super) fn reader(&mut self, database: DatabaseId, name: &str, reader: Option<&StoredReader>) {
+        let key = self.key(&[&database.0.to_be_bytes(), name.as_bytes()]);
         self.changes.push(match reader {
             Some(reader) => Change::put(POSITIONS, key, reader.encode()),
             None => Change::delete(POSITIONS, key),

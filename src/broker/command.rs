@@ -2,6 +2,7 @@
 
 use super::ReaderChange;
 use bytes::Bytes;
+use cluster::catalog::Account;
 use cluster::peer::proto::batch_verdict::Outcome;
 use cluster::peer::proto::range_command::Kind;
 use cluster::peer::proto::reader_change::Kind as ChangeKind;
@@ -9,7 +10,8 @@ use cluster::peer::proto::{self, PartitionOffset, RangeCommandHead, ReaderChange
 use partition_log::Offset;
 use prost::Message;
 use std::collections::BTreeSet;
-use storage::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
+use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
+use storage::ids::{NamespaceId, UserId};
 
 pub(super) use proto::{Append, AppendItem, PositionVerdict};
 
@@ -24,7 +26,7 @@ pub(super) enum RangeCommand {
     TrimLogStart(Vec<(PartitionId, Offset)>),
     /// Changes one reader's positions, all or none.
     ChangePositions {
-        namespace: NamespaceId,
+        database: DatabaseId,
         reader: String,
         changes: Vec<ReaderChange>,
         /// The limit on the memory of the range's positions. Part of the command so that all replicas agree.
@@ -74,13 +76,13 @@ impl RangeCommand {
                 trims: trims.into_iter().map(trim).collect(),
             }),
             Self::ChangePositions {
-                namespace,
+                database,
                 reader,
                 changes,
                 max_bytes,
                 term,
             } => Kind::ChangePositions(ReaderChanges {
-                namespace: namespace.0,
+                database: database.0,
                 reader,
                 changes: changes.into_iter().map(encode_change).collect(),
                 max_bytes,
@@ -118,7 +120,7 @@ impl RangeCommand {
                 Kind::Append(append) => Self::Append(append),
                 Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
                 Kind::ChangePositions(change) => Self::ChangePositions {
-                    namespace: NamespaceId(change.namespace),
+                    database: DatabaseId(change.database),
                     reader: change.reader,
                     changes: change.changes.into_iter().map(decode_change).collect::<Option<_>>()?,
                     max_bytes: change.max_bytes,
@@ -161,7 +163,7 @@ fn encode_change(change: ReaderChange) -> proto::ReaderChange {
         ReaderChange::DeleteMembers => (None, None, ChangeKind::DeleteMembers(true)),
         ReaderChange::DeleteGroup => (None, None, ChangeKind::DeleteGroup(true)),
         ReaderChange::DeleteAll => (None, None, ChangeKind::DeleteAll(true)),
-        ReaderChange::ChargeTo(account) => (None, None, ChangeKind::ChargeTo(account.into())),
+        ReaderChange::ChargeTo(account) => (None, None, ChangeKind::ChargeTo(encode_account(account))),
     };
     let ((topic, index), kind) = (id.map_or((0, 0), |id| (id.topic.0, id.index)), Some(kind));
     proto::ReaderChange {
@@ -184,8 +186,26 @@ fn decode_change(change: proto::ReaderChange) -> Option<ReaderChange> {
         (ChangeKind::DeleteMembers(_), _) => ReaderChange::DeleteMembers,
         (ChangeKind::DeleteGroup(_), _) => ReaderChange::DeleteGroup,
         (ChangeKind::DeleteAll(_), _) => ReaderChange::DeleteAll,
-        (ChangeKind::ChargeTo(account), _) => ReaderChange::ChargeTo(account.into()),
+        (ChangeKind::ChargeTo(account), _) => ReaderChange::ChargeTo(decode_account(account)),
     })
+}
+
+pub(super) fn encode_account(account: Account) -> proto::Account {
+    proto::Account {
+        namespace: account.namespace.map(|id| id.0),
+        database: account.database.map(|id| id.0),
+        user: account.user.map(|id| id.0),
+        is_for_readers: account.is_for_readers,
+    }
+}
+
+pub(super) fn decode_account(account: proto::Account) -> Account {
+    Account {
+        namespace: account.namespace.map(NamespaceId),
+        database: account.database.map(DatabaseId),
+        user: account.user.map(UserId),
+        is_for_readers: account.is_for_readers,
+    }
 }
 
 fn or_absent(offset: Option<Offset>) -> i64 {

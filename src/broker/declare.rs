@@ -54,7 +54,7 @@ fn topics(reply: &CatalogReply) -> Vec<TopicId> {
         CatalogReply::Done
         | CatalogReply::Store(_)
         | CatalogReply::Broker(_)
-        | CatalogReply::Namespace(_)
+        | CatalogReply::Database(_)
         | CatalogReply::ProducerIds(_) => Vec::new(),
     }
 }

@@ -45,6 +45,7 @@ pub mod testing;
 mod tests;
 
 use bytes::Bytes;
+use cluster::catalog::Account;
 use cluster::catalog::Catalog;
 use cluster::forward::Forward;
 use cluster::raft::ProposeError;
@@ -75,7 +76,6 @@ pub use deleter::Deleter;
 pub use hosting::Hosting;
 pub use machine::PartitionMachine;
 pub use partition_log::{DiskAccess, ReadLimit};
-pub use positions::quota::Account;
 pub use positions::store::PositionStore;
 pub use positions::{MemberRows, StoredPosition, StoredReader};
 pub use producer_ids::ProducerIds;
@@ -178,7 +178,7 @@ pub enum ReaderChange {
     DeleteGroup,
     /// Deletes everything that is stored about the reader. If its group has members, the whole change is refused.
     DeleteAll,
-    /// Charges the reader's memory to an account from now on, unless the reader has positions already.
+    /// Charges the reader's memory to an account from now on, if the reader has no positions or if they grow.
     ChargeTo(Account),
 }
 
@@ -194,9 +194,9 @@ pub enum PositionError {
     /// Invalid: the positions would take more memory than their account may have.
     #[error("too many positions are stored for this user; delete unused readers or groups")]
     NoRoom,
-    /// Invalid: there is no such namespace.
-    #[error("the namespace does not exist")]
-    NoNamespace,
+    /// Invalid: there is no such database.
+    #[error("the database does not exist")]
+    NoDatabase,
 }
 
 /// Why a partition can't be read on this node.

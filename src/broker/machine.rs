@@ -249,7 +249,7 @@ impl Machine for PartitionMachine {
                 answer.positions = Some(PositionVerdict::Moved);
             }
             Some(RangeCommand::ChangePositions {
-                namespace,
+                database,
                 reader,
                 changes,
                 max_bytes,
@@ -257,7 +257,7 @@ impl Machine for PartitionMachine {
             }) => {
                 let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
                 let is_dropped = |topic| dropped.contains(&topic);
-                answer.positions = Some(positions.change(namespace, &reader, changes, max_bytes, is_dropped));
+                answer.positions = Some(positions.change(database, &reader, changes, max_bytes, is_dropped));
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
             Some(RangeCommand::SplitOff {
@@ -333,8 +333,8 @@ impl Machine for PartitionMachine {
             .iter()
             .for_each(|topic| rows.drop_topic(*topic));
         let positions = self.view.positions.lock();
-        for (namespace, reader) in positions.all() {
-            rows.reader(namespace, &reader, positions.reader(namespace, &reader));
+        for (database, reader) in positions.all() {
+            rows.reader(database, &reader, positions.reader(database, &reader));
         }
         Ok(rows.into_snapshot())
     }
@@ -374,8 +374,8 @@ impl Machine for PartitionMachine {
         taken.dropped_topics.iter().for_each(|topic| rows.drop_topic(*topic));
         {
             let mut positions = self.view.positions.lock();
-            for (namespace, reader) in positions.take_changed() {
-                rows.reader(namespace, &reader, positions.reader(namespace, &reader));
+            for (database, reader) in positions.take_changed() {
+                rows.reader(database, &reader, positions.reader(database, &reader));
             }
         }
         if std::mem::take(&mut self.splits.is_changed) {

@@ -1,23 +1,24 @@
-//! Readers: the offset of each reader of a namespace in each partition, and the state of consumer groups.
+//! Readers: the offset of each reader of a database in each partition, and the state of consumer groups.
 //!
-//! Part of the applied state of the namespace's coordinator range. Only the range's state machine changes it.
+//! Part of the applied state of the coordinator range of the database's namespace. Only the range's state machine changes it.
 
-pub(super) mod quota;
 pub(super) mod store;
 
 use super::command::PositionVerdict;
+use super::command::{decode_account, encode_account};
 use super::{GroupMetadata, Position, ReaderChange};
-use crate::positions::quota::{Account, Charges};
 use bytes::Bytes;
+use cluster::catalog::{Account, Charge, Charges};
 use cluster::peer::proto::{PositionRow, ReaderRow};
 use partition_log::Offset;
 use prost::{DecodeError, Message};
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{NamespaceId, PartitionId, TopicId};
+use std::ops::Bound;
+use storage::ids::{DatabaseId, PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A stored position in some topic: namespace, reader, partition number, position.
-pub type StoredPosition = (NamespaceId, String, u32, Position);
+/// A stored position in some topic: database, reader, partition number, position.
+pub type StoredPosition = (DatabaseId, String, u32, Position);
 
 /// The members of a group: an encoded `MemberRow` for each member id.
 pub type MemberRows = BTreeMap<String, Bytes>;
@@ -29,7 +30,7 @@ pub struct StoredReader {
     pub positions: BTreeMap<PartitionId, Position>,
     /// Only consumer groups with members, now or earlier, have it.
     pub group: Option<GroupMetadata>,
-    /// The members of its group. Their memory is not charged: the coordinator limits it.
+    /// The members of its group. The coordinator charges them, with the names in the metadata.
     pub members: MemberRows,
     /// Who is charged for its memory.
     pub account: Account,
@@ -45,7 +46,7 @@ impl StoredReader {
         };
         let row = ReaderRow {
             positions: self.positions.iter().map(position).collect(),
-            account: Some(self.account.into()),
+            account: Some(encode_account(self.account)),
             group: self.group.clone(),
             members: self.members.clone(),
         };
@@ -57,7 +58,7 @@ impl StoredReader {
         let position = |at: PositionRow| (PartitionId::new(at.topic, at.index), at.position.unwrap_or_default());
         Ok(Self {
             positions: row.positions.into_iter().map(position).collect(),
-            account: row.account.unwrap_or_default().into(),
+            account: decode_account(row.account.unwrap_or_default()),
             group: row.group,
             members: row.members,
         })
@@ -66,6 +67,17 @@ impl StoredReader {
     /// A reader without positions and metadata is not stored.
     pub fn is_empty(&self) -> bool {
         self.positions.is_empty() && self.group.is_none()
+    }
+
+    /// Approximate memory of its positions, in bytes.
+    pub fn position_bytes(&self) -> usize {
+        self.positions.values().map(position_bytes).sum()
+    }
+
+    /// Its positions in one topic.
+    pub(super) fn in_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &Position)> {
+        self.positions
+            .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }
 
     /// Sets a position. All positions in a topic have one form of its name: the last that a change has given.
@@ -89,12 +101,14 @@ impl StoredReader {
     }
 }
 
-/// Approximate memory of a position, a group's metadata or a reader, without its strings.
+/// Approximate memory of a position without its metadata. Its encoding is shorter.
 const ENTRY_BYTES: usize = 100;
+/// The same for a reader without its name. Its map has room for several positions from the first on.
+const READER_BYTES: usize = 800;
 
 /// Memory charged for a reader without its positions.
 fn reader_bytes(name: &str) -> usize {
-    ENTRY_BYTES + name.len()
+    READER_BYTES + name.len()
 }
 
 /// Memory charged for a position.
@@ -103,22 +117,23 @@ fn position_bytes(position: &Position) -> usize {
 }
 
 /// The account of a reader, and the memory charged to it.
-fn charge(name: &str, reader: &StoredReader) -> (Account, u64) {
+fn charge(name: &str, reader: &StoredReader) -> Charge {
     if reader.is_empty() {
         return (reader.account, 0);
     }
     let group = reader
         .group
         .as_ref()
-        .map_or(0, |group| ENTRY_BYTES + group.protocol_type.len());
-    let positions: usize = reader.positions.values().map(position_bytes).sum();
-    (reader.account, (reader_bytes(name) + group + positions) as u64)
+        .filter(|_| reader.members.is_empty())
+        .map_or(0, Message::encoded_len);
+    (
+        reader.account,
+        (reader_bytes(name) + group + reader.position_bytes()) as u64,
+    )
 }
 
-/// The reader's account after the changes, and how much more memory its positions need then. A group's metadata is
-/// always stored: the number of groups without positions has a limit of its own.
-fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -> (Account, u64) {
-    let mut account = reader.map(|reader| reader.account).unwrap_or_default();
+/// How much more memory a reader's positions need after the changes.
+fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -> u64 {
     // The memory charged for each changed partition afterwards.
     let mut after: BTreeMap<PartitionId, usize> = BTreeMap::new();
     for change in changes {
@@ -127,7 +142,6 @@ fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -
                 after.insert(*partition, position_bytes(position));
             }
             ReaderChange::Delete(partition) => drop(after.insert(*partition, 0)),
-            ReaderChange::ChargeTo(new) if reader.is_none_or(|reader| reader.positions.is_empty()) => account = *new,
             _ => {}
         }
     }
@@ -137,16 +151,16 @@ fn growth(name: &str, reader: Option<&StoredReader>, changes: &[ReaderChange]) -
     if reader.is_none() && after > 0 {
         after += reader_bytes(name);
     }
-    (account, after.saturating_sub(before) as u64)
+    after.saturating_sub(before) as u64
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Positions {
-    namespaces: BTreeMap<NamespaceId, BTreeMap<String, StoredReader>>,
+    databases: BTreeMap<DatabaseId, BTreeMap<String, StoredReader>>,
     /// The sum of [`charge`] over all readers.
     charges: Charges,
     /// Readers changed since the last [`Self::take_changed`].
-    changed: BTreeSet<(NamespaceId, String)>,
+    changed: BTreeSet<(DatabaseId, String)>,
 }
 
 impl Positions {
@@ -154,13 +168,13 @@ impl Positions {
     /// topics are not stored. `max_bytes`: the limit on the memory of all readers.
     pub(super) fn change(
         &mut self,
-        namespace: NamespaceId,
+        database: DatabaseId,
         name: &str,
         changes: Vec<ReaderChange>,
         max_bytes: u64,
         dropped: impl Fn(TopicId) -> bool,
     ) -> PositionVerdict {
-        let reader = self.reader(namespace, name);
+        let reader = self.reader(database, name);
         let holds = |change: &ReaderChange| match change {
             ReaderChange::SetIf(partition, seen, _) => {
                 reader
@@ -178,13 +192,23 @@ impl Positions {
         if !changes.iter().all(holds) {
             return PositionVerdict::Moved;
         }
-        let (account, more) = growth(name, reader, &changes);
-        if !self.charges.admits(account, more, max_bytes) {
+        let more = growth(name, reader, &changes);
+        let before = reader.map(|reader| charge(name, reader)).unwrap_or_default();
+        // The user who makes a reader grow pays for all of it. So no user can fill the account of another.
+        let may_change_account = more > 0 || reader.is_none_or(|reader| reader.positions.is_empty());
+        let account = changes.iter().find_map(|change| match change {
+            ReaderChange::ChargeTo(account) if may_change_account => Some(*account),
+            _ => None,
+        });
+        let account = account.unwrap_or(before.0);
+        self.charges.remove(before);
+        let room = self.charges.room(account, max_bytes);
+        if more > 0 && before.1 + more > room {
+            self.charges.add(before);
             return PositionVerdict::NoRoom;
         }
-        let readers = self.namespaces.entry(namespace).or_default();
+        let readers = self.databases.entry(database).or_default();
         let mut reader = readers.remove(name).unwrap_or_default();
-        self.charges.remove(charge(name, &reader));
         reader.account = account;
         for change in changes {
             match change {
@@ -203,104 +227,103 @@ impl Positions {
                 ReaderChange::ChargeTo(_) => {}
             }
         }
+        // The last member must be able to leave a group. Without room, the group then loses the name of its protocol type.
+        if reader.members.is_empty()
+            && charge(name, &reader).1 > room.max(before.1)
+            && let Some(group) = &mut reader.group
+        {
+            group.protocol_type = String::new();
+        }
         self.charges.add(charge(name, &reader));
         if !reader.is_empty() {
             readers.insert(name.to_owned(), reader);
         } else if readers.is_empty() {
-            self.namespaces.remove(&namespace);
+            self.databases.remove(&database);
         }
-        self.changed.insert((namespace, name.to_owned()));
+        self.changed.insert((database, name.to_owned()));
         PositionVerdict::Changed
     }
 
     /// Whether the changes add a reader, or memory to its positions. Members do not count, so that groups can rebalance.
-    pub(super) fn would_grow(&self, namespace: NamespaceId, name: &str, changes: &[ReaderChange]) -> bool {
-        let reader = self.reader(namespace, name);
-        reader.is_none() || growth(name, reader, changes).1 > 0
+    pub(super) fn would_grow(&self, database: DatabaseId, name: &str, changes: &[ReaderChange]) -> bool {
+        let reader = self.reader(database, name);
+        reader.is_none() || growth(name, reader, changes) > 0
     }
 
     /// About how many stored bytes any change of a reader adds to the next checkpoint, which writes whole readers.
-    pub(super) fn rewritten_bytes(&self, namespace: NamespaceId, name: &str) -> u64 {
-        if self.changed.contains(&(namespace, name.to_owned())) {
+    pub(super) fn rewritten_bytes(&self, database: DatabaseId, name: &str) -> u64 {
+        if self.changed.contains(&(database, name.to_owned())) {
             return 0;
         }
-        self.reader(namespace, name).map_or(0, |reader| {
+        self.reader(database, name).map_or(0, |reader| {
             let members = reader.members.iter().map(|(id, row)| id.len() + row.len());
             charge(name, reader).1 + members.sum::<usize>() as u64
         })
     }
 
     pub(super) fn drop_topic(&mut self, topic: TopicId) {
-        for (namespace, readers) in &mut self.namespaces {
+        for (database, readers) in &mut self.databases {
             readers.retain(|name, reader| {
                 let (before, positions) = (charge(name, reader), reader.positions.len());
                 reader.positions.retain(|partition, _| partition.topic != topic);
                 if reader.positions.len() != positions {
-                    self.changed.insert((*namespace, name.clone()));
+                    self.changed.insert((*database, name.clone()));
                     self.charges.remove(before);
                     self.charges.add(charge(name, reader));
                 }
                 !reader.is_empty()
             });
         }
-        self.namespaces.retain(|_, readers| !readers.is_empty());
+        self.databases.retain(|_, readers| !readers.is_empty());
     }
 
-    pub(super) fn reader(&self, namespace: NamespaceId, name: &str) -> Option<&StoredReader> {
-        self.namespaces.get(&namespace)?.get(name)
+    pub(super) fn reader(&self, database: DatabaseId, name: &str) -> Option<&StoredReader> {
+        self.databases.get(&database)?.get(name)
     }
 
-    pub(super) fn of(&self, namespace: NamespaceId, name: &str) -> Vec<(PartitionId, Position)> {
-        let positions = self.reader(namespace, name).into_iter().flat_map(|r| &r.positions);
+    pub(super) fn of(&self, database: DatabaseId, name: &str) -> Vec<(PartitionId, Position)> {
+        let positions = self.reader(database, name).into_iter().flat_map(|r| &r.positions);
         positions.map(|(id, position)| (*id, position.clone())).collect()
     }
 
-    /// The readers of a namespace, by name.
-    pub(super) fn readers(&self, namespace: NamespaceId) -> impl Iterator<Item = (&String, &StoredReader)> {
-        self.namespaces.get(&namespace).into_iter().flatten()
+    /// The readers of a database, by name.
+    pub(super) fn readers(&self, database: DatabaseId) -> impl Iterator<Item = (&String, &StoredReader)> {
+        self.databases.get(&database).into_iter().flatten()
     }
 
-    /// All readers' positions in a topic: (reader, partition number, position).
-    pub(super) fn in_topic(&self, namespace: NamespaceId, topic: TopicId) -> Vec<(String, u32, Position)> {
-        self.readers(namespace)
-            .flat_map(|(name, reader)| {
-                reader
-                    .positions
-                    .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
-                    .map(|(id, position)| (name.clone(), id.index, position.clone()))
-            })
-            .collect()
+    /// The readers of a database from a name on.
+    pub(super) fn readers_from(
+        &self,
+        database: DatabaseId,
+        from: &str,
+    ) -> impl Iterator<Item = (&String, &StoredReader)> {
+        let readers = self.databases.get(&database).into_iter();
+        readers.flat_map(move |readers| readers.range::<str, _>((Bound::Included(from), Bound::Unbounded)))
     }
 
-    /// All readers' positions in a topic, over all namespaces.
-    pub(super) fn in_topic_of_all(&self, topic: TopicId) -> Vec<StoredPosition> {
-        let namespaces = self.namespaces.keys();
-        namespaces
-            .flat_map(|namespace| {
-                let kept = self.in_topic(*namespace, topic).into_iter();
-                kept.map(|(reader, index, position)| (*namespace, reader, index, position))
-            })
-            .collect()
+    /// The databases that have readers.
+    pub(super) fn databases(&self) -> impl Iterator<Item = DatabaseId> {
+        self.databases.keys().copied()
     }
 
     pub(super) fn topics(&self) -> BTreeSet<TopicId> {
-        let readers = self.namespaces.values().flat_map(BTreeMap::values);
+        let readers = self.databases.values().flat_map(BTreeMap::values);
         readers.flat_map(|r| r.positions.keys()).map(|id| id.topic).collect()
     }
 
-    pub(super) fn all(&self) -> Vec<(NamespaceId, String)> {
-        let namespaces = self.namespaces.iter();
-        namespaces
-            .flat_map(|(namespace, readers)| readers.keys().map(|name| (*namespace, name.clone())))
+    pub(super) fn all(&self) -> Vec<(DatabaseId, String)> {
+        let databases = self.databases.iter();
+        databases
+            .flat_map(|(database, readers)| readers.keys().map(|name| (*database, name.clone())))
             .collect()
     }
 
     /// A hash of all readers.
     pub(super) fn digest(&self) -> u64 {
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-        for (namespace, readers) in &self.namespaces {
+        for (database, readers) in &self.databases {
             for (name, reader) in readers {
-                digest.update(&namespace.0.to_be_bytes());
+                digest.update(&database.0.to_be_bytes());
                 digest.update(name.as_bytes());
                 digest.update(&reader.encode());
             }
@@ -309,15 +332,15 @@ impl Positions {
     }
 
     /// Takes the readers that changed since the last call.
-    pub(super) fn take_changed(&mut self) -> Vec<(NamespaceId, String)> {
+    pub(super) fn take_changed(&mut self) -> Vec<(DatabaseId, String)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.filter(|_| !planted::has(Bug::UnsavedPositions)).collect()
     }
 
     /// Adds a reader of a checkpoint.
-    pub(super) fn restore(&mut self, namespace: NamespaceId, name: String, reader: StoredReader) {
+    pub(super) fn restore(&mut self, database: DatabaseId, name: String, reader: StoredReader) {
         self.charges.add(charge(&name, &reader));
-        self.namespaces.entry(namespace).or_default().insert(name, reader);
+        self.databases.entry(database).or_default().insert(name, reader);
     }
 }
 
@@ -325,7 +348,7 @@ impl Positions {
 mod tests {
     use super::*;
 
-    const NAMESPACE: NamespaceId = NamespaceId(1);
+    const DATABASE: DatabaseId = DatabaseId(1);
 
     fn partition(topic: u64, index: u32) -> PartitionId {
         PartitionId {
@@ -349,7 +372,7 @@ mod tests {
     fn memory_count_equals_stored_positions_after_any_change() {
         let mut positions = Positions::default();
         let mut change = |name: &str, changes: Vec<ReaderChange>| {
-            let verdict = positions.change(NAMESPACE, name, changes, u64::MAX, |topic| topic == TopicId(9));
+            let verdict = positions.change(DATABASE, name, changes, u64::MAX, |topic| topic == TopicId(9));
             assert_eq!(verdict, PositionVerdict::Changed);
         };
         change("a", vec![set(1, 0, "first"), set(2, 0, "x"), set(9, 0, "dropped")]);
@@ -367,34 +390,71 @@ mod tests {
         );
         positions.drop_topic(TopicId(1));
         assert_eq!(positions.charges.total() as usize, reader_bytes("a") + ENTRY_BYTES + 1);
-        let reader = positions.reader(NAMESPACE, "a").unwrap().clone();
+        let reader = positions.reader(DATABASE, "a").unwrap().clone();
         let mut restored = Positions::default();
-        restored.restore(NAMESPACE, "a".into(), reader);
+        restored.restore(DATABASE, "a".into(), reader);
         assert_eq!(restored.charges, positions.charges);
-        positions.change(NAMESPACE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
+        positions.change(DATABASE, "a", vec![ReaderChange::DeleteAll], 0, |_| false);
         assert_eq!(positions.charges, Charges::default());
     }
 
     #[test]
     fn a_small_change_costs_the_whole_reader_once_for_each_checkpoint() {
         let mut positions = Positions::default();
-        positions.change(NAMESPACE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
-        assert_eq!(positions.rewritten_bytes(NAMESPACE, "a"), 0);
+        positions.change(DATABASE, "a", vec![set(1, 0, &"x".repeat(4000))], u64::MAX, |_| false);
+        assert_eq!(positions.rewritten_bytes(DATABASE, "a"), 0);
         positions.take_changed();
-        assert!(positions.rewritten_bytes(NAMESPACE, "a") > 4000);
+        assert!(positions.rewritten_bytes(DATABASE, "a") > 4000);
+    }
+
+    #[test]
+    fn the_user_who_makes_a_reader_grow_pays_for_it() {
+        let (mut positions, first) = (Positions::default(), Account::default());
+        let mut payer_after = |change, account| {
+            positions.change(
+                DATABASE,
+                "a",
+                vec![change, ReaderChange::ChargeTo(account)],
+                u64::MAX,
+                |_| false,
+            );
+            positions.reader(DATABASE, "a").unwrap().account
+        };
+        assert_eq!(payer_after(set(1, 0, ""), first), first);
+        assert_eq!(payer_after(set(1, 0, ""), first.for_readers()), first);
+        assert_eq!(payer_after(set(1, 0, "more"), first.for_readers()), first.for_readers());
+    }
+
+    #[test]
+    fn an_empty_group_keeps_no_protocol_type_beyond_its_account() {
+        let mut positions = Positions::default();
+        let group = GroupMetadata {
+            protocol_type: "x".repeat(30_000),
+            ..GroupMetadata::default()
+        };
+        for name in ["a", "b", "c"] {
+            positions.change(
+                DATABASE,
+                name,
+                vec![ReaderChange::SetGroup(group.clone())],
+                100_000,
+                |_| false,
+            );
+        }
+        assert!((30_000..50_000).contains(&positions.charges.total()));
     }
 
     #[test]
     fn a_full_account_refuses_only_growth() {
         let mut positions = Positions::default();
-        positions.change(NAMESPACE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| {
+        positions.change(DATABASE, "a", vec![set(1, 0, "abc"), set(1, 1, "")], u64::MAX, |_| {
             false
         });
         let full = positions.charges.total() as usize;
         let fit = |name: &str, changes: &[ReaderChange], share: usize| {
             let verdict = positions
                 .clone()
-                .change(NAMESPACE, name, changes.to_vec(), 2 * share as u64, |_| false);
+                .change(DATABASE, name, changes.to_vec(), 2 * share as u64, |_| false);
             verdict == PositionVerdict::Changed
         };
         assert!(fit("a", &[set(1, 0, "xyz"), set(1, 1, "")], full));

@@ -4,6 +4,7 @@
 use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
 use super::memory::MemoryPressure;
 use metrics::CloseReason;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,10 +23,28 @@ pub struct ConnectionActivity {
     write: AtomicU64,
     /// Bytes of response memory that the pending write holds.
     write_memory: AtomicUsize,
+    /// Bytes of request memory that its unanswered requests hold.
+    request_memory: AtomicUsize,
+    /// See [`Self::set_long_poll`].
+    long_poll: AtomicBool,
+    /// See [`Self::withheld_memory`].
+    withheld: AtomicUsize,
     request: AtomicU64,
     open: AtomicUsize,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
+}
+
+/// Counts the memory of a request for its connection, until it is dropped.
+pub struct HeldRequest {
+    activity: Arc<ConnectionActivity>,
+    bytes: usize,
+}
+
+impl Drop for HeldRequest {
+    fn drop(&mut self) {
+        self.activity.request_memory.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 impl ConnectionActivity {
@@ -41,6 +60,9 @@ impl ConnectionActivity {
             frame_length_since: AtomicU64::new(0),
             write: AtomicU64::new(0),
             write_memory: AtomicUsize::new(0),
+            request_memory: AtomicUsize::new(0),
+            long_poll: AtomicBool::new(false),
+            withheld: AtomicUsize::new(0),
             request: AtomicU64::new(1),
             open: AtomicUsize::new(0),
             bytes_in: AtomicU64::new(0),
@@ -155,6 +177,32 @@ impl ConnectionActivity {
         self.request_arrived();
         tokio::time::sleep(time).await;
         self.request_answered();
+    }
+
+    /// A complete request holds this many bytes of the shared request memory.
+    pub fn hold_request(self: &Arc<Self>, bytes: usize) -> HeldRequest {
+        self.request_memory.fetch_add(bytes, Relaxed);
+        HeldRequest {
+            activity: self.clone(),
+            bytes,
+        }
+    }
+
+    /// Whether a request runs whose duration the client controls, such as a fetch that waits for records.
+    pub fn set_long_poll(&self, is_running: bool) {
+        self.long_poll.store(is_running, Relaxed);
+    }
+
+    /// The request memory that only the client can free: by reading its answer, or by ending a long poll. A moment
+    /// proves nothing, so only what was also withheld at the previous call counts.
+    pub(super) fn withheld_memory(&self) -> usize {
+        let is_up_to_client = self.long_poll.load(Relaxed) || self.write.load(Relaxed) != 0;
+        let now = if is_up_to_client {
+            self.request_memory.load(Relaxed)
+        } else {
+            0
+        };
+        now.min(self.withheld.swap(now, Relaxed))
     }
 
     /// Number of unanswered requests.

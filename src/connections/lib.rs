@@ -8,7 +8,7 @@
 //! ```
 
 mod activity;
-mod denial_log;
+mod answer_memory;
 mod limits;
 mod memory;
 mod port;
@@ -16,17 +16,19 @@ mod proxy;
 pub mod rate_limited_log;
 mod receive_buffer;
 mod registry;
+mod repeat_filter;
 mod response_memory;
 mod stream;
 
 pub use limits::PortLimits;
 pub use memory::MemoryBudget;
 
-pub use activity::ConnectionActivity;
-pub use denial_log::DenialLog;
+pub use activity::{ConnectionActivity, HeldRequest};
+pub use answer_memory::{AnswerMemory, MAX_ANSWER_MEMORY, NoMemory};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;
 pub use port::{LocalEnd, Port, Protocol, TrafficMeter};
 pub use receive_buffer::ReceiveBuffer;
-pub use response_memory::{ResponseMemory, ResponsePermit, ResponseQuota, SMALL_RESPONSE_BYTES};
+pub use repeat_filter::RepeatFilter;
+pub use response_memory::{QuotaHolder, ResponseMemory, ResponsePermit, ResponseQuota, SMALL_RESPONSE_BYTES};
 pub use stream::{TrackedStream, send_last};

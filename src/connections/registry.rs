@@ -139,6 +139,36 @@ impl ConnectionRegistry {
         if self.limits.budget.are_requests_deadlocked() {
             self.close_largest_frames();
         }
+        self.close_largest_holders();
+    }
+
+    /// If requests wait for memory, closes the connections that withhold most of it, until the others withhold at most a
+    /// quarter. Otherwise a few long polls with large requests would stop all other requests.
+    fn close_largest_holders(&self) {
+        let open = self.open.lock();
+        let live = open.by_number.values().filter(|(_, close)| !close.is_cancelled());
+        let mut holders: Vec<_> = live
+            .map(|(activity, close)| (activity.withheld_memory(), close))
+            .collect();
+        if self.limits.budget.memory.longest_wait().is_none() {
+            return;
+        }
+        holders.sort_unstable_by_key(|(bytes, _)| *bytes);
+        let mut withheld = 0;
+        for (bytes, close) in holders {
+            withheld += bytes;
+            if withheld > self.limits.budget.memory.budget() / 4 {
+                close.cancel();
+                self.closed(CloseReason::HeldMemory);
+                self.log.log_limited(|more| {
+                    tracing::warn!(
+                        bytes,
+                        more,
+                        "connection closed: others wait for the memory of its requests"
+                    )
+                });
+            }
+        }
     }
 
     /// Closes a quarter of the connections with an incomplete request, first those whose clients are silent, then

@@ -1,9 +1,11 @@
 //! Memory of responses, divided so that one client's responses don't block those of others.
 //!
 //! ```text
-//!   the first 128 KiB of a response     -> small: a sixteenth of the budget, reserved for them
-//!   the rest                            -> the quota of the client's address: three quarters of `large` -> large
+//!   the first 128 KiB of a response  ->  small: a sixteenth of the budget, reserved for them
+//!   the rest                         ->  large
 //! ```
+//!
+//! A tenant gets three quarters of each, and one of its databases three quarters of that.
 //!
 //! The rest is taken in one step, up to the maximum size of the response, and the surplus is returned.
 //! Responses that grow step by step would block each other.
@@ -17,26 +19,55 @@ use std::sync::{Arc, Weak};
 /// Size up to which a response never waits for larger ones.
 pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 
-/// The response memory of all ports.
-pub struct ResponseMemory {
-    small: BytePool,
-    large: BytePool,
-    /// Quotas by client address. An entry lives as long as a connection from the address.
-    quotas: Mutex<HashMap<IpAddr, Weak<BytePool>>>,
+/// The clients that share a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum QuotaHolder {
+    /// Those without a user, at this address.
+    Address(IpAddr),
+    /// The users of a tenant, at any address.
+    Tenant(u64),
+    /// Those users of a tenant who are on the database with this id.
+    Database(u64, u32),
 }
 
-/// Where the responses of one connection take their memory from.
-pub struct ResponseQuota {
-    answers: Arc<ResponseMemory>,
-    quota: Arc<BytePool>,
+struct Pools {
+    small: BytePool,
+    large: BytePool,
 }
+
+/// The response memory of all ports.
+pub struct ResponseMemory {
+    all: Arc<Pools>,
+    /// An entry lives as long as its quota is in use.
+    quotas: Mutex<HashMap<QuotaHolder, Weak<Pools>>>,
+}
+
+/// Where the responses of one connection take their memory from: its quotas, the narrowest first, and then all memory.
+#[derive(Clone)]
+pub struct ResponseQuota(Vec<Arc<Pools>>);
 
 /// Memory of one response. Dropping it returns the memory.
 #[derive(Default)]
-pub struct ResponsePermit {
+pub struct ResponsePermit(Vec<Taken>);
+
+/// What a response holds of one quota. It stays with that one, even if its connection gets another user.
+struct Taken {
+    from: Arc<Pools>,
     small: BytePermit,
-    share: BytePermit,
     large: BytePermit,
+}
+
+impl Pools {
+    fn new(small: usize, large: usize) -> Arc<Self> {
+        Arc::new(Self {
+            small: BytePool::new(small),
+            large: BytePool::new(large),
+        })
+    }
+
+    fn is_contended(&self) -> bool {
+        self.small.is_contended() || self.large.is_contended()
+    }
 }
 
 impl ResponseMemory {
@@ -44,44 +75,48 @@ impl ResponseMemory {
     pub fn new(budget: usize) -> Self {
         let small = budget / 16;
         Self {
-            small: BytePool::new(small),
-            large: BytePool::new(budget - small),
+            all: Pools::new(small, budget - small),
             quotas: Mutex::default(),
         }
     }
 
     /// Bytes in use, and their limit.
     pub(super) fn usage(&self) -> (usize, usize) {
-        let budget = self.small.budget() + self.large.budget();
-        (self.small.used() + self.large.used(), budget)
+        let Pools { small, large } = &*self.all;
+        (small.used() + large.used(), small.budget() + large.budget())
     }
 
     /// Takes `bytes` from `large` if they are free now.
     pub fn try_take(&self, bytes: usize) -> Option<BytePermit> {
-        self.large.try_take(bytes)
+        self.all.large.try_take(bytes)
     }
 
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
     pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();
-        // A used-up quota counts, too: responses to that address wait for it.
-        let mut shares = quotas.values().filter_map(Weak::upgrade);
-        self.small.is_contended() || self.large.is_contended() || shares.any(|share| share.is_contended())
+        // A used-up quota counts, too: responses to its holder wait for it.
+        self.all.is_contended()
+            || quotas
+                .values()
+                .filter_map(Weak::upgrade)
+                .any(|quota| quota.is_contended())
     }
 
-    /// The response memory for a connection from this address.
-    pub fn quota(self: &Arc<Self>, address: IpAddr) -> ResponseQuota {
-        let mut shares = self.quotas.lock();
-        let share = shares.get(&address).and_then(Weak::upgrade).unwrap_or_else(|| {
-            shares.retain(|_, share| share.strong_count() > 0);
-            let share = Arc::new(BytePool::new(self.large.budget() / 4 * 3));
-            shares.insert(address, Arc::downgrade(&share));
-            share
+    /// The response memory for a client.
+    pub fn quota(&self, holder: QuotaHolder) -> ResponseQuota {
+        let mut chain = match holder {
+            QuotaHolder::Database(tenant, _) => self.quota(QuotaHolder::Tenant(tenant)).0,
+            QuotaHolder::Tenant(_) | QuotaHolder::Address(_) => vec![self.all.clone()],
+        };
+        let mut quotas = self.quotas.lock();
+        let own = quotas.get(&holder).and_then(Weak::upgrade).unwrap_or_else(|| {
+            quotas.retain(|_, quota| quota.strong_count() > 0);
+            let own = Pools::new(chain[0].small.budget() / 4 * 3, chain[0].large.budget() / 4 * 3);
+            quotas.insert(holder, Arc::downgrade(&own));
+            own
         });
-        ResponseQuota {
-            answers: self.clone(),
-            quota: share,
-        }
+        chain.insert(0, own);
+        ResponseQuota(chain)
     }
 }
 
@@ -93,12 +128,20 @@ impl ResponseQuota {
         if bytes <= held {
             return;
         }
-        if bytes <= SMALL_RESPONSE_BYTES {
-            self.answers.small.grow(&mut permit.small, bytes - held).await;
-        } else {
-            let more = bytes.max(most.min(self.quota.budget())) - held;
-            self.quota.grow(&mut permit.share, more).await;
-            self.answers.large.grow(&mut permit.large, more).await;
+        if permit.0.is_empty() {
+            permit.0.extend(self.0.iter().map(|from| Taken {
+                from: from.clone(),
+                small: BytePermit::default(),
+                large: BytePermit::default(),
+            }));
+        }
+        let most = bytes.max(most.min(self.0[0].large.budget()));
+        for Taken { from, small, large } in &mut permit.0 {
+            if bytes <= SMALL_RESPONSE_BYTES {
+                from.small.grow(small, bytes - held).await;
+            } else {
+                from.large.grow(large, most - held).await;
+            }
         }
     }
 }
@@ -106,15 +149,15 @@ impl ResponseQuota {
 impl ResponsePermit {
     /// The bytes that it holds.
     pub fn bytes(&self) -> usize {
-        self.small.bytes() + self.large.bytes()
+        self.0.last().map_or(0, |all| all.small.bytes() + all.large.bytes())
     }
 
     /// Returns what exceeds `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
-        let many = bytes.saturating_sub(self.small.bytes());
-        self.share.shrink_to(many);
-        self.large.shrink_to(many);
-        self.small.shrink_to(bytes);
+        for taken in &mut self.0 {
+            taken.large.shrink_to(bytes.saturating_sub(taken.small.bytes()));
+            taken.small.shrink_to(bytes);
+        }
     }
 }
 
@@ -127,7 +170,10 @@ mod tests {
 
     fn purses() -> (Arc<ResponseMemory>, ResponseQuota, ResponseQuota) {
         let answers = Arc::new(ResponseMemory::new(16 * MIB));
-        let (greedy, other) = (answers.quota([10, 0, 0, 1].into()), answers.quota([10, 0, 0, 2].into()));
+        let (greedy, other) = (
+            answers.quota(QuotaHolder::Tenant(1)),
+            answers.quota(QuotaHolder::Tenant(2)),
+        );
         (answers, greedy, other)
     }
 
@@ -154,6 +200,28 @@ mod tests {
     }
 
     #[test]
+    fn a_database_leaves_memory_for_answers_of_each_size_to_its_neighbours() {
+        for bytes in [SMALL_RESPONSE_BYTES / 2, MIB] {
+            let answers = ResponseMemory::new(16 * MIB);
+            let take_all = |holder| -> Vec<ResponsePermit> {
+                let take = || {
+                    let mut permit = ResponsePermit::default();
+                    answers.quota(holder).grow(&mut permit, bytes, bytes).now_or_never()?;
+                    Some(permit)
+                };
+                std::iter::from_fn(take).collect()
+            };
+            let taken = [
+                QuotaHolder::Database(1, 1),
+                QuotaHolder::Database(1, 2),
+                QuotaHolder::Tenant(2),
+            ]
+            .map(take_all);
+            assert!(taken.iter().all(|permits| permits.len() > 1));
+        }
+    }
+
+    #[test]
     fn small_answers_do_not_wait_for_large_ones() {
         let (_answers, greedy, _) = purses();
         let _permits: Vec<ResponsePermit> = (0..3).map(|_| large(&greedy).now_or_never().expect("free")).collect();
@@ -169,7 +237,13 @@ mod tests {
     #[test]
     fn what_an_answer_did_not_need_is_given_back() {
         let (answers, greedy, _) = purses();
-        let free = || (answers.small.free(), answers.large.free(), greedy.quota.free());
+        let free = || {
+            (
+                answers.all.small.free(),
+                answers.all.large.free(),
+                greedy.0[0].large.free(),
+            )
+        };
         let before = free();
         let mut permit = ResponsePermit::default();
         greedy.grow(&mut permit, 10, 4 * MIB).now_or_never().expect("free");
@@ -187,9 +261,9 @@ mod tests {
     #[test]
     fn quotas_of_disconnected_addresses_are_removed() {
         let (answers, greedy, other) = purses();
-        assert!(Arc::ptr_eq(&greedy.quota, &answers.quota([10, 0, 0, 1].into()).quota));
+        assert!(Arc::ptr_eq(&greedy.0[0], &answers.quota(QuotaHolder::Tenant(1)).0[0]));
         drop((greedy, other));
-        let _third = answers.quota([10, 0, 0, 3].into());
+        let _third = answers.quota(QuotaHolder::Tenant(3));
         assert_eq!(answers.quotas.lock().len(), 1);
     }
 }

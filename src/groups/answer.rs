@@ -52,7 +52,7 @@ pub enum GroupError {
     #[error("the storage for committed offsets is full")]
     NoRoomForOffsets,
     /// Rejected: the group has its maximal number of members, or of bytes.
-    #[error("the group is full")]
+    #[error("the group is full: it has too many members or partitions, or its user has too many groups")]
     GroupFull,
     /// Invalid: the member has too many protocols, or too much metadata.
     #[error("the member has too many protocols or too much metadata")]
@@ -106,7 +106,7 @@ impl From<PositionError> for GroupError {
             PositionError::Propose(error) => error.into(),
             PositionError::Moved => Self::CoordinatorNotAvailable,
             PositionError::NoRoom => Self::NoRoomForOffsets,
-            PositionError::NoNamespace => Self::NotCoordinator,
+            PositionError::NoDatabase => Self::NotCoordinator,
         }
     }
 }

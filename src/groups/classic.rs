@@ -74,6 +74,8 @@ pub(crate) struct ClassicGroup {
     /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
     pub(crate) bytes: usize,
+    /// `bytes` when the whole group was last stored. A rebalance leaves those rows in place.
+    stored_bytes: usize,
     /// The caller takes them after each step and carries them out.
     pub(crate) effects: Vec<GroupEffect>,
     /// Members that were removed. The caller takes them after each step and logs them.
@@ -121,7 +123,15 @@ impl ClassicGroup {
 
     /// Approximate memory of metadata, assignments and members, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.pending.len() * MEMBER_BYTES
+        let pending: usize = self.pending.keys().map(|id| MEMBER_BYTES + id.len()).sum();
+        self.bytes.max(self.stored_bytes) + pending + self.protocol_type.as_deref().map_or(0, str::len)
+    }
+
+    /// By how much the members may grow in this step. They may always return to their stored size.
+    fn free_bytes(&self) -> usize {
+        self.limits
+            .free_bytes
+            .saturating_add(self.stored_bytes.saturating_sub(self.bytes))
     }
 
     /// Whether the members use the protocol type of consumers.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
 use tokio::sync::watch;
 
 /// The pending commits of a node. Clones share them.
@@ -19,16 +19,16 @@ struct OpenCommits {
     commits: BTreeSet<Commit>,
 }
 
-/// Namespace, group, and a number that grows with each commit.
-type Commit = (NamespaceId, Arc<str>, u64);
+/// Database, group, and a number that grows with each commit.
+type Commit = (DatabaseId, Arc<str>, u64);
 
 /// A pending commit. Dropping it marks the commit as finished.
 pub(super) struct PendingCommit(PendingCommits, Commit);
 
 impl PendingCommits {
     /// Registers a commit. Call this before the commit is checked.
-    pub(super) fn begin(&self, namespace: NamespaceId, group: &Arc<str>) -> PendingCommit {
-        let mut commit = (namespace, group.clone(), 0);
+    pub(super) fn begin(&self, database: DatabaseId, group: &Arc<str>) -> PendingCommit {
+        let mut commit = (database, group.clone(), 0);
         self.0.send_if_modified(|open| {
             commit.2 = open.next;
             open.next += 1;
@@ -39,10 +39,16 @@ impl PendingCommits {
         PendingCommit(self.clone(), commit)
     }
 
+    /// Whether a commit of the group is pending.
+    pub(super) fn has_any(&self, database: DatabaseId, group: &Arc<str>) -> bool {
+        let all = (database, group.clone(), 0)..(database, group.clone(), u64::MAX);
+        self.0.borrow().commits.range(all).next().is_some()
+    }
+
     /// Waits until all commits of the group that are pending now have finished. Does not wait for later ones.
-    pub(super) async fn settled(&self, namespace: NamespaceId, group: &Arc<str>) {
-        let before = (namespace, group.clone(), self.0.borrow().next);
-        let all = (namespace, group.clone(), 0)..before;
+    pub(super) async fn settled(&self, database: DatabaseId, group: &Arc<str>) {
+        let before = (database, group.clone(), self.0.borrow().next);
+        let all = (database, group.clone(), 0)..before;
         let is_settled = |open: &OpenCommits| open.commits.range(all.clone()).next().is_none();
         // The channel stays open, because `self` is a sender.
         let _ = self.0.subscribe().wait_for(is_settled).await;
@@ -60,7 +66,7 @@ mod tests {
     use super::*;
     use futures::FutureExt;
 
-    const SHOP: NamespaceId = NamespaceId(1);
+    const SHOP: DatabaseId = DatabaseId(1);
 
     #[test]
     fn offset_fetch_waits_for_earlier_commits_only() {

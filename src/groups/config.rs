@@ -17,9 +17,9 @@ pub struct GroupConfig {
     pub max_members: usize,
     /// Approximate limit on the metadata of a group's members, and on an assignment, in bytes. Default 64 MiB.
     pub max_group_bytes: usize,
-    /// Maximal number of groups in memory. Default 100,000.
-    pub max_groups: usize,
-    /// Approximate limit on the metadata and assignments of all members, in bytes. Default 256 MiB.
+
+    /// Approximate limit on the memory of all groups, in bytes. Tenants share it: see [`cluster::catalog::Charges`].
+    /// Default 256 MiB.
     pub max_bytes: usize,
     /// Maximal bytes of metadata per committed offset (`offset.metadata.max.bytes`). Default 4096.
     pub max_offset_metadata: usize,
@@ -39,7 +39,7 @@ impl Default for GroupConfig {
             session_timeout: Duration::from_secs(6)..=Duration::from_secs(30 * 60),
             max_members: 10_000,
             max_group_bytes: 64 << 20,
-            max_groups: 100_000,
+
             max_bytes: 256 << 20,
             max_offset_metadata: 4096,
             offsets_retention: Some(Duration::from_secs(7 * 24 * 60 * 60)),

@@ -33,10 +33,11 @@ use member::ConsumerMember;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use storage::ids::PartitionId;
+use subscriptions::ResolvedTopics;
 use subscriptions::Subscriptions;
 
-/// Approximate memory of a partition that is in a target and held, in bytes.
-const PARTITION_BYTES: usize = 96;
+/// Approximate memory of a partition that is in a target, held and stored, in bytes.
+const PARTITION_BYTES: usize = 160;
 
 /// A group with the protocol of KIP-848.
 #[derive(Default)]
@@ -91,7 +92,30 @@ impl ConsumerGroup {
 
     /// Approximate memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.member_bytes + self.subscriptions.bytes() + self.partitions * PARTITION_BYTES
+        self.member_bytes + self.subscriptions.bytes() + self.partitions.max(self.held.len()) * PARTITION_BYTES
+    }
+
+    /// By how many bytes the group may still grow in this step.
+    fn room(&self) -> usize {
+        self.limits
+            .free_bytes
+            .min(self.limits.max_bytes.saturating_sub(self.bytes()))
+    }
+
+    /// The same for the names of resolved topics. A new coordinator must be able to resolve those of all assigned partitions.
+    fn room_for_topics(&self) -> usize {
+        self.room()
+            .max((self.partitions * PARTITION_BYTES).saturating_sub(self.subscriptions.bytes()))
+    }
+
+    /// Resolves the subscriptions that are new or older than `view`: at once, or by a job.
+    fn refresh_topics(&mut self, view: &TopicView) {
+        self.subscriptions.refresh(view, self.room_for_topics());
+    }
+
+    /// Takes the result of a job.
+    pub(crate) fn finish_job(&mut self, topics: ResolvedTopics) {
+        self.subscriptions.finish(topics, self.room_for_topics());
     }
 
     pub(crate) fn state(&self) -> GroupState {

@@ -15,6 +15,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The protocol type of consumers. Their metadata is a subscription.
 pub const CONSUMER: &str = "consumer";
+/// Longer lists of topics are not decoded: a name takes ten times its bytes in memory.
+pub(super) const MAX_TOPICS: usize = 100_000;
 
 /// The subscribed topics; `None` if `metadata` is not a subscription, or longer than a member may send.
 pub fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
@@ -42,6 +44,9 @@ pub fn all_topics(subscriptions: Vec<Bytes>) -> Option<BTreeSet<String>> {
         if last.is_empty() || !metadata[2..].starts_with(&last) {
             for _ in 0..count {
                 all.insert(name(&mut rest)?);
+            }
+            if all.len() > MAX_TOPICS {
+                return None;
             }
             last = metadata.slice(2..metadata.len() - rest.len());
         }
@@ -104,7 +109,7 @@ fn number(rest: &mut &[u8]) -> Option<i32> {
 /// The number of topics, and the bytes after it.
 fn head(mut bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (version, count) = (bytes.try_get_i16().ok()?, number(&mut bytes)?);
-    (version >= 0).then_some((count, bytes))
+    (version >= 0 && count <= MAX_TOPICS as i32).then_some((count, bytes))
 }
 
 fn name(rest: &mut &[u8]) -> Option<String> {

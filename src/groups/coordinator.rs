@@ -2,12 +2,13 @@
 //!
 //! ```text
 //!   Coordinator { GroupsLock }      locked for a step, never across an await
-//!     (namespace, group) -> LiveGroup { Group, waiting requests, writer, next timer }
+//!     (home, group) -> LiveGroup { Group, waiting requests, writer, next timer }
 //! ```
 //!
-//! A group belongs to a namespace. The leader of the namespace's coordinator range coordinates it, for one term of that
-//! leadership. A group that has not used any topic yet has no namespace: the catalog's leader coordinates it, in
-//! memory. A coordinator writes only to the log of its own term, so a replaced coordinator can't change anything.
+//! The leader of a home's coordinator range coordinates its groups, for one term of that leadership. A coordinator writes
+//! only to the log of its own term, so a replaced coordinator can't change anything.
+//!
+//! The user whose request last made a group grow pays for all of its memory.
 
 mod load;
 mod lock;
@@ -23,20 +24,31 @@ use super::placement::{GroupAddress, GroupPlacement, reader_name};
 use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
+use super::writer::GroupWrite;
 use super::writer::{Durable, GroupWriter};
 use crate::consumer::SlowAnswers;
 use broker::{Broker, GroupMetadata};
+use cluster::catalog::Scope;
+use cluster::catalog::{Account, Charge, Charges};
 use lock::GroupsLock;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
+use storage::ids::RangeId;
+use tokio::sync::Semaphore;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// How much longer an empty group stays in memory if it is not stored yet, in milliseconds.
 const UNSAVED_GRACE: Millis = 100;
+/// Approximate memory of an empty group without its id, in bytes.
+const GROUP_BYTES: usize = 2048;
+/// So many threads resolve subscriptions at most. Each tenant has one of them. Odd, because half of all numbers of
+/// tenants are unused in most stores.
+const RESOLVERS: usize = 7;
 
 /// The consumer group coordinator.
 pub struct Coordinator {
@@ -52,6 +64,7 @@ pub struct Coordinator {
     pub(super) commits: PendingCommits,
     pub(super) slow_answers: Mutex<SlowAnswers>,
     timers: Arc<Timers<GroupKey>>,
+    resolvers: Arc<[Semaphore; RESOLVERS]>,
     /// Tells the takeover that groups must be loaded again.
     pub(super) unloaded: Arc<Notify>,
     pub(super) me: Weak<Self>,
@@ -59,18 +72,18 @@ pub struct Coordinator {
     stop: CancellationToken,
 }
 
-/// The namespace, if it is decided, and the group id.
-pub(super) type GroupKey = (Option<NamespaceId>, Arc<str>);
+/// The home and the group id.
+pub(super) type GroupKey = (Scope, Arc<str>);
 
 /// The groups in memory.
 #[derive(Default)]
 pub(super) struct LiveGroups {
-    pub(super) by_key: HashMap<GroupKey, LiveGroup>,
-    /// Approximate memory of all groups, in bytes.
-    bytes: usize,
+    pub(super) by_key: BTreeMap<GroupKey, LiveGroup>,
+    /// Approximate memory of all groups.
+    charges: Charges,
     /// Number of members in all groups.
     pub(super) members: usize,
-    pub(super) confirmed: HashMap<NamespaceId, Confirmation>,
+    pub(super) confirmed: HashMap<RangeId, Confirmation>,
     closed: bool,
     /// Members that steps have removed, with their groups. The guard of [`GroupsLock`] logs them.
     removed: Vec<(Arc<str>, RemovedMember)>,
@@ -79,10 +92,12 @@ pub(super) struct LiveGroups {
 /// A group in memory.
 pub(super) struct LiveGroup {
     pub(super) group: Group,
+    /// Who pays for it.
+    account: Account,
     /// If a waiting request is dropped, the caller learns that this node no longer coordinates the group.
     waiting: HashMap<Ticket, oneshot::Sender<(GroupEffect, Durable)>>,
     last_ticket: u64,
-    /// A group without a namespace is not stored.
+    /// A group without a database is not stored.
     writer: Option<GroupWriter>,
     /// The term of the coordinator range's leadership in which this state was created.
     term: u64,
@@ -94,14 +109,14 @@ pub(super) struct LiveGroup {
 
 impl LiveGroups {
     fn insert(&mut self, key: GroupKey, live: LiveGroup) {
-        self.bytes += live.group.bytes();
+        self.charges.add(live.charge(&key));
         self.members += live.group.size();
         self.by_key.insert(key, live);
     }
 
     fn remove(&mut self, key: &GroupKey) -> Option<LiveGroup> {
         let live = self.by_key.remove(key)?;
-        self.bytes -= live.group.bytes();
+        self.charges.remove(live.charge(key));
         self.members -= live.group.size();
         Some(live)
     }
@@ -133,6 +148,10 @@ impl LiveGroup {
         })
     }
 
+    fn charge(&self, key: &GroupKey) -> Charge {
+        (self.account, empty_bytes(key) + self.group.bytes() as u64)
+    }
+
     /// Whether all its changes are stored.
     fn is_saved(&self) -> bool {
         self.writer.as_ref().is_none_or(GroupWriter::is_idle)
@@ -145,6 +164,11 @@ pub(super) enum GroupLookup<R> {
     Live(R),
     /// It is not, so the step did not run. `None`: nothing is stored about it either.
     Stored(Option<GroupMetadata>),
+}
+
+/// The memory of an empty group. Its key and its writer each have the id.
+fn empty_bytes((_, group): &GroupKey) -> u64 {
+    (GROUP_BYTES + 2 * group.len()) as u64
 }
 
 fn millis(duration: Duration) -> Millis {
@@ -176,6 +200,7 @@ impl Coordinator {
             commits: PendingCommits::default(),
             slow_answers: Mutex::default(),
             timers: Arc::default(),
+            resolvers: Arc::new(std::array::from_fn(|_| Semaphore::new(1))),
             unloaded: Arc::default(),
             me: me.clone(),
             stop: CancellationToken::new(),
@@ -198,9 +223,7 @@ impl Coordinator {
             }
         });
         groups.spawn(takeover::run(groups.me.clone()));
-        if let Some(retention) = groups.config.offsets_retention {
-            groups.spawn(expiry::run(groups.me.clone(), retention));
-        }
+        groups.spawn(expiry::run(groups.me.clone()));
         groups
     }
 
@@ -231,35 +254,38 @@ impl Coordinator {
     }
 
     /// Runs a step on the group if it has members or is in memory, and waits until the result is stored. Else looks for
-    /// what is stored about it. Fails if this node does not coordinate the group.
+    /// what is stored about it. Fails if this node does not coordinate the group. `payer`: see [`Self::run`].
     pub(super) async fn step<R>(
         &self,
         address: &GroupAddress,
-        namespace: Option<NamespaceId>,
+        home: Scope,
+        payer: Option<Account>,
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Result<GroupLookup<R>, GroupError> {
-        self.coordinated(namespace).await?;
+        self.coordinated(home).await?;
         let stepped = {
             let mut groups = self.groups.lock();
-            let key = self.find(&mut groups, address, namespace)?;
-            self.run(&mut groups, &key, step)
+            let key = self.find(&mut groups, address, home)?;
+            self.run(&mut groups, &key, payer, step)
         };
         if let Some((result, durable)) = stepped {
             durable.wait().await?;
             return Ok(GroupLookup::Live(result));
         }
-        let Some(namespace) = namespace else {
-            return self.placement.term(None).map(|_| GroupLookup::Stored(None));
+        let Some(database) = home.database() else {
+            return self.placement.term(home).map(|_| GroupLookup::Stored(None));
         };
-        let name = reader_name(&address.group);
-        let reader = self.broker.positions.reader(namespace, &name).await?;
-        let is_known = !reader.is_empty();
-        Ok(GroupLookup::Stored(is_known.then(|| reader.group.unwrap_or_default())))
+        let positions = &self.broker.positions;
+        positions.read_barrier(database).await?;
+        let metadata = positions.local_reader(database, &reader_name(&address.group), |reader| reader.group.clone());
+        // A node that has given up its copy meanwhile finds nothing.
+        self.placement.term(home)?;
+        Ok(GroupLookup::Stored(metadata.map(Option::unwrap_or_default)))
     }
 
     /// Approximate memory of all groups in bytes, and its limit.
     pub fn memory(&self) -> (usize, usize) {
-        (self.groups.lock().bytes, self.config.max_bytes)
+        (self.groups.lock().charges.total() as usize, self.config.max_bytes)
     }
 
     /// The type and state of each group with members that this node coordinates.
@@ -272,28 +298,33 @@ impl Coordinator {
         states.filter(|(_, state)| *state != GroupState::Empty).collect()
     }
 
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.groups.lock().bytes.saturating_add(bytes) <= self.config.max_bytes
-    }
-
     /// Runs a step on a group in memory and carries out its effects. The result may be revealed once it is durable.
+    /// `payer` pays for the group if the step makes it grow. `None`: the group's own account does.
     pub(super) fn run<R>(
         &self,
         groups: &mut LiveGroups,
         key: &GroupKey,
+        payer: Option<Account>,
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Option<(R, Durable)> {
         let live = groups.by_key.get_mut(key)?;
-        let (bytes, members) = (live.group.bytes(), live.group.size());
-        let now = self.clock.now();
-        live.group
-            .set_free_bytes(self.config.max_bytes.saturating_sub(groups.bytes));
+        let ((account, bytes), members) = (live.charge(key), live.group.size());
+        let (payer, now) = (payer.unwrap_or(account), self.clock.now());
+        groups.charges.remove((account, bytes));
+        let room = groups.charges.room(payer, self.config.max_bytes as u64);
+        live.group.set_free_bytes(room.saturating_sub(bytes) as usize);
         let result = step(live, now);
         live.group.tick(|| self.topics(), now);
+        if (bytes + 1..=room).contains(&live.charge(key).1) {
+            live.account = payer;
+        }
         if let (Some(write), Some(writer)) = (live.group.take_write(), &live.writer) {
             let (generation, size) = (write.metadata.generation, live.group.size());
             tracing::debug!(group = %key.1, state = ?live.group.state(), generation, size, "group changed");
-            writer.push(write);
+            writer.push(GroupWrite {
+                account: live.account,
+                ..write
+            });
         }
         let durable = live.writer.as_ref().map(GroupWriter::durable).unwrap_or_default();
         let (answers, removed) = live.group.take_effects();
@@ -307,12 +338,12 @@ impl Coordinator {
         if let Group::Consumer(group) = &mut live.group
             && let Some(job) = group.subscriptions.take_job()
         {
-            self.resolve(key, job);
+            self.resolve(key, live.account, job);
         }
         groups
             .removed
             .extend(removed.into_iter().map(|member| (key.1.clone(), member)));
-        groups.bytes = groups.bytes + live.group.bytes() - bytes;
+        groups.charges.add(live.charge(key));
         groups.members = groups.members + live.group.size() - members;
         live.forget_at = match live.group.size() {
             0 => live.forget_at.min(now + millis(self.config.forget_empty)),
@@ -327,24 +358,18 @@ impl Coordinator {
     }
 
     /// Resolves a group's subscriptions on another thread.
-    fn resolve(&self, key: &GroupKey, job: ResolveJob) {
-        let (me, key) = (self.me.clone(), key.clone());
+    fn resolve(&self, key: &GroupKey, account: Account, job: ResolveJob) {
+        let (me, key, resolvers) = (self.me.clone(), key.clone(), self.resolvers.clone());
         self.spawn(async move {
+            // The semaphores are never closed.
+            let _turn = resolvers[account.tenant() as usize % RESOLVERS].acquire().await;
             // If the job panicked, the panic hook has logged it.
             let (Ok(topics), Some(me)) = (storage::threads::blocking(|| job.run()).await, me.upgrade()) else {
                 return;
             };
-            let mut groups = me.groups.lock();
-            // The group may have got a namespace meanwhile.
-            let recorded = || me.broker.catalog().view().group_namespace(&key.1);
-            let key = if groups.by_key.contains_key(&key) {
-                key
-            } else {
-                (key.0.or_else(recorded), key.1.clone())
-            };
-            me.run(&mut groups, &key, |live, _| {
+            me.run(&mut me.groups.lock(), &key, None, |live, _| {
                 if let Some(group) = live.group.as_consumer() {
-                    group.subscriptions.finish(topics);
+                    group.finish_job(topics);
                 }
             });
         });
@@ -369,25 +394,31 @@ impl Coordinator {
             groups.remove(key);
             self.forget(key, term);
         } else {
-            self.run(&mut groups, key, |_, _| ());
+            self.run(&mut groups, key, None, |_, _| ());
         }
     }
 
     /// Removes groups that this node no longer coordinates, so that their waiting members find the new coordinator.
-    fn remove_moved(&self) {
-        // Many groups share few namespaces.
+    pub(super) fn remove_moved(&self) {
+        let table = self.broker.routes().table();
+        let is_led = |range, term| {
+            table
+                .range(range)
+                .is_some_and(|leader| leader.serves_here && leader.epoch == term)
+        };
+        self.groups
+            .lock()
+            .confirmed
+            .retain(|range, last| is_led(*range, last.term));
+        // Many groups share few homes.
         let mut terms = HashMap::new();
-        self.remove_where(|namespace, term| {
-            *terms.entry(namespace).or_insert_with(|| self.placement.term(namespace)) != Ok(term)
-        });
+        self.remove_where(|home, term| *terms.entry(home).or_insert_with(|| self.placement.term(home)) != Ok(term));
     }
 
-    /// Removes the groups from memory whose namespace and term match, with their confirmations.
-    pub(super) fn remove_where(&self, mut matches: impl FnMut(Option<NamespaceId>, u64) -> bool) {
+    /// Removes the groups from memory whose home and term match.
+    pub(super) fn remove_where(&self, mut matches: impl FnMut(Scope, u64) -> bool) {
         let mut groups = self.groups.lock();
-        groups
-            .confirmed
-            .retain(|namespace, last| !matches(Some(*namespace), last.term));
+
         let keys = groups.by_key.iter().filter(|(key, live)| matches(key.0, live.term));
         let keys: Vec<GroupKey> = keys.map(|(key, _)| key.clone()).collect();
         let _removed: Vec<LiveGroup> = keys.iter().filter_map(|key| groups.remove(key)).collect();
@@ -395,8 +426,8 @@ impl Coordinator {
         drop(groups);
     }
 
-    pub(super) fn is_in_memory(&self, namespace: NamespaceId, group: &Arc<str>) -> bool {
-        let key = (Some(namespace), group.clone());
+    pub(super) fn is_in_memory(&self, database: DatabaseId, group: &Arc<str>) -> bool {
+        let key = (Scope::Database(database), group.clone());
         self.groups.lock().by_key.contains_key(&key)
     }
 }

@@ -1,5 +1,5 @@
 //! Deletes what is stored about groups without members: committed offsets after a time (Kafka's
-//! `offsets.retention.minutes`), and the metadata of groups without offsets.
+//! `offsets.retention.minutes`), the metadata of groups without offsets, and the catalog's records of deleted groups.
 //!
 //! ```text
 //!   latest of: commit, new generation, last member left  --- retention --->  the group's state is deleted
@@ -12,61 +12,132 @@ use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
 use broker::{PositionError, ReaderChange, StoredReader};
 use cluster::catalog::CatalogCommand;
+use cluster::catalog::Scope;
+use futures::future::join_all;
 use partition_log::Offset;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::NamespaceId;
-use tokio::time::{Instant, MissedTickBehavior};
+use storage::ids::DatabaseId;
+use tokio::time::Instant;
 
 /// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-pub(super) async fn run(groups: Weak<Coordinator>, retention: Duration) {
-    let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-    let mut ticks = tokio::time::interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// The least time between two checks. Each change of topics causes one.
+const CHANGE_PAUSE: Duration = Duration::from_secs(1);
+/// So many groups are deleted together.
+const BATCH_GROUPS: usize = 1000;
+
+pub(super) async fn run(coordinator: Weak<Coordinator>) {
+    let Some(catalog) = coordinator.upgrade().map(|groups| groups.broker.catalog().clone()) else {
+        return;
+    };
+    let (mut checked, mut interval) = (catalog.view(), CHECK_INTERVAL);
+    let mut expired = Instant::now();
     loop {
-        ticks.tick().await;
-        let Some(groups) = groups.upgrade() else { return };
-        let before_ms = groups.broker.passed_ms().saturating_sub(retention_ms);
-        for (namespace, term) in groups.placement.coordinated_namespaces() {
-            groups.expire(namespace, term, before_ms).await;
+        let changed =
+            catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
+        let has_changed = tokio::time::timeout(interval, changed).await.is_ok();
+        // A drop can take long to reach the positions, so further checks follow.
+        interval = if has_changed {
+            CHANGE_PAUSE
+        } else {
+            CHECK_INTERVAL.min(4 * interval)
+        };
+        checked = catalog.view();
+        tokio::time::sleep(CHANGE_PAUSE).await;
+        let Some(groups) = coordinator.upgrade() else { return };
+        // After a long outage, consumers need time to return. So a change of topics does not hasten the end of offsets.
+        if expired.elapsed() < CHECK_INTERVAL {
+            groups.sweep(groups.broker.passed_ms(), None).await;
+        } else {
+            expired = Instant::now();
+            groups.expire(groups.broker.passed_ms()).await;
         }
     }
 }
 
 impl Coordinator {
-    /// Deletes the groups of a namespace that have no members and no activity since `before_ms`.
-    pub(super) async fn expire(&self, namespace: NamespaceId, term: u64, before_ms: i64) {
-        let is_old = |stored: &StoredReader| stored.members.is_empty() && stored.active_ms() < before_ms;
-        for reader in self.broker.positions.local_readers(namespace, is_old) {
-            let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
-                continue;
-            };
-            if self.is_in_memory(namespace, &group) {
-                continue;
+    /// Deletes what has expired at `now_ms`, in all databases that this node coordinates.
+    pub(super) async fn expire(&self, now_ms: i64) {
+        self.sweep(now_ms, self.config.offsets_retention).await;
+    }
+
+    /// The same, with this retention of offsets. `None` keeps them.
+    async fn sweep(&self, now_ms: i64, retention: Option<Duration>) {
+        self.remove_moved();
+        let databases = self.placement.coordinated_databases();
+        let mut unused: BTreeMap<DatabaseId, Vec<Arc<str>>> = BTreeMap::new();
+        for (&database, &term) in &databases {
+            if let Err(error) = self.expire_groups(database, term, now_ms, retention).await {
+                tracing::info!(%error, "can't delete expired groups, will retry");
             }
-            match self.delete_stored(&group, namespace, term, is_old).await {
-                Ok(true) => tracing::info!(%group, "committed offsets expired: the group had no members"),
-                Ok(false) => {}
-                Err(error) => {
-                    tracing::info!(%group, %error, "can't expire a group's offsets, will retry");
-                    return;
-                }
+        }
+        for record in self.broker.catalog().view().group_records() {
+            if databases.contains_key(&record.database) && !self.is_in_use(record.database, &record.group) {
+                unused.entry(record.database).or_default().push(record.group.clone());
+            }
+            tokio::task::consume_budget().await;
+        }
+        for (database, groups) in unused {
+            for batch in groups.chunks(BATCH_GROUPS) {
+                self.remove_records(database, batch).await;
             }
         }
     }
 
+    /// Deletes the groups of a database that have no members, and no recent activity.
+    async fn expire_groups(
+        &self,
+        database: DatabaseId,
+        term: u64,
+        now_ms: i64,
+        retention: Option<Duration>,
+    ) -> Result<(), PositionError> {
+        let is_old = |stored: &StoredReader| {
+            let kept = if stored.positions.is_empty() {
+                Some(self.config.forget_empty)
+            } else {
+                retention
+            };
+            let idle_ms = u128::try_from(now_ms.saturating_sub(stored.active_ms())).unwrap_or(0);
+            stored.members.is_empty() && kept.is_some_and(|kept| idle_ms > kept.as_millis())
+        };
+        let delete = |reader: String| async move {
+            if let Some(group) = group_of_reader(&reader).map(Arc::<str>::from)
+                && !self.is_in_memory(database, &group)
+                && self.delete_stored(&group, database, term, is_old).await?
+            {
+                tracing::info!(%group, "a group without members has expired");
+            }
+            Ok::<_, PositionError>(())
+        };
+        for batch in self
+            .broker
+            .positions
+            .local_readers(database, is_old)
+            .chunks(BATCH_GROUPS)
+        {
+            join_all(batch.iter().cloned().map(delete))
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+
     /// Deletes the stored state of a group that was removed from memory, unless it has offsets.
-    pub(super) fn forget(&self, (namespace, group): &GroupKey, term: u64) {
-        let (Some(namespace), Some(me), group) = (*namespace, self.me.upgrade(), group.clone()) else {
+    pub(super) fn forget(&self, (home, group): &GroupKey, term: u64) {
+        let (Some(database), Some(me), group) = (home.database(), self.me.upgrade(), group.clone()) else {
             return;
         };
         tokio::spawn(async move {
             let has_no_offsets = |stored: &StoredReader| stored.positions.is_empty();
-            if let Err(error) = me.delete_stored(&group, namespace, term, has_no_offsets).await {
+            if let Err(error) = me.delete_stored(&group, database, term, has_no_offsets).await {
                 tracing::info!(%group, %error, "can't delete the state of an empty group");
             }
+            me.remove_records(database, &[group]).await;
         });
     }
 
@@ -75,12 +146,12 @@ impl Coordinator {
     async fn delete_stored(
         &self,
         group: &Arc<str>,
-        namespace: NamespaceId,
+        database: DatabaseId,
         term: u64,
         may: impl Fn(&StoredReader) -> bool,
     ) -> Result<bool, PositionError> {
         let name = reader_name(group);
-        let stored = self.broker.positions.reader(namespace, &name).await?;
+        let stored = self.broker.positions.reader(database, &name).await?;
         if !may(&stored) {
             return Ok(false);
         }
@@ -93,45 +164,54 @@ impl Coordinator {
             changes.push(ReaderChange::SetGroupIf(metadata.generation, metadata));
             changes.push(ReaderChange::DeleteGroup);
         }
-        match self.broker.positions.change_in(term, namespace, &name, changes).await {
+        match self.broker.positions.change_in(term, database, &name, changes).await {
             Err(PositionError::Moved) => return Ok(false),
             changed => changed?,
         }
-        self.forget_namespace(group, namespace).await;
+
         Ok(true)
     }
 
-    /// Deletes the catalog's record of a deleted group, unless the group exists again. If this fails, the record
-    /// remains until the group is deleted once more.
-    pub(super) async fn forget_namespace(&self, group: &Arc<str>, namespace: NamespaceId) {
-        let (catalog, name) = (self.broker.catalog(), group.to_string());
-        let is_recorded = catalog.view().group_namespace(group) == Some(namespace);
-        if !is_recorded || self.may_exist(group, namespace).await {
+    /// Deletes the catalog's records of those groups that are not in use. If this fails, the next check does it.
+    pub(super) async fn remove_records(&self, database: DatabaseId, groups: &[Arc<str>]) {
+        let (catalog, mut records) = (self.broker.catalog(), Vec::new());
+        let Ok(term) = self.confirm(database).await else { return };
+        for group in groups.iter().filter(|group| !self.is_in_use(database, group)) {
+            records.extend(
+                catalog
+                    .view()
+                    .records_of_group(group)
+                    .filter(|record| record.database == database)
+                    .cloned(),
+            );
+        }
+        // Only the leader's copy proves that a group has no offsets.
+        if records.is_empty() || self.placement.term(Scope::Database(database)) != Ok(term) {
             return;
         }
-        let forget = CatalogCommand::ForgetGroup {
-            group: name.clone(),
-            namespace,
-        };
-        if let Err(error) = catalog.propose(forget).await {
-            tracing::info!(%group, %error, "can't remove the catalog record of a deleted group");
+        let groups = records.iter().map(|record| record.group.to_string()).collect();
+        if let Err(error) = catalog.propose(CatalogCommand::ForgetGroups { database, groups }).await {
+            tracing::info!(%error, "can't remove the catalog's records of deleted groups");
         }
-        // The group may have been created again while its old record still existed.
-        if self.may_exist(group, namespace).await {
-            let record = CatalogCommand::RecordGroup { group: name, namespace };
-            if let Err(error) = catalog.propose(record).await {
-                tracing::warn!(%group, %error, "can't record the group's namespace; its next commit will");
+        // A group may have been created again while its old record still existed. An unneeded record is harmless.
+        let is_sure = self.confirm(database).await == Ok(term);
+        records.retain(|record| !is_sure || self.is_in_use(database, &record.group));
+        if !records.is_empty() && !catalog.view().has_ended(database) {
+            let commands = records.into_iter().map(CatalogCommand::RecordGroup).collect();
+            if let Err(error) = catalog.propose(CatalogCommand::Batch(commands)).await {
+                tracing::warn!(%error, "can't record the databases of groups; their next commits will");
             }
         }
     }
 
-    /// Whether the group has members or offsets in a namespace that this node coordinates. `true` if unknown, because
-    /// an unneeded record is harmless.
-    async fn may_exist(&self, group: &Arc<str>, namespace: NamespaceId) -> bool {
-        let is_stored = async {
-            let reader = self.broker.positions.reader(namespace, &reader_name(group)).await;
-            !reader.is_ok_and(|reader| reader.is_empty())
-        };
-        self.is_in_memory(namespace, group) || is_stored.await
+    /// Whether the group is in memory, is committing, or is stored in this node's copy.
+    fn is_in_use(&self, database: DatabaseId, group: &Arc<str>) -> bool {
+        self.is_in_memory(database, group)
+            || self.commits.has_any(database, group)
+            || self
+                .broker
+                .positions
+                .local_reader(database, &reader_name(group), |_| ())
+                .is_some()
     }
 }

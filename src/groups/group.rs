@@ -165,11 +165,14 @@ impl Group {
         either!(self, group => group.take_write())
     }
 
-    /// Makes the next write store the whole group.
-    pub(crate) fn mark_unsaved(&mut self) {
+    /// Prepares the group for another home. The next write stores all of it.
+    pub(crate) fn mark_moved(&mut self) {
         match self {
             Self::Classic(group) => group.is_unsaved = true,
-            Self::Consumer(group) => group.mark_unsaved(),
+            Self::Consumer(group) => {
+                group.mark_unsaved();
+                group.subscriptions.abandon_job();
+            }
         }
     }
 

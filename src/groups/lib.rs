@@ -5,8 +5,8 @@
 //!                                                    \--> responses, which wait until the rows are durable
 //! ```
 //!
-//! The coordinator range of a group's namespace stores its members and committed offsets under the reader
-//! `kafka:<group>`. The next coordinator continues from there.
+//! A group lives in a database. The coordinator range of its namespace stores its members and committed offsets under
+//! the reader `kafka:<group>`. The next coordinator continues from there.
 
 mod answer;
 mod classic;
@@ -17,6 +17,7 @@ pub mod consumer_protocol;
 mod coordinator;
 mod expiry;
 mod group;
+mod list;
 mod member;
 mod offsets;
 mod pages;
@@ -37,10 +38,9 @@ pub use consumer::{
     STATIC_LEAVE_EPOCH,
 };
 pub use coordinator::Coordinator;
+pub use list::ListedGroup;
 pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberClaim, SyncRequest};
-pub use offsets::{ListedGroup, PartitionCommit};
-pub use pages::{GroupPages, GroupSummary};
-pub use placement::{
-    GroupAddress, GroupPlacement, MAX_GROUP_ID, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name,
-};
+pub use offsets::PartitionCommit;
+pub use pages::{GroupPages, GroupSummary, home_of};
+pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name};
 pub use topics::check_pattern;

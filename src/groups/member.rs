@@ -167,9 +167,17 @@ pub(super) struct RemovedMember {
     pub(super) reason: &'static str,
 }
 
-/// Approximate memory of a member without protocols and assignment: ids, map entries, waiting requests.
+/// Approximate memory of a member without its strings and bytes: numbers, map entries, waiting requests.
 pub(super) const MEMBER_BYTES: usize = 512;
 
-pub(super) fn protocols_bytes(protocols: &[AssignmentProtocol]) -> usize {
-    protocols.iter().map(|p| p.name.len() + p.metadata.len() + 64).sum()
+/// Approximate memory of what members of both types have. It is more than their encoding takes.
+pub(super) fn member_bytes(
+    id: &str,
+    instance: Option<&str>,
+    client: &Client,
+    protocols: &[AssignmentProtocol],
+) -> usize {
+    // The group's metadata has the id of the leader and the name of a protocol once more.
+    let protocols: usize = protocols.iter().map(|p| 2 * p.name.len() + p.metadata.len() + 64).sum();
+    MEMBER_BYTES + 2 * id.len() + instance.map_or(0, str::len) + client.id.len() + protocols
 }

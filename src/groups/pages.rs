@@ -8,19 +8,25 @@
 use super::answer::{GroupError, GroupType};
 use super::consumer_protocol;
 use super::coordinator::Coordinator;
-use super::offsets::ListedGroup;
+use super::list::{ListedGroup, PAGE_GROUPS};
 use super::placement::reader_name;
 use super::remote::ANSWER_TIMEOUT;
+use super::remote::{decode_scope, encode_scope};
 use broker::Position;
+use broker::StoredReader;
+use cluster::catalog::Scope;
 pub use cluster::peer::proto::GroupSummary;
 use cluster::peer::proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_answer::Part, peer_request::Request};
 use std::collections::VecDeque;
-use storage::ids::{NamespaceId, NodeId, PartitionId};
+use storage::ids::{NodeId, PartitionId};
 
-/// Maximal number of groups in a page.
-const PAGE_GROUPS: usize = 1000;
-/// A page ends with the group that brings it to this many positions. They take about a MiB.
+/// A page ends with the group that brings it to this many positions and topics. They take about a MiB.
 const PAGE_POSITIONS: usize = 50_000;
+
+/// The database of a group, or the scope of its users while it has none.
+pub fn home_of(group: &GroupSummary) -> Scope {
+    decode_scope(group.home)
+}
 
 /// The groups of the store, or those of one name.
 pub struct GroupPages<'c> {
@@ -42,7 +48,7 @@ impl GroupPages<'_> {
                 Some(node) => self.remote_page(node).await?,
             };
             let last = page.groups.last().filter(|_| page.more);
-            self.query.after_namespace = last.and_then(|last| last.namespace);
+            self.query.after_home = last.and_then(|last| last.home);
             self.query.after_group = last.map(|last| last.group.clone()).unwrap_or_default();
             if last.is_none() {
                 self.coordinators.pop_front();
@@ -66,17 +72,18 @@ impl GroupPages<'_> {
 }
 
 impl Coordinator {
-    /// All groups of the store, or those of one name: several namespaces can have one.
+    /// All groups within a scope, or those of one name: several databases can have one.
     ///
     /// # Errors
     /// See [`crate::GroupPlacement::other_coordinators`].
-    pub fn pages(&self, group: Option<&str>) -> Result<GroupPages<'_>, GroupError> {
-        let others = self.placement.other_coordinators(None)?;
+    pub fn pages(&self, within: Scope, group: Option<&str>) -> Result<GroupPages<'_>, GroupError> {
+        let others = self.placement.other_coordinators(within)?;
         Ok(GroupPages {
             groups: self,
             coordinators: [None].into_iter().chain(others.into_iter().map(Some)).collect(),
             query: GroupPageQuery {
                 group: group.map(str::to_owned),
+                within: Some(encode_scope(within)),
                 ..GroupPageQuery::default()
             },
         })
@@ -84,48 +91,43 @@ impl Coordinator {
 
     /// The next groups that this node coordinates.
     pub(super) async fn page(&self, query: &GroupPageQuery) -> Result<GroupPage, GroupError> {
-        let after = (query.after_namespace.map(NamespaceId), &*query.after_group);
-        let mut listed = self.list(None).await?;
-        listed.retain(|row| {
-            let is_wanted = query.group.as_deref().is_none_or(|group| *group == *row.group);
-            is_wanted && (row.namespace, &*row.group) > after
-        });
-        let mut page = GroupPage {
-            groups: Vec::new(),
-            more: listed.len() > PAGE_GROUPS,
-        };
-        listed.truncate(PAGE_GROUPS);
-        let mut left = PAGE_POSITIONS;
-        for rows in listed.chunk_by(|a, b| a.namespace == b.namespace) {
-            if left == 0 {
-                page.more = true;
+        let after = query
+            .after_home
+            .map(|home| (decode_scope(Some(home)), &*query.after_group));
+        let listed = self
+            .list(decode_scope(query.within), after, query.group.as_deref())
+            .await?;
+        let (mut groups, mut entries) = (Vec::new(), 0);
+        for row in &listed {
+            if entries >= PAGE_POSITIONS {
                 break;
             }
-            let offsets = match rows[0].namespace {
-                Some(namespace) => {
-                    let names: Vec<String> = rows.iter().map(|row| reader_name(&row.group)).collect();
-                    self.broker
-                        .positions
-                        .offsets_of(namespace, &names, left, commit)
-                        .await?
-                }
-                // Without a namespace, nothing is stored.
-                None => vec![Vec::new(); rows.len()],
-            };
-            page.more |= offsets.len() < rows.len();
-            left = left.saturating_sub(offsets.iter().map(Vec::len).sum());
-            let groups = rows.iter().zip(offsets);
-            page.groups
-                .extend(groups.map(|(row, offsets)| self.summary(row, offsets)));
+            let summary = self.summary(row);
+            entries += summary.positions.len() + summary.topics.len();
+            groups.push(summary);
         }
-        Ok(page)
+        let more = groups.len() < listed.len() || listed.len() >= PAGE_GROUPS;
+        Ok(GroupPage { groups, more })
     }
 
-    fn summary(&self, row: &ListedGroup, commits: Vec<Commit>) -> GroupSummary {
+    fn summary(&self, row: &ListedGroup) -> GroupSummary {
+        let select = |reader: &StoredReader| {
+            reader
+                .positions
+                .iter()
+                .map(|(id, position)| commit(*id, position))
+                .collect()
+        };
+        let stored = row
+            .home
+            .database()
+            .and_then(|id| self.broker.positions.local_reader(id, &reader_name(&row.group), select));
+        let commits: Vec<Commit> = stored.unwrap_or_default();
+
         let snapshot = {
             let (view, mut groups) = (self.topics(), self.groups.lock());
-            let key = (row.namespace, row.group.clone());
-            self.run(&mut groups, &key, |live, _| live.group.snapshot(&view))
+            let key = (row.home, row.group.clone());
+            self.run(&mut groups, &key, None, |live, _| live.group.snapshot(&view))
         };
         let described = snapshot.map(|(snapshot, _)| snapshot.into_description());
         let (members, subscribed) = described
@@ -135,10 +137,15 @@ impl Coordinator {
         let assigned = members
             .iter()
             .filter_map(|member| consumer_protocol::assigned(&member.assignment));
-        topics.extend(assigned.flatten().map(|(topic, _)| topic));
+        topics.extend(
+            assigned
+                .flatten()
+                .map(|(topic, _)| topic)
+                .take(consumer_protocol::MAX_TOPICS),
+        );
         GroupSummary {
             group: row.group.to_string(),
-            namespace: row.namespace.map(|namespace| namespace.0),
+            home: Some(encode_scope(row.home)),
             state: row.state.name().to_owned(),
             members: members.len() as u32,
             is_consumer_type: row.group_type == GroupType::Consumer,
@@ -150,7 +157,6 @@ impl Coordinator {
 }
 
 /// What a summary needs of a committed offset.
-#[derive(Clone)]
 struct Commit {
     position: PartitionOffset,
     is_of_connector: bool,

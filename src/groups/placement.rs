@@ -1,42 +1,49 @@
 //! Decides which node coordinates a group: the leader of the coordinator range of the group's namespace.
+//!
+//! A group's *home* is its database. Until it has one, it is the scope of its users, and the group is not stored. The
+//! first of these decides the database: the scope of the user, the catalog's record, the database of short topic names,
+//! the first topic that the group uses.
 
 use super::answer::GroupError;
 use broker::Broker;
+use cluster::catalog::Scope;
+use cluster::catalog::{Account, CatalogState, GroupRecord, MAX_GROUP_ID};
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::{NamespaceId, NodeId, RangeId, SYSTEM_RANGE, UserId};
+use storage::ids::DatabaseId;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
-/// Maximal length of a group id in bytes. The id is stored with the offsets and in the catalog until the group is
-/// deleted.
-pub const MAX_GROUP_ID: usize = 1024;
 /// Prefix of the reader names that stand for groups.
 const GROUP_PREFIX: &str = "kafka:";
 /// Maximal length of a reader's name in bytes. It is stored with the positions, and any group's name fits.
 pub const MAX_READER_NAME: usize = GROUP_PREFIX.len() + MAX_GROUP_ID;
 
-/// The effect of the first topic in a request on a group whose namespace is not decided yet.
+/// The effect of the first topic in a request on a group without a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicEffect {
-    /// None: the catalog's leader coordinates the group.
+    /// None.
     Nothing,
-    /// The request goes to the topic's namespace, but the group's namespace stays open.
+    /// The request goes to the topic's database, but the group's database stays open.
     Routed,
-    /// The group belongs to the topic's namespace from now on. The catalog records that.
+    /// The group belongs to the topic's database from now on. The catalog records that.
     Assigned,
 }
 
 /// Identifies the group of a request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct GroupAddress {
     /// The group id.
     pub group: Arc<str>,
-    /// The namespace of all the user's groups, if the user or the node's configuration fixes one.
-    pub scope: Option<NamespaceId>,
-    /// The namespace of the first topic in the request, if any. It decides if nothing else does.
-    pub topic_namespace: Option<NamespaceId>,
-    /// The user that sends the request, if the store has users.
-    pub user: Option<UserId>,
+    /// The scope of the user.
+    pub scope: Scope,
+    /// The database of short topic names, if it is within that scope.
+    pub default_database: Option<DatabaseId>,
+    /// The database of the first topic in the request, if any.
+    pub topic_database: Option<DatabaseId>,
+    /// Who pays for what the request adds.
+    pub account: Account,
 }
 
 /// The name under which the coordinator range stores a group.
@@ -51,13 +58,29 @@ pub fn group_of_reader(reader: &str) -> Option<&str> {
 
 impl GroupAddress {
     /// The address of a request without topics and user.
-    pub fn new(group: &str, scope: Option<NamespaceId>) -> Self {
+    pub fn new(group: &str, scope: Scope) -> Self {
         Self {
             group: group.into(),
             scope,
-            topic_namespace: None,
-            user: None,
+            ..Self::default()
         }
+    }
+
+    /// The group's home, whatever the topics of the request.
+    pub fn home(&self, state: &CatalogState) -> Scope {
+        let database = self
+            .scope
+            .database()
+            .or_else(|| state.group_database(self.scope, &self.group));
+        database.or(self.default_database).map_or(self.scope, Scope::Database)
+    }
+
+    /// The home that the group has once it uses the topics of the request.
+    pub fn home_with_topics(&self, state: &CatalogState) -> Scope {
+        self.home(state)
+            .database()
+            .or(self.topic_database)
+            .map_or(self.scope, Scope::Database)
     }
 
     /// Whether the id exceeds the limit.
@@ -66,56 +89,74 @@ impl GroupAddress {
     }
 }
 
-/// Finds the namespaces and the coordinators of groups, from the catalog and the routes.
+/// Finds the homes and the coordinators of groups, from the catalog and the routes.
 pub struct GroupPlacement {
     pub(super) broker: Arc<Broker>,
 }
 
 impl GroupPlacement {
-    /// The group's namespace; `None` if not decided yet.
-    pub(super) fn namespace(&self, address: &GroupAddress) -> Option<NamespaceId> {
+    pub(super) fn home(&self, address: &GroupAddress) -> Scope {
+        address.home(&self.broker.catalog().view())
+    }
+
+    /// The group's home. If the request has a topic, the catalog has recorded the home afterwards.
+    pub async fn record_home(&self, address: &GroupAddress) -> Result<Scope, GroupError> {
         let view = self.broker.catalog().view();
-        let recorded = || view.group_namespace(&address.group);
-        let decided = address.scope.or_else(recorded);
-        decided.filter(|id| view.namespace_by_id(*id).is_some())
-    }
-
-    /// Like [`Self::namespace`], but if it is not decided yet, records the namespace of the request's topic in the
-    /// catalog.
-    pub(super) async fn resolve_namespace(&self, address: &GroupAddress) -> Result<Option<NamespaceId>, GroupError> {
-        match (self.namespace(address), address.topic_namespace) {
-            (Some(known), _) => Ok(Some(known)),
-            (None, None) => Ok(None),
-            (None, Some(_)) if address.is_too_long() => Err(GroupError::InvalidGroupId),
-            (None, Some(namespace)) => {
-                let command = CatalogCommand::RecordGroup {
-                    group: address.group.to_string(),
-                    namespace,
-                };
-                decided(&address.group, self.broker.catalog().propose(command).await).map(Some)
-            }
+        let home = address.home_with_topics(&view);
+        let is_new = address.topic_database.is_some() && view.group_database(address.scope, &address.group).is_none();
+        let Some(database) = home.database().filter(|_| is_new) else {
+            return Ok(home);
+        };
+        if address.is_too_long() {
+            return Err(GroupError::InvalidGroupId);
+        }
+        let record = GroupRecord {
+            group: address.group.clone(),
+            scope: address.scope,
+            database,
+            account: address.account,
+        };
+        let recorded = if view.has_room_for_group(&record) {
+            Box::pin(self.broker.catalog().propose(CatalogCommand::RecordGroup(record))).await
+        } else {
+            Err(CatalogError::NoRoom.into())
+        };
+        match recorded {
+            Ok(CatalogReply::Database(decided)) => Ok(Scope::Database(decided)),
+            // The users of a database need no record. It only lets the tools of other users find the group.
+            _ if home == address.scope => Ok(home),
+            Err(CatalogFailure::Refused(CatalogError::NoRoom)) => Err(GroupError::NoRoomForOffsets),
+            Ok(_) | Err(CatalogFailure::Refused(_)) => Err(GroupError::CoordinatorNotAvailable),
+            Err(CatalogFailure::Range(error)) => Err(error.into()),
         }
     }
 
-    /// Like [`Self::resolve_namespace`], for JoinGroup. If the catalog can't record more groups, the group can still
-    /// read: the catalog's leader coordinates it, and its commits are refused until there is space.
-    pub(super) async fn resolve_namespace_for_join(
-        &self,
-        address: &GroupAddress,
-    ) -> Result<Option<NamespaceId>, GroupError> {
-        match self.resolve_namespace(address).await {
-            Err(GroupError::NoRoomForOffsets) => Ok(None),
-            settled => settled,
+    /// Like [`Self::record_home`], for a join. A group can read without a record, but its commits are refused.
+    pub(super) async fn record_home_for_join(&self, address: &GroupAddress) -> Result<Scope, GroupError> {
+        match (self.record_home(address).await, self.home(address)) {
+            (Err(GroupError::NoRoomForOffsets), home) | (Err(_), home @ Scope::Database(_)) => Ok(home),
+            (recorded, _) => recorded,
         }
     }
 
-    /// The range whose leader coordinates the groups of a namespace. Groups without a namespace belong to the catalog's
-    /// leader.
-    pub(super) fn coordinator_range(&self, namespace: Option<NamespaceId>) -> Option<RangeId> {
-        match namespace {
-            None => Some(SYSTEM_RANGE),
-            Some(id) => Some(self.broker.catalog().view().namespace_by_id(id)?.coordinator),
+    /// The range whose leader coordinates the groups of a home.
+    pub(super) fn coordinator_range(&self, home: Scope) -> Option<RangeId> {
+        let view = self.broker.catalog().view();
+        match home {
+            Scope::Store => Some(SYSTEM_RANGE),
+            Scope::Namespace(id) => Some(view.namespace_by_id(id)?.coordinator),
+            Scope::Database(id) => view.coordinator_range(id),
         }
+    }
+
+    /// The homes within a scope.
+    pub(super) fn homes(&self, scope: Scope) -> BTreeSet<Scope> {
+        let view = self.broker.catalog().view();
+        let namespaces = view.namespaces().map(|namespace| Scope::Namespace(namespace.id));
+        let all = namespaces
+            .chain(view.group_databases().map(Scope::Database))
+            .chain([Scope::Store]);
+        all.filter(|home| view.is_within(*home, scope)).collect()
     }
 
     /// Whether enough of a range's voters are alive to elect a leader.
@@ -129,12 +170,12 @@ impl GroupPlacement {
 
     /// The group's coordinator, and the range through which it coordinates the group.
     pub fn coordinator_of(&self, address: &GroupAddress) -> Result<(RangeId, NodeId), GroupError> {
-        self.coordinator(self.namespace(address))
+        self.coordinator(self.home(address))
     }
 
-    pub(super) fn coordinator(&self, namespace: Option<NamespaceId>) -> Result<(RangeId, NodeId), GroupError> {
+    pub(super) fn coordinator(&self, home: Scope) -> Result<(RangeId, NodeId), GroupError> {
         let table = self.broker.routes().table();
-        let range_id = self.coordinator_range(namespace);
+        let range_id = self.coordinator_range(home);
         let leader = range_id.and_then(|range_id| Some((range_id, table.range(range_id)?.node)));
         leader.ok_or(GroupError::CoordinatorNotAvailable)
     }
@@ -145,34 +186,31 @@ impl GroupPlacement {
         address: &GroupAddress,
         effect: TopicEffect,
     ) -> Result<Option<NodeId>, GroupError> {
-        let namespace = match effect {
-            TopicEffect::Nothing => self.namespace(address),
-            TopicEffect::Routed => self.namespace(address).or(address.topic_namespace),
-            TopicEffect::Assigned => self.resolve_namespace_for_join(address).await?,
+        let home = match effect {
+            TopicEffect::Nothing => self.home(address),
+            TopicEffect::Routed => address.home_with_topics(&self.broker.catalog().view()),
+            TopicEffect::Assigned => self.record_home_for_join(address).await?,
         };
-        let (_, node) = self.coordinator(namespace)?;
+        let (_, node) = self.coordinator(home)?;
         Ok((node != self.broker.routes().table().node()).then_some(node))
     }
 
-    /// The other nodes that coordinate groups, of one namespace or of all. Namespaces that lack the majority for a
+    /// The other nodes that coordinate groups within a scope. Namespaces that lack the majority for a
     /// coordinator are left out.
     ///
     /// # Errors
     /// This node is cut off from the majority, or a coordinator is being elected. A list of groups would be incomplete.
-    pub fn other_coordinators(&self, scope: Option<NamespaceId>) -> Result<BTreeSet<NodeId>, GroupError> {
+    pub fn other_coordinators(&self, scope: Scope) -> Result<BTreeSet<NodeId>, GroupError> {
         let table = self.broker.routes().table();
         if table.members().no_majority.is_some() {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        let namespaces: Vec<Option<NamespaceId>> = match scope {
-            Some(scope) => vec![Some(scope)],
-            None => {
-                let state = self.broker.catalog().view();
-                state.namespaces().map(|n| Some(n.id)).chain([None]).collect()
-            }
-        };
         let mut nodes = BTreeSet::new();
-        for range_id in namespaces.into_iter().filter_map(|n| self.coordinator_range(n)) {
+        for range_id in self
+            .homes(scope)
+            .into_iter()
+            .filter_map(|home| self.coordinator_range(home))
+        {
             let leader = table.range(range_id).map(|leader| leader.node);
             match leader.filter(|node| !table.members().unreachable.contains(node)) {
                 Some(node) => drop(nodes.insert(node)),
@@ -184,58 +222,30 @@ impl GroupPlacement {
         Ok(nodes)
     }
 
-    /// Whether enough members are live to elect a coordinator for the namespace.
-    pub(super) fn can_be_coordinated(&self, namespace: NamespaceId) -> bool {
-        let range_id = self.coordinator_range(Some(namespace));
-        range_id.is_some_and(|range_id| self.has_majority(range_id))
+    /// Whether enough members are live to elect a coordinator for the home.
+    pub(super) fn can_be_coordinated(&self, home: Scope) -> bool {
+        self.coordinator_range(home)
+            .is_some_and(|range| self.has_majority(range))
     }
 
-    /// The namespaces that this node coordinates, each with the term.
-    pub(super) fn coordinated_namespaces(&self) -> BTreeSet<(NamespaceId, u64)> {
+    /// The databases that this node coordinates, each with the term.
+    pub(super) fn coordinated_databases(&self) -> BTreeMap<DatabaseId, u64> {
         let (view, table) = (self.broker.catalog().view(), self.broker.routes().table());
         let leaders = view
-            .namespaces()
-            .filter_map(|n| Some((n.id, table.range(n.coordinator)?)));
+            .group_databases()
+            .filter_map(|id| Some((id, table.range(view.coordinator_range(id)?)?)));
         let own = leaders.filter(|(_, leader)| leader.serves_here);
-        own.map(|(namespace, leader)| (namespace, leader.epoch)).collect()
+        own.map(|(database, leader)| (database, leader.epoch)).collect()
     }
 
-    /// The term in which this node coordinates the namespace's groups.
-    pub(super) fn term(&self, namespace: Option<NamespaceId>) -> Result<u64, GroupError> {
+    /// The term in which this node coordinates the groups of a home.
+    pub(super) fn term(&self, home: Scope) -> Result<u64, GroupError> {
         let table = self.broker.routes().table();
-        let range_id = self.coordinator_range(namespace).ok_or(GroupError::NotCoordinator)?;
+        let range_id = self.coordinator_range(home).ok_or(GroupError::NotCoordinator)?;
         match table.range(range_id) {
             Some(leader) if leader.serves_here => Ok(leader.epoch),
             Some(leader) if leader.node != table.node() => Err(GroupError::NotCoordinator),
             Some(_) | None => Err(GroupError::CoordinatorLoading),
         }
-    }
-}
-
-/// The namespace of a group after an attempt to record it.
-fn decided(group: &str, outcome: Result<CatalogReply, CatalogFailure>) -> Result<NamespaceId, GroupError> {
-    match outcome {
-        Ok(CatalogReply::Namespace(decided)) => Ok(decided),
-        // The catalog has its maximal number of records.
-        Err(CatalogFailure::Refused(error @ CatalogError::InvalidValue(_))) => {
-            tracing::warn!(%group, %error, "the catalog can't record another group");
-            Err(GroupError::NoRoomForOffsets)
-        }
-        Ok(_) | Err(CatalogFailure::Refused(_)) => Err(GroupError::CoordinatorNotAvailable),
-        Err(CatalogFailure::Range(error)) => Err(error.into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use cluster::raft::ProposeError;
-
-    #[test]
-    fn a_full_catalog_gives_a_permanent_group_error() {
-        let full = CatalogFailure::Refused(CatalogError::InvalidValue("as many as may be".into()));
-        assert_eq!(decided("g", Err(full)), Err(GroupError::NoRoomForOffsets));
-        let gone = CatalogFailure::Range(ProposeError::Unknown("a connection broke"));
-        assert_eq!(decided("g", Err(gone)), Err(GroupError::CoordinatorNotAvailable));
     }
 }

@@ -8,9 +8,11 @@
 use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
 use super::coordinator::Coordinator;
 use super::placement::{GroupAddress, TopicEffect};
+use cluster::catalog::Scope;
 use cluster::forward::{ForwardEndpoint, HandlerError};
 use cluster::peer::proto::{self, GroupAnswer, GroupQuery, peer_answer::Part, peer_request::Request};
 use std::time::Duration;
+use storage::ids::DatabaseId;
 use storage::ids::NamespaceId;
 
 /// Deadline for the other member's answer.
@@ -24,7 +26,7 @@ impl Coordinator {
         };
         let query = Request::Group(GroupQuery {
             group: address.group.to_string(),
-            scope: address.scope.map(|scope| scope.0),
+            home: Some(encode_scope(self.placement.home(address))),
         });
         let answer = self.broker.forward().request(node, query, ANSWER_TIMEOUT).await;
         if let Ok(Part::Group(answer)) = answer {
@@ -45,8 +47,8 @@ impl Coordinator {
                     let groups = groups.ok_or_else(|| HandlerError("this node is stopping".into()))?;
                     let refused = |refusal: GroupError| HandlerError(refusal.to_string());
                     let part = match request {
-                        Request::Group(GroupQuery { group, scope }) => {
-                            let address = GroupAddress::new(&group, scope.map(NamespaceId));
+                        Request::Group(GroupQuery { group, home }) => {
+                            let address = GroupAddress::new(&group, decode_scope(home));
                             let described = groups.describe(&address).await.map_err(refused)?;
                             let description = described.map(encode);
                             Part::Group(GroupAnswer { description })
@@ -58,6 +60,24 @@ impl Coordinator {
                     Ok(())
                 }
             });
+    }
+}
+
+pub(super) fn encode_scope(scope: Scope) -> proto::Scope {
+    let (namespace, database) = match scope {
+        Scope::Store => (None, None),
+        Scope::Namespace(id) => (Some(id.0), None),
+        Scope::Database(id) => (None, Some(id.0)),
+    };
+    proto::Scope { namespace, database }
+}
+
+pub(super) fn decode_scope(scope: Option<proto::Scope>) -> Scope {
+    let proto::Scope { namespace, database } = scope.unwrap_or_default();
+    match (namespace, database) {
+        (_, Some(id)) => Scope::Database(DatabaseId(id)),
+        (Some(id), None) => Scope::Namespace(NamespaceId(id)),
+        (None, None) => Scope::Store,
     }
 }
 

@@ -5,7 +5,7 @@ use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
-use storage::ids::NamespaceId;
+use cluster::catalog::Scope;
 
 impl Coordinator {
     /// JoinGroup. Waits for the rebalance.
@@ -27,7 +27,7 @@ impl Coordinator {
         if session < bounds.start().as_millis() || session > bounds.end().as_millis() {
             return Err(GroupError::InvalidSessionTimeout);
         }
-        let namespace = self.placement.resolve_namespace_for_join(address).await?;
+        let home = self.placement.record_home_for_join(address).await?;
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now: Millis| {
             let (ticket, answer) = live.wait();
@@ -36,12 +36,12 @@ impl Coordinator {
         };
         // A group without members can't know a member id.
         let answer = if join.member_id.is_empty() {
-            self.on_joining(address, namespace, step).await?
+            self.on_joining(address, home, step).await?
         } else {
-            self.on_member(address, namespace, step).await?
+            self.on_member(address, home, step).await?
         };
         match answer.await? {
-            GroupEffect::Joined(_, answer) => self.confirm_refusal(namespace, answer.error).await.map(|()| answer),
+            GroupEffect::Joined(_, answer) => self.confirm_refusal(home, answer.error).await.map(|()| answer),
             GroupEffect::Synced(..) => Err(GroupError::NotCoordinator),
         }
     }
@@ -52,21 +52,14 @@ impl Coordinator {
     }
 
     async fn try_sync(&self, address: &GroupAddress, sync: SyncRequest) -> Result<SyncAnswer, GroupError> {
-        let bytes: usize = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();
-        if bytes > self.config.max_group_bytes {
-            return Err(GroupError::GroupFull);
-        }
-        if !self.has_room(bytes) {
-            return Err(GroupError::CoordinatorNotAvailable);
-        }
-        let (namespace, topics) = (self.placement.namespace(address), self.topics());
-        let answer = self.on_member(address, namespace, |live, now| {
+        let (home, topics) = (self.placement.home(address), self.topics());
+        let answer = self.on_member(address, home, |live, now| {
             let (ticket, answer) = live.wait();
             live.group.sync(sync, ticket, &topics, now);
             Ok(answer)
         });
         match answer.await?.await? {
-            GroupEffect::Synced(_, answer) => self.confirm_refusal(namespace, answer.error).await.map(|()| answer),
+            GroupEffect::Synced(_, answer) => self.confirm_refusal(home, answer.error).await.map(|()| answer),
             GroupEffect::Joined(..) => Err(GroupError::NotCoordinator),
         }
     }
@@ -75,7 +68,7 @@ impl Coordinator {
     pub async fn heartbeat(&self, address: &GroupAddress, claim: &MemberClaim) -> Result<(), GroupError> {
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now| live.group.heartbeat(claim, &topics, now);
-        self.on_member(address, self.placement.namespace(address), step).await
+        self.on_member(address, self.placement.home(address), step).await
     }
 
     /// LeaveGroup. Returns a result for each entry.
@@ -84,7 +77,7 @@ impl Coordinator {
         address: &GroupAddress,
         leaving: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        let left = self.on_member(address, self.placement.namespace(address), |live, now| {
+        let left = self.on_member(address, self.placement.home(address), |live, now| {
             Ok(live.group.leave(leaving, now))
         });
         match left.await {
@@ -106,8 +99,8 @@ impl Coordinator {
         if request.bytes() > MAX_METADATA_BYTES {
             return Err(GroupError::MemberTooLarge);
         }
-        let namespace = self.placement.resolve_namespace_for_join(address).await?;
-        let settings = self.broker.catalog().view().group_settings(namespace, &address.group);
+        let home = self.placement.record_home_for_join(address).await?;
+        let settings = self.broker.catalog().view().group_settings(home, &address.group);
         let timing = Timing::new(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| {
             let group = match request.epoch {
@@ -117,24 +110,24 @@ impl Coordinator {
             group.heartbeat(request, timing, &topics, now)
         };
         let mut answer = match request.epoch {
-            0 => self.on_joining(address, namespace, step).await?,
-            _ => self.on_member(address, namespace, step).await?,
+            0 => self.on_joining(address, home, step).await?,
+            _ => self.on_member(address, home, step).await?,
         };
         answer.interval = self
             .slow_answers
             .lock()
             .interval(answer.interval, timing, arrived, self.clock.now());
-        // A group without a namespace is not stored, so its members must not get partitions. Its first topic, which a
-        // pattern has matched or which was created later, now decides the namespace. The member asks again there.
-        if namespace.is_none()
+        // A group without a database is not stored, so its members must not get partitions. Its first topic, which a pattern
+        // has matched or which was created later, now decides the database. The member asks again there.
+        if home.database().is_none()
             && let Some([first, ..]) = answer.assignment.as_deref()
             && let Some(topic) = topics.state.topic_by_id(first.topic)
         {
             let address = GroupAddress {
-                topic_namespace: Some(topic.namespace),
+                topic_database: Some(topic.database),
                 ..address.clone()
             };
-            if self.placement.resolve_namespace_for_join(&address).await?.is_some() {
+            if self.placement.record_home_for_join(&address).await? != home {
                 return Err(GroupError::NotCoordinator);
             }
         }
@@ -145,13 +138,13 @@ impl Coordinator {
     async fn on_joining<R>(
         &self,
         address: &GroupAddress,
-        namespace: Option<NamespaceId>,
+        home: Scope,
         step: impl Fn(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         loop {
-            match self.step(address, namespace, &step).await? {
+            match self.step(address, home, Some(address.account), &step).await? {
                 GroupLookup::Live(result) => return result,
-                GroupLookup::Stored(_) => self.create(address, namespace)?,
+                GroupLookup::Stored(_) => self.create(address, home)?,
             }
         }
     }
@@ -160,15 +153,15 @@ impl Coordinator {
     async fn on_member<R>(
         &self,
         address: &GroupAddress,
-        namespace: Option<NamespaceId>,
+        home: Scope,
         step: impl FnOnce(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         if address.group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        match self.step(address, namespace, step).await? {
+        match self.step(address, home, Some(address.account), step).await? {
             GroupLookup::Live(result) => {
-                self.confirm_refusal(namespace, result.as_ref().err().copied()).await?;
+                self.confirm_refusal(home, result.as_ref().err().copied()).await?;
                 result
             }
             GroupLookup::Stored(_) => Err(GroupError::UnknownMember),

@@ -5,12 +5,14 @@
 
 use super::answer::GroupError;
 use super::coordinator::Coordinator;
+use super::coordinator::LiveGroups;
 use super::member::Millis;
 use super::placement::group_of_reader;
-use std::collections::BTreeSet;
+use cluster::catalog::Scope;
+use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
 
 /// How long a confirmation of the lead is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
@@ -20,7 +22,7 @@ const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a takeover is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The last time that this node was sure to coordinate a namespace.
+/// The last time that this node was sure to lead a coordinator range.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Confirmation {
     pub(super) term: u64,
@@ -34,13 +36,13 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let (mut routes, mut catalog) = (groups.broker.routes().changed(), groups.broker.catalog().changed());
     let unloaded = groups.unloaded.clone();
     drop(groups);
-    let mut loaded = BTreeSet::new();
+    let mut loaded = BTreeMap::new();
     while let Some(groups) = coordinator.upgrade() {
-        let coordinated = groups.placement.coordinated_namespaces();
-        loaded.retain(|key| coordinated.contains(key));
-        for &(namespace, term) in &coordinated {
-            if !loaded.contains(&(namespace, term)) && groups.load_all(namespace).await.is_ok() {
-                loaded.insert((namespace, term));
+        let coordinated = groups.placement.coordinated_databases();
+        loaded.retain(|database, term| coordinated.get(database) == Some(term));
+        for (&database, &term) in &coordinated {
+            if !loaded.contains_key(&database) && groups.load_all(database).await.is_ok() {
+                loaded.insert(database, term);
             }
         }
         drop(groups);
@@ -54,63 +56,72 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 }
 
 impl Coordinator {
-    /// Loads all groups of the namespace that have members and are not in memory.
-    pub(super) async fn load_all(&self, namespace: NamespaceId) -> Result<(), GroupError> {
-        self.coordinated(Some(namespace)).await?;
-        let positions = &self.broker.positions;
-        for reader in positions.local_readers(namespace, |reader| !reader.members.is_empty()) {
+    /// Loads all groups of the database that have members and are not in memory.
+    async fn load_all(&self, database: DatabaseId) -> Result<(), GroupError> {
+        let home = Scope::Database(database);
+        self.coordinated(home).await?;
+        for reader in self
+            .broker
+            .positions
+            .local_readers(database, |reader| !reader.members.is_empty())
+        {
             if let Some(group) = group_of_reader(&reader) {
-                let mut groups = self.groups.lock();
-                self.load(&mut groups, &(Some(namespace), group.into()))?;
+                self.load(&mut self.groups.lock(), &(home, group.into()))?;
             }
             tokio::task::consume_budget().await;
         }
         Ok(())
     }
 
-    /// The term in which this node coordinates the namespace, as confirmed a moment ago. Waits briefly for a range that
-    /// is starting.
-    pub(super) async fn coordinated(&self, namespace: Option<NamespaceId>) -> Result<u64, GroupError> {
-        let term = self.placement.term(namespace);
-        let Some(namespace) = namespace.filter(|_| term != Err(GroupError::NotCoordinator)) else {
+    /// The last confirmation of the lead of a home's coordinator range.
+    pub(super) fn confirmation(&self, groups: &LiveGroups, home: Scope) -> Option<Confirmation> {
+        groups.confirmed.get(&self.placement.coordinator_range(home)?).copied()
+    }
+
+    /// The term in which this node coordinates the home, as confirmed a moment ago. Waits briefly for a range that is
+    /// starting.
+    pub(super) async fn coordinated(&self, home: Scope) -> Result<u64, GroupError> {
+        let term = self.placement.term(home);
+        let Some(database) = home.database().filter(|_| term != Err(GroupError::NotCoordinator)) else {
             return term;
         };
-        let confirmed = self.groups.lock().confirmed.get(&namespace).copied();
+        let confirmed = self.confirmation(&self.groups.lock(), home);
         match confirmed {
             Some(last) if term == Ok(last.term) && self.clock.now() < last.at + CONFIRMATION_LIFETIME => term,
-            _ => self.confirm(namespace).await,
+            _ => self.confirm(database).await,
         }
     }
 
     /// Confirms with a majority that this node leads the coordinator range. Its copy then has all stored groups.
     /// Returns the term.
-    pub(super) async fn confirm(&self, namespace: NamespaceId) -> Result<u64, GroupError> {
-        let at = self.clock.now();
+    pub(super) async fn confirm(&self, database: DatabaseId) -> Result<u64, GroupError> {
+        let (at, home) = (self.clock.now(), Scope::Database(database));
+        let range = self
+            .placement
+            .coordinator_range(home)
+            .ok_or(GroupError::NotCoordinator)?;
         // Boxed, because it is rare, and every request would have its size.
-        if let Err(error) = Box::pin(self.broker.positions.read_barrier(namespace)).await {
-            let last = self.groups.lock().confirmed.get(&namespace).copied();
+        if let Err(error) = Box::pin(self.broker.positions.read_barrier(database)).await {
+            let last = self.confirmation(&self.groups.lock(), home);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
-                self.remove_where(|of, _| of == Some(namespace));
+                self.groups.lock().confirmed.remove(&range);
+                self.remove_where(|of, _| self.placement.coordinator_range(of) == Some(range));
                 self.unloaded.notify_one();
             }
             return Err(error.into());
         }
-        let term = self.placement.term(Some(namespace))?;
-        self.groups
-            .lock()
-            .confirmed
-            .insert(namespace, Confirmation { term, at });
+        let term = self.placement.term(home)?;
+        self.groups.lock().confirmed.insert(range, Confirmation { term, at });
         Ok(term)
     }
 
     /// Confirms the lead before a refusal that costs a member its partitions: the member may know a newer coordinator.
-    pub(super) async fn confirm_refusal(
-        &self,
-        namespace: Option<NamespaceId>,
-        refusal: Option<GroupError>,
-    ) -> Result<(), GroupError> {
-        match namespace.filter(|_| refusal.is_some_and(GroupError::ends_membership)) {
-            Some(namespace) => self.confirm(namespace).await.map(drop),
+    pub(super) async fn confirm_refusal(&self, home: Scope, refusal: Option<GroupError>) -> Result<(), GroupError> {
+        match home
+            .database()
+            .filter(|_| refusal.is_some_and(GroupError::ends_membership))
+        {
+            Some(database) => self.confirm(database).await.map(drop),
             None => Ok(()),
         }
     }

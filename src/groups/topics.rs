@@ -4,6 +4,7 @@ use auth::topic_names::TopicNames;
 use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Topic};
 use regex::bytes::{Regex, RegexBuilder};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{TopicId, UserId};
@@ -63,8 +64,10 @@ impl TopicView {
         self.state = state;
     }
 
-    pub(crate) fn find(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.names.topic(&self.state, name).ok()
+    /// The topic names of a member's user.
+    pub(crate) fn names_of(&self, user: Option<UserId>) -> Cow<'_, TopicNames> {
+        let scope = AccessRights::of(&self.state, user).map(|rights| rights.scope());
+        self.names.for_scope(&self.state, scope.unwrap_or_default())
     }
 
     /// With a pattern, this takes time in proportion to the topics of the store.
@@ -72,15 +75,16 @@ impl TopicView {
         let Some(rights) = AccessRights::of(&self.state, subscription.user) else {
             return Topics::new();
         };
+        let names = self.names.for_scope(&self.state, rights.scope());
         let pattern = Some(&subscription.pattern).filter(|pattern| !pattern.is_empty());
         let pattern = pattern.and_then(|pattern| compile(pattern).ok());
         let matched = pattern.iter().flat_map(|pattern| {
             let topics = self.state.topics();
-            let listed = topics.filter_map(|topic| Some((topic, self.names.listed_name(topic)?)));
+            let listed = topics.filter_map(|topic| Some((topic, names.listed_name(topic)?)));
             listed.filter(|(_, name)| pattern.is_match(name.as_bytes()))
         });
         let named = subscription.names.iter();
-        let named = named.filter_map(|name| Some((self.find(name)?, name.clone())));
+        let named = named.filter_map(|name| Some((names.topic(&self.state, name).ok()?, name.clone())));
         let entry = |(topic, name): (&Arc<Topic>, String)| {
             let partitions = topic.partitions.len() as u32;
             (topic.id, SubscribedTopic { name, partitions })

@@ -8,13 +8,14 @@ use super::answer::GroupError;
 use super::placement::reader_name;
 use broker::{Broker, GroupMetadata, ReaderChange};
 use bytes::Bytes;
+use cluster::catalog::Account;
 use cluster::peer::proto::MemberRow;
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
 use storage::planted::{self, Bug};
 use tokio::sync::watch;
 
@@ -27,6 +28,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupWrite {
     pub(crate) metadata: GroupMetadata,
+    /// Who pays for the group.
+    pub(crate) account: Account,
     /// Whether all other members are deleted.
     pub(crate) is_whole: bool,
     /// Encoded rows. `None` deletes the member.
@@ -50,8 +53,8 @@ impl GroupWrite {
         let members = members.map(|(id, row)| (id, row.map(|row| row.encode_to_vec().into())));
         Self {
             metadata,
-            is_whole: false,
             members: members.collect(),
+            ..Self::default()
         }
     }
 
@@ -61,6 +64,7 @@ impl GroupWrite {
             *self = later;
         } else {
             self.metadata = later.metadata;
+            self.account = later.account;
             self.members.extend(later.members);
         }
     }
@@ -79,7 +83,7 @@ impl GroupWrite {
                 ..GroupMetadata::default()
             })];
         }
-        let mut changes = vec![ReaderChange::SetGroup(metadata)];
+        let mut changes = vec![ReaderChange::SetGroup(metadata), ReaderChange::ChargeTo(self.account)];
         changes.extend(self.is_whole.then_some(ReaderChange::DeleteMembers));
         let members = self.members.iter();
         changes.extend(members.map(|(id, row)| ReaderChange::SetMember(id.to_string(), row.clone())));
@@ -111,7 +115,7 @@ pub(super) struct GroupWriter {
 
 struct WriteTarget {
     broker: Arc<Broker>,
-    namespace: NamespaceId,
+    database: DatabaseId,
     reader: String,
     term: u64,
 }
@@ -151,10 +155,10 @@ impl WriteQueue {
 }
 
 impl GroupWriter {
-    pub(super) fn new(broker: Arc<Broker>, namespace: NamespaceId, group: &str, term: u64) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, database: DatabaseId, group: &str, term: u64) -> Self {
         let target = WriteTarget {
             broker,
-            namespace,
+            database,
             reader: reader_name(group),
             term,
         };
@@ -191,7 +195,7 @@ async fn run(target: Arc<WriteTarget>, queue: Weak<Mutex<WriteQueue>>) {
     let mut next = begin();
     while let Some(write) = next {
         let positions = &broker.positions;
-        let written = positions.change_in(target.term, target.namespace, reader, write.changes(broker));
+        let written = positions.change_in(target.term, target.database, reader, write.changes(broker));
         next = match (written.await, queue.upgrade()) {
             (_, None) => None,
             (Ok(()), Some(queue)) => queue.lock().succeed(),

@@ -109,7 +109,7 @@ pub(super) async fn decode(
     request: Request,
 ) -> Response {
     let answer = answer(&shared, &client, request).await;
-    script::charge(&client, answer.unwrap_or_else(|refusal| refusal)).await
+    answer.unwrap_or_else(|refusal| refusal)
 }
 
 async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> Result<Response, Response> {
@@ -136,6 +136,11 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
         .ok_or_else(|| response::refusal(Code::Forbidden, "this user may read no such topic"))?;
     let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
 
+    caller
+        .answer
+        .reserve(3 * MAX_JSON_BYTES)
+        .await
+        .map_err(|error| response::refusal(Code::Unavailable, &error.to_string()))?;
     let (runtime, deadline) = (Handle::current(), Instant::now() + DECODE_TIMEOUT);
     let turn = decoder.turn.clone().acquire_owned().await;
     // Decoding takes too long for an async worker.
@@ -145,7 +150,8 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     });
     let failed = |_| response::refusal(Code::Internal, "decoding failed");
     let parts = decoded.await.map_err(failed)?;
-    Ok(response::json(StatusCode::OK, &json!({ "parts": parts })))
+    let response = response::json(StatusCode::OK, &json!({ "parts": parts }));
+    Ok(script::charge(client, caller.answer, response).await)
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, String> {

@@ -40,6 +40,8 @@ use metrics::{Collector, HttpMetrics};
 use ql::exec::Scripts;
 pub use server::NotReadyReason;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use tls::Acceptor;
 use tokio::net::TcpListener;
 
@@ -68,6 +70,8 @@ pub struct ConsoleSettings {
 struct HttpContext {
     scripts: Arc<dyn Scripts>,
     auth: Arc<Auth>,
+    /// The size of the largest answer of `/metrics` so far. The next one reserves as much.
+    metrics_bytes: AtomicUsize,
     /// Host names of this node.
     names: Vec<String>,
     /// `None` without `--registry`.
@@ -106,6 +110,7 @@ impl Server {
             scripts,
             auth,
             names: console.names,
+            metrics_bytes: AtomicUsize::new(0),
             decoder: console.decoder.map(Arc::new),
             ready,
             metrics,
@@ -154,6 +159,11 @@ async fn read_metrics(
     let caller = sign_in::caller(&shared, &request).await?;
     let sees_names = access_rights(&shared.auth.view(), &caller.subject)
         .is_ok_and(|rights| rights.may(Action::Read, AccessTarget::Store));
+    // With many partitions, they take some MiB.
+    let memory = script::answer_memory(&shared, &client, &caller);
+    let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
+    reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
+    let context = shared.clone();
     // With many partitions, this takes some milliseconds.
     let printed = storage::threads::blocking(move || {
         metrics::print(&[Box::new(move |to| {
@@ -164,6 +174,11 @@ async fn read_metrics(
     let failed = |_| response::refusal(ql::Code::Internal, "the metrics can't be read");
     let printed = printed.await.map_err(failed)?;
     let text = HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
-    // With many partitions, they take some MiB.
-    Ok(script::charge(&client, ([(header::CONTENT_TYPE, text)], printed).into_response()).await)
+    context.metrics_bytes.fetch_max(printed.len(), Relaxed);
+    Ok(script::charge(
+        &client,
+        memory,
+        ([(header::CONTENT_TYPE, text)], printed).into_response(),
+    )
+    .await)
 }

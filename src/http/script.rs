@@ -12,7 +12,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::identifier::is_word;
-use connections::{BytePermit, ResponsePermit};
+use connections::BytePermit;
+use connections::{AnswerMemory, MAX_ANSWER_MEMORY};
 use http_body_util::BodyExt;
 use metrics::InProgress;
 use ql::{Code, Error, ErrorKind, Parameters};
@@ -37,13 +38,17 @@ pub(super) async fn script(
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let response = match receive(&shared, &client, &parts, body).await {
-        Ok((caller, script, held)) => run(&shared, caller, &parts.headers, script, held).await,
+        Ok((caller, script, held)) => {
+            let memory = caller.answer.clone();
+            let response = run(&shared, caller, &parts.headers, script, held).await;
+            charge(&client, memory, response).await
+        }
         Err(refusal) => refusal,
     };
     let status = [("status", response.status().as_u16())];
     shared.metrics.scripts.get_or_create(&status).inc();
     shared.metrics.script_seconds.observe(started.elapsed());
-    charge(&client, response).await
+    response
 }
 
 /// Signs the caller in, and reads the body of its request.
@@ -55,7 +60,10 @@ pub(super) async fn receive(
 ) -> Result<(Caller, Bytes, BytePermit), Response> {
     // Before the body: an unauthorized client must not use memory.
     let caller = match sign_in::caller(shared, parts).await {
-        Ok(caller) => caller,
+        Ok(caller) => Caller {
+            answer: answer_memory(shared, client, &caller),
+            ..caller
+        },
         Err(refusal) => {
             if !parts.headers.contains_key(header::EXPECT) {
                 discard(body).await;
@@ -88,16 +96,27 @@ impl<P> AsRef<[u8]> for ChargedBytes<P> {
     }
 }
 
-/// Reserves memory for a response until it is written. Waits while too much is in use.
-pub(super) async fn charge(client: &HttpClient, response: Response) -> Response {
+/// Keeps the memory of a response reserved until it is written. Waits if it is larger than was reserved.
+pub(super) async fn charge(client: &HttpClient, memory: Arc<AnswerMemory>, response: Response) -> Response {
     let (parts, body) = response.into_parts();
     // The body is in memory already, so this never waits for the network.
     let bytes = body.collect().await.map(|whole| whole.to_bytes()).unwrap_or_default();
-    let mut held = ResponsePermit::default();
-    client.quota.grow(&mut held, bytes.len(), bytes.len()).await;
-    client.activity.set_write_memory(held.bytes());
-    let charged = Bytes::from_owner(ChargedBytes { bytes, _held: held });
+    if memory.try_resize(bytes.len()).is_err() {
+        // The script has run, so its answer must not be replaced by an error.
+        memory.shrink_to(0);
+        let _ = memory.reserve(bytes.len().min(MAX_ANSWER_MEMORY)).await;
+    }
+    client.activity.set_write_memory(memory.shared_bytes());
+    let charged = Bytes::from_owner(ChargedBytes { bytes, _held: memory });
     Response::from_parts(parts, Body::from(charged))
+}
+
+/// The memory for an answer to this caller.
+pub(super) fn answer_memory(shared: &HttpContext, client: &HttpClient, caller: &Caller) -> Arc<AnswerMemory> {
+    Arc::new(AnswerMemory::new(
+        &client.budget.answers,
+        shared.auth.quota_holder(&caller.subject, client.remote.ip()),
+    ))
 }
 
 /// Reads the body. Takes memory for the bytes received, not for the length announced. The port closes the connection if
@@ -165,7 +184,7 @@ async fn run(shared: &HttpContext, caller: Caller, headers: &HeaderMap, body: By
     let scripts = shared.scripts.clone();
     // If the client disconnects, the server drops this future.
     let _connected = caller.disconnected.clone().drop_guard();
-    // A separate task: the script runs to its end even if the client disconnects, and holds its memory until then.
+    // A separate task: the script runs to its end even if the client disconnects.
     let script = Bytes::from_owner(ChargedBytes {
         bytes: script,
         _held: held,

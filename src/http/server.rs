@@ -9,9 +9,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use connections::{
-    CloseReason, ConnectionActivity, LocalEnd, MemoryBudget, PortLimits, Protocol, ResponseQuota, TrackedStream,
-};
+use connections::{CloseReason, ConnectionActivity, LocalEnd, MemoryBudget, PortLimits, Protocol, TrackedStream};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -67,8 +65,7 @@ pub(crate) struct HttpPort {
 pub(super) struct HttpClient {
     pub remote: SocketAddr,
     pub budget: MemoryBudget,
-    /// Memory for its responses.
-    pub quota: ResponseQuota,
+
     pub activity: Arc<ConnectionActivity>,
 }
 
@@ -76,7 +73,7 @@ impl HttpClient {
     pub fn new(remote: SocketAddr, budget: MemoryBudget, activity: Arc<ConnectionActivity>) -> Self {
         Self {
             remote,
-            quota: budget.answers.quota(remote.ip().to_canonical()),
+
             budget,
             activity,
         }

@@ -23,7 +23,11 @@ struct Fake {
 impl Scripts for Fake {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
-            *self.caller.lock() = Some(caller);
+            // Without the memory of its answer, which must be freed.
+            *self.caller.lock() = Some(Caller {
+                answer: Arc::default(),
+                ..caller
+            });
             let mut outcomes = Vec::new();
             for one in parse_bytes(&script, &parameters)? {
                 let source = one.statement.to_string();

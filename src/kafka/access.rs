@@ -1,54 +1,47 @@
 //! Authorization of Kafka requests.
 //!
-//! | Kafka | tessaridb |
-//! |---|---|
-//! | topic DESCRIBE, DESCRIBE_CONFIGS | [`Action::Describe`] on the topic |
-//! | topic READ, WRITE | [`Action::Read`], [`Action::Write`] on the topic |
-//! | topic CREATE | [`Action::Declare`] on its database |
-//! | topic ALTER, ALTER_CONFIGS, DELETE | [`Action::Declare`] on the topic |
-//! | group DESCRIBE, READ | [`Action::Read`] on anything in the namespace that coordinates the group |
-//! | group DELETE | [`Action::Declare`] there |
-//! | cluster DESCRIBE, DESCRIBE_CONFIGS | [`Action::Describe`] on the store |
-//! | cluster IDEMPOTENT_WRITE | [`Action::Write`] on anything |
+//! Kafka's operations on topics and groups are the [`Action`]s of the same names. Its ALTER and ALTER_CONFIGS on the
+//! cluster are [`Action::Administer`].
 //!
 //! A response reveals the existence of a topic only to clients that may describe it. For others, any
 //! name is answered with TOPIC_AUTHORIZATION_FAILED.
 
 use super::call::KafkaCall;
 use super::errors;
+use auth::topic_names::TopicNames;
 use auth::topic_names::{NameError, TopicAccessError, TopicPath};
 use auth::{AccessRights, AccessTarget, Action};
+use cluster::catalog::{Account, Operation, ResourceKind};
 use cluster::catalog::{CatalogState, MAX_TOPIC_NAME, Requester, Scope, Topic};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use std::borrow::Cow;
 use std::sync::Arc;
-use storage::ids::NamespaceId;
 use uuid::Uuid;
 
-/// Kafka's codes for operations.
-pub(super) mod operation {
-    pub const ALL: i8 = 2;
-    pub const READ: i8 = 3;
-    pub const WRITE: i8 = 4;
-    pub const CREATE: i8 = 5;
-    pub const DELETE: i8 = 6;
-    pub const ALTER: i8 = 7;
-    pub const DESCRIBE: i8 = 8;
-    pub const CLUSTER_ACTION: i8 = 9;
-    pub const DESCRIBE_CONFIGS: i8 = 10;
-    pub const ALTER_CONFIGS: i8 = 11;
-    pub const IDEMPOTENT_WRITE: i8 = 12;
-    pub const HIGHEST: i8 = 14;
-}
-use operation::*;
+/// Kafka's ALTER, CLUSTER_ACTION and ALTER_CONFIGS, as bits. Only owners of the store have them on the cluster.
+const ADMINISTER_BITS: i32 = 1 << 7 | 1 << 9 | 1 << 11;
 
 /// The allowed operations as a bit field (KIP-430).
-fn bits(operations: &[(bool, &[i8])]) -> i32 {
-    let allowed = operations.iter().filter(|(may, _)| *may);
-    allowed
-        .flat_map(|(_, codes)| *codes)
-        .fold(0, |bits, code| bits | 1 << code)
+fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
+    use Action::*;
+    let allowed = [
+        Read,
+        Write,
+        Create,
+        Delete,
+        Alter,
+        Describe,
+        DescribeConfigs,
+        AlterConfigs,
+    ]
+    .into_iter()
+    .filter(|action| may(*action));
+    let operations = allowed
+        .filter_map(Action::operation)
+        .filter(|operation| kind.operations().contains(operation));
+    operations.fold(0, |bits, operation| bits | 1 << operation as i8)
 }
 
 /// The caller's rights in one view of the catalog.
@@ -57,14 +50,22 @@ pub(crate) struct Access<'s> {
     state: &'s CatalogState,
     /// `None`: the user has changed since the request was admitted, so the caller has no rights.
     access_rights: Option<AccessRights<'s>>,
+    /// The topic names of the caller.
+    pub names: Cow<'s, TopicNames>,
 }
 
 impl<'s> Access<'s> {
     pub(crate) fn new(call: &'s KafkaCall, state: &'s CatalogState) -> Self {
+        let access_rights = auth::access_rights(state, &call.subject).ok();
+        let names = call
+            .shared
+            .names
+            .for_scope(state, access_rights.map(|rights| rights.scope()).unwrap_or_default());
         Self {
             call,
             state,
-            access_rights: auth::access_rights(state, &call.subject).ok(),
+            access_rights,
+            names,
         }
     }
 
@@ -79,7 +80,7 @@ impl<'s> Access<'s> {
     /// Finds a topic by name and checks the right to `action`. An invalid name is reported first,
     /// to point out a wrong client configuration.
     pub(crate) fn topic(&self, action: Action, name: &str) -> Result<&'s Arc<Topic>, ResponseError> {
-        let names = &self.call.shared.names;
+        let names = &self.names;
         let found = names.resolve(self.state, self.access_rights.as_ref(), action, name);
         found.map_err(|error| match error {
             TopicAccessError::Name(error) => {
@@ -103,12 +104,12 @@ impl<'s> Access<'s> {
             self.call.api.key,
             Metadata | DescribeConfigs | AlterConfigs | IncrementalAlterConfigs
         );
-        is_validated || self.call.shared.names.plain_database().is_none()
+        is_validated || self.names.plain_database().is_none()
     }
 
     /// Parses a topic name. The topic need not exist.
     pub(crate) fn parse<'n>(&'n self, name: &'n str) -> Result<TopicPath<'n>, NameError> {
-        let parsed = self.call.shared.names.parse(self.state, name);
+        let parsed = self.names.parse(self.state, name);
         if parsed.is_err() {
             self.invalid(name);
         }
@@ -132,10 +133,9 @@ impl<'s> Access<'s> {
         });
     }
 
-    /// True if the caller would have the right to `action` on a topic of this name. The existing part of the path
-    /// decides.
+    /// True if the caller would have the right to `action` on a topic of this name.
     pub(crate) fn may_where(&self, action: Action, name: &str) -> bool {
-        let names = &self.call.shared.names;
+        let names = &self.names;
         names.may_where(self.state, self.access_rights.as_ref(), action, name)
     }
 
@@ -143,7 +143,7 @@ impl<'s> Access<'s> {
     /// exists, so the error may confirm it, as in Kafka.
     pub(crate) fn topic_by_id(&self, action: Action, id: Uuid) -> Result<&'s Arc<Topic>, ResponseError> {
         let topic = self.state.topic_by_uuid(id);
-        let topic = topic.filter(|topic| self.call.shared.names.reaches(topic));
+        let topic = topic.filter(|topic| self.names.reaches(topic));
         let topic = topic.ok_or(ResponseError::UnknownTopicId)?;
         if !self.may(action, AccessTarget::Topic(topic)) {
             return Err(self.refused(action, &topic.full_name(), ResponseError::TopicAuthorizationFailed));
@@ -153,13 +153,13 @@ impl<'s> Access<'s> {
 
     /// The name of a topic that the request does not name; `None` if the topic is hidden on this port.
     pub(crate) fn listed_name(&self, topic: &Topic) -> Option<TopicName> {
-        let name = self.call.shared.names.listed_name(topic)?;
+        let name = self.names.listed_name(topic)?;
         Some(TopicName(StrBytes::from_string(name)))
     }
 
     /// The name of a topic that the request names by id: the one that the connection subscribes to, if any.
     pub(crate) fn subscribed_name(&self, topic: &Topic) -> Option<TopicName> {
-        let short = self.call.shared.names.short_name(topic);
+        let short = self.names.short_name(topic);
         match short.filter(|name| self.call.peer.subscribed.has_short(name)) {
             Some(name) => Some(TopicName(StrBytes::from_string(name.to_owned()))),
             None => self.listed_name(topic),
@@ -180,84 +180,90 @@ impl<'s> Access<'s> {
     }
 
     /// Fails if the caller has no right to `action` on the whole store.
-    pub(crate) fn cluster(&self, action: Action) -> Result<(), ResponseError> {
+    pub(crate) fn store(&self, action: Action) -> Result<(), ResponseError> {
         if !self.may(action, AccessTarget::Store) {
             return Err(self.refused(action, "the store", ResponseError::ClusterAuthorizationFailed));
         }
         Ok(())
     }
 
-    /// Fails if the caller has no right to `action` on anything in the namespace that coordinates
-    /// the group. `None`: no namespace does yet.
-    pub(crate) fn group(
-        &self,
-        action: Action,
-        group: &str,
-        namespace: Option<NamespaceId>,
-    ) -> Result<(), ResponseError> {
-        if !self.may_somewhere(action, namespace) {
-            return Err(self.refused(action, group, ResponseError::GroupAuthorizationFailed));
-        }
-        Ok(())
+    /// True if the caller has the right to `action` on what it sees as its cluster. With plain names, that is the database
+    /// of its user, if it has one.
+    fn may_on_cluster(&self, action: Action) -> bool {
+        let has_own_cluster = self.names.plain_database().is_some() && self.scope().database().is_some();
+        self.may(action, AccessTarget::Store)
+            || has_own_cluster && self.access_rights.is_some_and(|rights| rights.may_on_own_scope(action))
     }
 
-    /// True if the caller has the right to `action` on anything in the namespace, or in the store.
-    pub(crate) fn may_somewhere(&self, action: Action, namespace: Option<NamespaceId>) -> bool {
-        let on = AccessTarget::of_scope(self.state, namespace.map_or(Scope::Store, Scope::Namespace));
-        let access_rights = self.access_rights.as_ref().zip(on);
-        access_rights.is_some_and(|(access_rights, on)| access_rights.may_within(action, on))
+    /// Like [`Self::store`], for answers that show nothing of other tenants.
+    pub(crate) fn cluster(&self, action: Action) -> Result<(), ResponseError> {
+        if self.may_on_cluster(action) {
+            Ok(())
+        } else {
+            self.store(action)
+        }
     }
 
-    /// The namespace of the user's scope; `None` if that is the whole store.
-    pub(crate) fn scope(&self) -> Option<NamespaceId> {
-        match self.access_rights.as_ref()?.user()?.scope {
-            Scope::Store => None,
-            Scope::Namespace(id) => Some(id),
-            Scope::Database(id) => self.state.database_by_id(id).map(|d| d.namespace),
-        }
+    /// True if the caller has the right to `action` on the group of this id in `home`.
+    pub(crate) fn may_group(&self, action: Action, home: Scope, group: &str) -> bool {
+        self.access_rights
+            .is_some_and(|rights| rights.may_group(action, home, group, &self.call.shared.names))
+    }
+
+    /// True if the caller has the right to `action` on anything.
+    pub(crate) fn may_somewhere(&self, action: Action) -> bool {
+        self.access_rights
+            .is_some_and(|rights| rights.may_on_own_scope(action) || rights.may_within(action, Scope::Store))
+    }
+
+    /// The scope of the caller's user.
+    pub(crate) fn scope(&self) -> Scope {
+        self.access_rights.map(|rights| rights.scope()).unwrap_or_default()
+    }
+
+    /// Who pays for what the caller stores.
+    pub(crate) fn account(&self) -> Account {
+        self.access_rights.map(|rights| rights.account()).unwrap_or_default()
+    }
+
+    /// The topics that have a name for the caller, whatever its rights.
+    pub(crate) fn named_topics(&self) -> impl Iterator<Item = &'s Arc<Topic>> {
+        self.state.topics().filter(|topic| self.names.reaches(topic))
     }
 
     /// The allowed operations on a topic, as Kafka's bit field.
     pub(crate) fn topic_operations(&self, topic: &Topic) -> i32 {
-        let may = |action| self.may(action, AccessTarget::Topic(topic));
-        bits(&[
-            (may(Action::Describe), &[DESCRIBE, DESCRIBE_CONFIGS]),
-            (may(Action::Read), &[READ]),
-            (may(Action::Write), &[WRITE]),
-            (may(Action::Declare), &[CREATE, DELETE, ALTER, ALTER_CONFIGS]),
-        ])
+        bits(ResourceKind::Topic, |action| {
+            self.may(action, AccessTarget::Topic(topic))
+        })
     }
 
-    /// The allowed operations on the whole store, as Kafka's bit field.
+    /// The allowed operations on the cluster, as Kafka's bit field.
     pub(crate) fn cluster_operations(&self) -> i32 {
-        let may = |action| self.may(action, AccessTarget::Store);
-        bits(&[
-            (may(Action::Describe), &[DESCRIBE, DESCRIBE_CONFIGS]),
-            (may(Action::Declare), &[CREATE]),
-            (may(Action::Administer), &[ALTER, ALTER_CONFIGS, CLUSTER_ACTION]),
-            (self.may_somewhere(Action::Write, None), &[IDEMPOTENT_WRITE]),
-        ])
+        let administers = if self.may(Action::Administer, AccessTarget::Store) {
+            ADMINISTER_BITS
+        } else {
+            0
+        };
+        let writes = i32::from(self.may_somewhere(Action::Write)) << Operation::IdempotentWrite as i8;
+        bits(ResourceKind::Store, |action| self.may_on_cluster(action)) | administers | writes
     }
 
-    /// The allowed operations on a group of the namespace, as Kafka's bit field.
-    pub(crate) fn group_operations(&self, namespace: Option<NamespaceId>) -> i32 {
-        let may = |action| self.may_somewhere(action, namespace);
-        bits(&[
-            (may(Action::Read), &[READ, DESCRIBE, DESCRIBE_CONFIGS]),
-            (may(Action::Declare), &[DELETE, ALTER_CONFIGS]),
-        ])
+    /// The allowed operations on a group, as Kafka's bit field.
+    pub(crate) fn group_operations(&self, home: Scope, group: &str) -> i32 {
+        bits(ResourceKind::Group, |action| self.may_group(action, home, group))
     }
 
     /// Writes a denial to the audit log and returns `error`.
     pub(crate) fn refused(&self, action: Action, what: &str, error: ResponseError) -> ResponseError {
         let call = self.call;
-        call.peer.refusals.log_once(call.api.key as i16, what, || {
+        if call.peer.refusals.is_new((call.api.key as i16, what)) {
             let line = format!("{:?}: {action:?} {what}", call.api.key);
             call.shared
                 .auth
                 .audit()
                 .refused(&call.subject, &call.peer.origin(), &line);
-        });
+        }
         error
     }
 }

@@ -5,27 +5,32 @@ use super::access::Access;
 use super::client_library::ClientLibrary;
 use super::config::KafkaConfig;
 use super::endpoints::Brokers;
+use super::errors::AdminError;
 use super::fetch_sessions::FetchSessions;
 use super::listener::Listener;
 use super::pool::Pool;
 use super::redirect::{Redirects, Repeatable};
 use super::refused_batches::RefusedBatches;
+use super::response::SMALL_RESPONSE;
 use super::response::{RequestError, encode};
 use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
 use super::watch::CatalogWatch;
+use auth::AuditEntry;
 use auth::topic_names::TopicNames;
 use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use bytes::BytesMut;
 use cluster::catalog::{Catalog, CatalogState, Topic};
+use connections::AnswerMemory;
 use connections::rate_limited_log::RateLimitedLog;
-use connections::{BytePool, DenialLog, ResponseMemory};
+use connections::{BytePool, RepeatFilter, ResponseMemory};
 use consumer_groups::{Client, Coordinator};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use metrics::KafkaMetrics;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::ids::NodeId;
@@ -40,12 +45,14 @@ const MAX_FRAME_BEFORE_SIGN_IN: usize = 512 << 10;
 pub(crate) struct KafkaContext {
     pub config: KafkaConfig,
     pub listeners: Vec<Listener>,
-    /// Resolves topic names.
+    /// Resolves topic names. [`Access::names`] has those of a user.
     pub names: TopicNames,
     /// Rate-limited log of invalid topic names.
     pub invalid_names_log: RateLimitedLog,
     /// Rate-limited log of topics that were not created by their first use.
     pub missing_topics_log: RateLimitedLog,
+    /// The connections that have committed for a group without being a member.
+    pub committers: RepeatFilter<100_000>,
     pub node: NodeId,
     pub broker: Arc<Broker>,
     pub groups: Arc<Coordinator>,
@@ -76,10 +83,11 @@ impl KafkaPeer {
             listener: Listener::default(),
             sign_in: SignIn::new(session),
             ended: CancellationToken::new(),
-            refusals: DenialLog::default(),
+            refusals: RepeatFilter::default(),
             refused_batches: RefusedBatches::default(),
             redirects: Redirects::default(),
             subscribed: SubscribedNames::default(),
+            fetch_turn: AtomicUsize::new(0),
             library: OnceLock::new(),
         }
     }
@@ -93,6 +101,14 @@ impl KafkaPeer {
 }
 
 impl KafkaContext {
+    /// The memory for an answer to this client.
+    pub(crate) fn answer_memory(&self, subject: &Subject, remote: SocketAddr) -> Arc<AnswerMemory> {
+        Arc::new(AnswerMemory::new(
+            &self.answers,
+            self.auth.quota_holder(subject, remote.ip()),
+        ))
+    }
+
     /// True if clients need not sign in.
     pub(crate) fn is_open(&self) -> bool {
         self.broker.catalog().view().is_open()
@@ -124,11 +140,13 @@ pub(crate) struct KafkaPeer {
     /// Cancelled when the signed-in user is dropped or changed.
     pub ended: CancellationToken,
     /// Denials that were logged already.
-    pub refusals: DenialLog,
+    pub refusals: RepeatFilter,
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,
     pub subscribed: SubscribedNames,
+    /// Where its next fetch begins, if a quota limits it and it has no session.
+    pub fetch_turn: AtomicUsize,
     /// The library that its first ApiVersions has named.
     pub library: OnceLock<ClientLibrary>,
 }
@@ -150,6 +168,8 @@ pub(crate) struct KafkaCall {
     pub is_forwarded: bool,
     /// The error for the groups in the request, if their coordinator can't be reached.
     pub refused: Option<consumer_groups::GroupError>,
+    /// The memory of the answer. A handler reserves it for each part whose size depends on stored state.
+    pub answer: Arc<AnswerMemory>,
 }
 
 impl KafkaCall {
@@ -182,7 +202,40 @@ impl KafkaCall {
 
     /// Encodes the response to this request.
     pub fn encode<T: Encodable>(&self, response: &T) -> Result<BytesMut, RequestError> {
-        encode(self.api, self.version, self.correlation, response)
+        encode(self.api, self.version, self.correlation, response, SMALL_RESPONSE)
+    }
+
+    /// Encodes a response of any size. Its memory stays reserved until it is written.
+    pub async fn encode_charged<T: Encodable>(&self, response: T) -> Result<BytesMut, RequestError> {
+        const HEADER_BYTES: usize = 9;
+        let size = response
+            .compute_size(self.version)
+            .map_err(|error| RequestError::Answer(error.to_string()))?;
+        self.answer.reserve(size.saturating_sub(self.answer.bytes())).await?;
+        let encoded = encode(self.api, self.version, self.correlation, &response, HEADER_BYTES + size);
+        drop(response);
+        self.answer.shrink_to(size);
+        encoded
+    }
+
+    /// Begins the entry of a change in the audit log. `what` names its object.
+    pub fn begin_audit(&self, what: impl std::fmt::Display) -> AuditEntry {
+        self.shared
+            .auth
+            .audit()
+            .begin(&self.subject, self.peer.origin(), format!("{:?}: {what}", self.api.key))
+    }
+
+    /// Makes a change, and writes it to the audit log unless it has surely failed.
+    pub async fn audited<T, E: Into<AdminError>>(
+        &self,
+        what: String,
+        change: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, AdminError> {
+        let entry = self.begin_audit(what);
+        let result = change.await.map_err(Into::into);
+        entry.finish(&result, AdminError::is_unknown);
+        result
     }
 
     /// The caller as a member of a group. Its host has the form `/10.1.2.3`.

@@ -17,12 +17,14 @@
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch::{self, RequestProgress};
 use super::frame::{FrameError, FrameReader};
+use super::guard::InvalidFrame;
 use super::guard::{Head, header_rest};
 use super::response::{KafkaResponse, RequestError};
 use super::table::Api;
 use super::write::{self, ResponseSink};
 use auth::Subject;
 use bytes::Bytes;
+use connections::{AnswerMemory, HeldRequest};
 use connections::{BytePermit, ConnectionActivity, ReceiveBuffer};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
@@ -59,12 +61,16 @@ struct RequestResources {
     held: BytePermit,
     timed: Option<Timer>,
     _ahead: Option<OwnedSemaphorePermit>,
+    counted: Option<HeldRequest>,
+    answer: Option<Arc<AnswerMemory>>,
 }
 
 /// A request with a decoded header.
 struct Request {
     call: KafkaCall,
     body: Bytes,
+    /// Whether the guard has accepted the body.
+    checked: Result<(), InvalidFrame>,
     hold: RequestResources,
     /// The body is a SASL token without a request header.
     bare_token: bool,
@@ -135,7 +141,7 @@ async fn read<R: AsyncRead + Unpin>(
     mut buffer: ReceiveBuffer<'_>,
     shared: &Arc<KafkaContext>,
     peer: &Arc<KafkaPeer>,
-    activity: &ConnectionActivity,
+    activity: &Arc<ConnectionActivity>,
     queue: mpsc::Sender<Arrival>,
 ) -> FrameError {
     let mut frames = FrameReader::new(shared.buffers.clone());
@@ -159,6 +165,8 @@ async fn read<R: AsyncRead + Unpin>(
         let hold = RequestResources {
             held: frame.held,
             timed: None,
+            counted: None,
+            answer: None,
             _ahead: ahead.clone().acquire_many_owned(size).await.ok(),
         };
         let mut throttle = Duration::ZERO;
@@ -171,6 +179,13 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(arrival)
         });
         let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Answered(KafkaResponse::Close(refusal), None));
+        // Before the next frame is read: that one could take the memory for which this one waits.
+        if let Arrival::Request(request) = &mut arrival
+            && !request.bare_token
+        {
+            request.checked = dispatch::check(&request.call, &mut request.body, &mut request.hold.held).await;
+            request.hold.counted = Some(activity.hold_request(request.hold.held.bytes()));
+        }
         let last = matches!(arrival, Arrival::Answered(KafkaResponse::Close(_), _));
         let done = match &mut arrival {
             // Their result determines how the next frame is read and how large it may be.
@@ -219,10 +234,12 @@ fn decode_header(
             throttle: Duration::ZERO,
             is_forwarded: false,
             refused: None,
+            answer: Arc::default(),
         };
         Arrival::Request(Box::new(Request {
             call,
             body,
+            checked: Ok(()),
             hold,
             bare_token,
             running: None,
@@ -279,6 +296,8 @@ impl<S: ResponseSink> ResponsePipeline<S> {
             if self.running.is_none() {
                 let free = self.pending.is_empty();
                 let next = self.waiting.take_if(|r| free || r.call.api.key == ApiKey::Produce);
+                self.activity
+                    .set_long_poll(next.as_ref().is_some_and(|r| r.call.api.key != ApiKey::Produce));
                 self.running = next.map(|request| start(request).boxed());
             }
             let more =
@@ -304,6 +323,12 @@ impl<S: ResponseSink> ResponsePipeline<S> {
     async fn write(&mut self, answer: KafkaResponse) -> Result<(), KafkaEnd> {
         let mut next = Some(answer);
         while let Some(answer) = next.take() {
+            let memory = self
+                .pending
+                .front()
+                .and_then(|(_, hold)| hold.as_ref()?.answer.as_ref());
+            self.activity
+                .set_write_memory(memory.map_or(0, |memory| memory.shared_bytes()));
             match answer {
                 KafkaResponse::Whole(mut bytes) => {
                     let mut done = vec![self.pending.pop_front()];
@@ -352,8 +377,9 @@ fn front(pending: &mut VecDeque<Pending>) -> impl Future<Output = KafkaResponse>
 
 async fn start(request: Box<Request>) -> Pending {
     let Request {
-        call,
+        mut call,
         body,
+        checked,
         mut hold,
         bare_token,
         running: _running,
@@ -361,10 +387,17 @@ async fn start(request: Box<Request>) -> Pending {
     if let Err(lags) = call.shared.auth.wait_for_rights().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }
+    // The answer to a produce repeats the request, and a fetch reserves its own memory.
+    if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {
+        call.answer = call
+            .shared
+            .answer_memory(&call.peer.sign_in.subject(), call.peer.remote);
+        hold.answer = Some(call.answer.clone());
+    }
     let done = if bare_token {
         dispatch::bare_token(call, body).await.map(RequestProgress::Answered)
     } else {
-        dispatch::execute(call, body, &mut hold.held).await
+        dispatch::execute(call, checked.map(|()| body)).await
     };
     let slot = match done {
         Ok(RequestProgress::Answered(answer)) => Slot::Ready(Some(answer)),

@@ -3,22 +3,26 @@
 use super::call::KafkaCall;
 use super::forwarding;
 use super::guard;
+use super::guard::InvalidFrame;
 use super::handlers::{
-    acls, admin_topics, api_versions, cluster_info, configs, elections, fetch, groups, list_offsets, metadata, quorum,
+    acls, admin_topics, api_versions, cluster_info, configs, delete_records, elections, fetch, groups, list_offsets,
+    metadata, quorum,
 };
 use super::handlers::{produce, producer_ids, quotas, sasl, scram};
+use super::response::SMALL_RESPONSE;
 use super::response::{KafkaResponse, RequestError, encode};
 use super::sign_in::Admission;
 use super::table::Api;
 use bytes::{Bytes, BytesMut};
 use connections::BytePermit;
+use connections::NoMemory;
 use futures::future::{BoxFuture, FutureExt, err};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::Future;
 
 /// Decoded requests below this size need no memory permit.
-pub(super) const SMALL_REQUEST_BYTES: usize = 64 << 10;
+const SMALL_REQUEST_BYTES: usize = 64 << 10;
 
 pub(crate) enum RequestProgress {
     Answered(KafkaResponse),
@@ -43,7 +47,7 @@ pub(crate) fn decode_body<T, E: std::fmt::Display>(
 
 /// The response to an unknown version of ApiVersions (KIP-511).
 pub(crate) fn unsupported_api_versions(api: &Api, correlation: i32) -> Result<BytesMut, RequestError> {
-    encode(api, 0, correlation, &api_versions::unsupported())
+    encode(api, 0, correlation, &api_versions::unsupported(), SMALL_RESPONSE)
 }
 
 /// Handles a SASL token without a request header.
@@ -53,21 +57,27 @@ pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaRes
     Box::pin(sasl::token(&call, token)).await
 }
 
-/// Checks that the connection may send the request now, then validates, decodes and runs it.
+/// Lets the guard check a body, cuts off what follows it, and takes the memory to decode it.
+pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, held: &mut BytePermit) -> Result<(), InvalidFrame> {
+    let checked = guard::check(call.api, call.version, body)?;
+    body.truncate(checked.len);
+    // A client that has not signed in gets no request decoded that could be large.
+    if checked.memory > SMALL_REQUEST_BYTES && (call.is_forwarded || call.shared.is_authenticated(&call.peer)) {
+        call.shared.memory.grow(held, checked.memory).await;
+    }
+    Ok(())
+}
+
+/// Checks that the connection may send the request now, then decodes and runs it. `body`: as [`check`] has left it.
 pub(crate) async fn execute(
     mut call: KafkaCall,
-    body: Bytes,
-    held: &mut BytePermit,
+    body: Result<Bytes, InvalidFrame>,
 ) -> Result<RequestProgress, RequestError> {
     let admission = call.admit()?;
     if matches!(admission, Admission::IllegalState | Admission::IllegalStateAndClose) {
         return sasl::illegal_state(&call, &admission).map(RequestProgress::Answered);
     }
-    let checked = guard::check(call.api, call.version, &body)?;
-    let body = body.slice(..checked.len);
-    if checked.memory > SMALL_REQUEST_BYTES {
-        call.shared.memory.grow(held, checked.memory).await;
-    }
+    let body = body?;
     if let Admission::Run(subject) = admission {
         call.subject = subject;
     }
@@ -90,13 +100,24 @@ pub(crate) async fn execute(
 /// A response that is encoded at once. The box hides the handler's type, so an edit there does not rebuild the callers.
 pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestError>>;
 
+/// For a handler whose answer only repeats the request, or is small.
 async fn answer<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call: &'a KafkaCall,
     body: Bytes,
     handler: fn(&'a KafkaCall, Q) -> F,
 ) -> Result<BytesMut, RequestError> {
     let response = handler(call, decode(call.version, body)?);
-    call.encode(&response.await)
+    call.encode_charged(response.await).await
+}
+
+/// For a handler that reserves memory for stored state. The connection closes if the answer would be too large.
+async fn large_answer<'a, Q: Decodable, A: Encodable, F: Future<Output = Result<A, NoMemory>>>(
+    call: &'a KafkaCall,
+    body: Bytes,
+    handler: fn(&'a KafkaCall, Q) -> F,
+) -> Result<BytesMut, RequestError> {
+    let response = handler(call, decode(call.version, body)?).await?;
+    call.encode_charged(response).await
 }
 
 /// Requests whose response is encoded at once. Those about consumer groups belong in [`run_group_request`].
@@ -107,23 +128,27 @@ fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
         ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
             err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
         }
-        ApiKey::Metadata => answer(call, body, metadata::metadata).boxed(),
+        ApiKey::Metadata => large_answer(call, body, metadata::metadata).boxed(),
         ApiKey::FindCoordinator => answer(call, body, groups::find_coordinator).boxed(),
         ApiKey::ApiVersions => answer(call, body, api_versions::api_versions).boxed(),
-        ApiKey::CreateTopics => answer(call, body, admin_topics::create_topics).boxed(),
+        ApiKey::CreateTopics => large_answer(call, body, admin_topics::create_topics).boxed(),
         ApiKey::DeleteTopics => answer(call, body, admin_topics::delete_topics).boxed(),
-        ApiKey::DeleteRecords => answer(call, body, admin_topics::delete_records).boxed(),
+        ApiKey::DeleteRecords => answer(call, body, delete_records::delete_records).boxed(),
         ApiKey::InitProducerId => answer(call, body, producer_ids::init_producer_id).boxed(),
         ApiKey::OffsetForLeaderEpoch => answer(call, body, list_offsets::offset_for_leader_epoch).boxed(),
-        ApiKey::DescribeAcls => answer(call, body, acls::describe_acls).boxed(),
-        ApiKey::DescribeConfigs => answer(call, body, configs::describe_configs).boxed(),
+        ApiKey::DescribeAcls => large_answer(call, body, acls::describe_acls).boxed(),
+        ApiKey::CreateAcls => answer(call, body, acls::create_acls).boxed(),
+        ApiKey::DeleteAcls => large_answer(call, body, acls::delete_acls).boxed(),
+        ApiKey::DescribeConfigs => large_answer(call, body, configs::describe_configs).boxed(),
         ApiKey::AlterConfigs => answer(call, body, configs::alter_configs).boxed(),
-        ApiKey::DescribeLogDirs => answer(call, body, cluster_info::describe_log_dirs).boxed(),
+        ApiKey::DescribeLogDirs => large_answer(call, body, cluster_info::describe_log_dirs).boxed(),
         ApiKey::CreatePartitions => answer(call, body, admin_topics::create_partitions).boxed(),
-        ApiKey::ElectLeaders => answer(call, body, elections::elect_leaders).boxed(),
+        ApiKey::ElectLeaders => large_answer(call, body, elections::elect_leaders).boxed(),
         ApiKey::IncrementalAlterConfigs => answer(call, body, configs::incremental_alter_configs).boxed(),
-        ApiKey::ListPartitionReassignments => answer(call, body, cluster_info::list_partition_reassignments).boxed(),
-        ApiKey::DescribeClientQuotas => answer(call, body, quotas::describe_client_quotas).boxed(),
+        ApiKey::ListPartitionReassignments => {
+            large_answer(call, body, cluster_info::list_partition_reassignments).boxed()
+        }
+        ApiKey::DescribeClientQuotas => large_answer(call, body, quotas::describe_client_quotas).boxed(),
         ApiKey::AlterClientQuotas => answer(call, body, quotas::alter_client_quotas).boxed(),
         ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).boxed(),
         ApiKey::DescribeQuorum => answer(call, body, quorum::describe_quorum).boxed(),

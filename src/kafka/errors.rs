@@ -31,6 +31,14 @@ impl AdminError {
         Self { code, message }
     }
 
+    /// Whether the change may be applied all the same.
+    pub(crate) fn is_unknown(&self) -> bool {
+        matches!(
+            self.code,
+            ResponseError::RequestTimedOut | ResponseError::CoordinatorNotAvailable
+        )
+    }
+
     /// The error code and the message of a response.
     pub(crate) fn fields(outcome: Result<(), Self>) -> (i16, Option<StrBytes>) {
         match outcome {
@@ -59,6 +67,11 @@ impl From<CatalogFailure> for AdminError {
     fn from(error: CatalogFailure) -> Self {
         Self::new(catalog(&error), error.to_string())
     }
+}
+
+/// For one of several groups in a request. Clients ask again for the groups with this error.
+pub(crate) fn no_memory(_: connections::NoMemory) -> ResponseError {
+    ResponseError::CoordinatorLoadInProgress
 }
 
 /// For commands to a data range.
@@ -115,16 +128,17 @@ pub(crate) fn catalog(error: &CatalogFailure) -> ResponseError {
 fn refused(error: &CatalogError) -> ResponseError {
     match error {
         CatalogError::NameTaken { .. } => ResponseError::TopicAlreadyExists,
-        CatalogError::Unknown { kind: ObjectKind::Topic, .. } => ResponseError::UnknownTopicOrPartition,
+        CatalogError::Unknown {
+            kind: ObjectKind::Topic,
+            ..
+        } => ResponseError::UnknownTopicOrPartition,
         CatalogError::Unknown { .. } => ResponseError::InvalidTopicException,
-        CatalogError::NotEmpty { .. }
-        // Kafka requests don't declare users and grants.
-        | CatalogError::LastGrant { .. }
-        | CatalogError::LastOwner { .. }
-        | CatalogError::OutsideScope { .. } => ResponseError::InvalidRequest,
+        CatalogError::NotEmpty { .. } | CatalogError::LastOwner { .. } | CatalogError::OutsideScope { .. } => {
+            ResponseError::InvalidRequest
+        }
         CatalogError::BadName { .. } => ResponseError::InvalidTopicException,
         CatalogError::InvalidPartitions { .. } => ResponseError::InvalidPartitions,
-        CatalogError::TooManyTopics { .. } => ResponseError::PolicyViolation,
+        CatalogError::TooManyTopics { .. } | CatalogError::NoRoom => ResponseError::PolicyViolation,
         CatalogError::InvalidValue(_) => ResponseError::InvalidConfig,
         // Kafka requests don't change members.
         CatalogError::NodeTombstoned { .. } => ResponseError::InvalidRequest,

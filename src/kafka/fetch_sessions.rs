@@ -27,7 +27,7 @@ const MAX_NAME_BYTES: usize = 2 * MAX_NAME + MAX_TOPIC_NAME + 2;
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// A topic as named by the client: by name before version 13, then by id.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TopicKey {
     pub name: StrBytes,
     pub id: Uuid,
@@ -74,6 +74,13 @@ impl RequestedPartitions {
         let mut wants = Self::default();
         wants.merge(listed);
         wants
+    }
+
+    /// Puts the partitions into an order that does not depend on the request, and serves the one at `first` next.
+    pub(crate) fn sort(&mut self, first: usize) {
+        self.partitions
+            .sort_by_key(|wanted| (&self.topics[wanted.topic], wanted.partition));
+        self.next_to_serve = first;
     }
 
     /// The memory that a session needs for them. More than all sessions may have, if a name is too long.

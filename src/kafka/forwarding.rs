@@ -15,7 +15,6 @@ mod requests;
 use super::access::Access;
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch;
-use super::guard;
 use super::handlers::groups::{self, list_groups};
 use super::response::RequestError;
 use super::table::Api;
@@ -65,7 +64,7 @@ pub(super) async fn answer<Q: GroupRequest>(
     let response = match first {
         _ if places.iter().any(|place| *place != first) => split(call, &request, &places, handler).await?,
         None => handler.run(call, request).await,
-        // FindCoordinator does not know the topics of an OffsetFetch. For a group without a namespace, it may name this
+        // FindCoordinator does not know the topics of an OffsetFetch. For a group without a database, it may name this
         // node again.
         Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node, repeatable) => {
             handler.run(&refused(call), request).await
@@ -75,7 +74,7 @@ pub(super) async fn answer<Q: GroupRequest>(
             Err(_) => handler.run(&refused(call), request).await,
         },
     };
-    call.encode(&response)
+    call.encode_charged(response).await
 }
 
 /// The node that must answer for each group; `None`: this node.
@@ -84,12 +83,8 @@ async fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Opt
         return Vec::new();
     }
     let (placement, mut places) = (&call.shared.groups.placement, Vec::new());
-    for (group, topics) in request.groups(call.version) {
-        let address = {
-            let state = call.view();
-            let access = Access::new(call, &state);
-            groups::address(call, &access, Q::ACTION, &group, topics.iter().map(String::as_str))
-        };
+    for named in request.groups(call.version) {
+        let address = request.address(call, &Access::new(call, &call.view()), &named);
         // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
         let place = match address {
             Ok(address) => placement.remote_coordinator(&address, Q::TOPIC_EFFECT).await.ok(),
@@ -151,7 +146,7 @@ pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, Requ
             }
         }
     }
-    call.encode(&response)
+    call.encode_charged(response).await
 }
 
 fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, GroupError> {
@@ -159,7 +154,7 @@ fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, Grou
         return Ok(Vec::new());
     }
     let state = call.view();
-    let scope = groups::scope(call, &Access::new(call, &state));
+    let scope = Access::new(call, &state).scope();
     let brokers = call.brokers(&state);
     let broker_of = |node| brokers.shown(node, SYSTEM_RANGE).map(|endpoint| endpoint.broker);
     let here = broker_of(call.shared.node);
@@ -217,7 +212,11 @@ async fn forward_request(
     match answer
         .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not answer"))?
     {
-        Part::Kafka(response) => Ok(response),
+        // The answer is here already, so it can't wait for memory. It may be decoded and encoded again.
+        Part::Kafka(response) => match call.answer.try_reserve(2 * response.len()) {
+            Ok(()) => Ok(response),
+            Err(error) => Err(ForwardError::Unknown(error.to_string())),
+        },
         _ => Err(ForwardError::unexpected_answer()),
     }
 }
@@ -232,10 +231,12 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
         credential: user.credential,
     });
     let (remote, local) = (request.remote.parse().ok()?, request.local.parse().ok()?);
+    let subject = user.map_or(Subject::Anonymous, Subject::User);
     let call = KafkaCall {
         peer: Arc::new(KafkaPeer::new(remote, local, None)),
+        answer: shared.answer_memory(&subject, remote),
         shared,
-        subject: user.map_or(Subject::Anonymous, Subject::User),
+        subject,
         api,
         version,
         correlation: request.correlation_id,
@@ -263,7 +264,7 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
                 };
                 let unknown = || HandlerError("the request was sent by a newer version".into());
                 let (call, body) = call.ok_or_else(unknown)?;
-                let response = run(call, body)
+                let response = run(&call, body)
                     .await
                     .map_err(|refusal| HandlerError(refusal.to_string()))?;
                 answer.send(Part::Kafka(response)).await;
@@ -272,14 +273,14 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
         });
 }
 
-async fn run(call: KafkaCall, body: Bytes) -> Result<Bytes, RequestError> {
-    let checked = guard::check(call.api, call.version, &body)?;
+async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
     let mut held = BytePermit::default();
-    if checked.memory > dispatch::SMALL_REQUEST_BYTES {
-        call.shared.memory.grow(&mut held, checked.memory).await;
+    dispatch::check(call, &mut body, &mut held).await?;
+    // These wait for as long as their clients choose, and no port here could close them. The other member holds as much.
+    if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
+        held.shrink_to(0);
     }
-    let answer = dispatch::run_group_request(&call, body.slice(..checked.len)).await?;
-    Ok(answer.freeze())
+    Ok(dispatch::run_group_request(call, body).await?.freeze())
 }
 
 #[cfg(test)]

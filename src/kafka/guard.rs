@@ -7,9 +7,13 @@
 use super::schema::{Field, Shape};
 use super::table::Api;
 
-/// Maximum decoded size of a request, without payloads (records, strings), which stay in the
-/// frame. Enough for some 200,000 partitions.
-const MAX_DECODED: usize = 32 << 20;
+/// Maximum memory of a decoded request and of the part of its answer that repeats it. Records stay in the frame, and do
+/// not count. Enough for some 200,000 partitions.
+const MAX_DECODED: usize = 128 << 20;
+/// The longest string. Kafka has this limit for compact strings, too.
+const MAX_TEXT: usize = i16::MAX as usize;
+/// A handler may copy a string, and the answer may have it in a field and in a message.
+const TEXT_COPIES: usize = 4;
 /// Size of a reference to bytes in the frame: a string, an array, a blob.
 const REFERENCE_BYTES: usize = 32;
 /// Size of a map's first node, which each struct with unknown tagged fields needs, and of each entry.
@@ -24,7 +28,9 @@ pub(crate) enum InvalidFrame {
     /// A length below -1, or an integer with too many bytes.
     #[error("an invalid length")]
     Malformed,
-    #[error("it would decode to more than {MAX_DECODED} bytes")]
+    #[error("a string has more than {MAX_TEXT} bytes")]
+    LongText,
+    #[error("it would take more than {MAX_DECODED} bytes of memory")]
     TooLarge,
     /// A tagged field has the wrong size.
     #[error("an invalid tagged field")]
@@ -33,7 +39,7 @@ pub(crate) enum InvalidFrame {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// Maximum size of the decoded request, without the frame.
+    /// Maximum memory of the decoded request and of the part of its answer that repeats it, without the frame.
     pub memory: usize,
     /// Length of the body. Further bytes may follow.
     pub len: usize,
@@ -81,6 +87,7 @@ pub(crate) fn header_rest(
 
 pub(crate) fn check(api: &Api, version: i16, body: &[u8]) -> Result<Checked, InvalidFrame> {
     let mut walk = FrameWalker::new(body, version, api.is_flexible(version));
+    walk.entry_bytes = api.entry_bytes;
     walk.structure(api.layout)?;
     Ok(Checked {
         memory: walk.memory,
@@ -94,6 +101,8 @@ struct FrameWalker<'a> {
     version: i16,
     flexible: bool,
     memory: usize,
+    /// See [`Api::entry_bytes`].
+    entry_bytes: usize,
 }
 
 impl<'a> FrameWalker<'a> {
@@ -104,6 +113,7 @@ impl<'a> FrameWalker<'a> {
             version,
             flexible,
             memory: 0,
+            entry_bytes: 0,
         }
     }
 
@@ -183,6 +193,9 @@ impl<'a> FrameWalker<'a> {
             Shape::Text | Shape::Blob => {
                 let n = self.length(matches!(shape, Shape::Blob))?;
                 self.skip(n)?;
+                if let Shape::Text = shape {
+                    self.text(n)?;
+                }
             }
             Shape::Values(of) => {
                 for _ in 0..self.count(decoded_size(of))? {
@@ -199,6 +212,13 @@ impl<'a> FrameWalker<'a> {
         Ok(())
     }
 
+    fn text(&mut self, length: usize) -> Result<(), InvalidFrame> {
+        if length > MAX_TEXT {
+            return Err(InvalidFrame::LongText);
+        }
+        self.charge(TEXT_COPIES * length)
+    }
+
     /// A count of elements. Each takes at least one byte of the rest of the frame, and decodes to `size` bytes.
     fn count(&mut self, size: usize) -> Result<usize, InvalidFrame> {
         let wide = true;
@@ -206,7 +226,7 @@ impl<'a> FrameWalker<'a> {
         if count > self.left() {
             return Err(InvalidFrame::Beyond);
         }
-        self.charge(count.saturating_mul(size))?;
+        self.charge(count.saturating_mul(size + self.entry_bytes))?;
         Ok(count)
     }
 

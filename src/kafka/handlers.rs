@@ -6,6 +6,7 @@ pub(super) mod admin_topics;
 pub(super) mod api_versions;
 pub(super) mod cluster_info;
 pub(super) mod configs;
+pub(super) mod delete_records;
 pub(super) mod elections;
 pub(super) mod fetch;
 pub(super) mod groups;

@@ -47,6 +47,6 @@ mod write;
 pub use config::KafkaConfig;
 pub use listener::{BoundListener, Listener};
 #[cfg(feature = "testing")]
-pub use probe::{DecodedFrame, decode_frame};
+pub use probe::{DecodedFrame, Filling, decode_frame, largest_frames};
 pub use server::KafkaServer;
 pub use table::{Api, TABLE};

@@ -5,6 +5,7 @@
 
 use super::access::Access;
 use super::call::KafkaCall;
+use super::errors::AdminError;
 use auth::Action;
 use auth::topic_names::TopicPath;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
@@ -45,7 +46,7 @@ pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPat
 
 /// The command that declares a topic, and before it the missing parts of its path. Its last reply is the topic.
 ///
-/// The caller must have checked [`has_database`], and the right to declare at the existing part of the path.
+/// The caller must have checked [`has_database`], and the right to create the topic.
 pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {
     let mut commands = access.state().commands_to_define(path.namespace, path.database);
     commands.push(CatalogCommand::DefineTopic {
@@ -72,8 +73,9 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         }
         return NotCreated::new();
     };
-    let too_many = format!("the store has {max} topics or more: drop some, or raise --kafka-auto-create-limit");
+    let too_many = format!("its database has {max} topics or more: drop some, or raise --kafka-auto-create-limit");
     let (mut not_created, mut created, mut commands) = (NotCreated::new(), Vec::new(), Vec::new());
+    let mut counts = HashMap::new();
     for name in names {
         let path = access.parse(name).ok();
         let Some(path) = path.filter(|path| has_database(call, &access, *path)) else {
@@ -84,10 +86,16 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
             );
             continue;
         };
-        if !access.may_where(Action::Declare, name) {
-            let error = access.refused(Action::Declare, name, ResponseError::TopicAuthorizationFailed);
+        let database = state
+            .database(path.namespace, path.database)
+            .map(|database| database.id);
+        let count = counts
+            .entry(database)
+            .or_insert_with(|| database.map_or(0, |id| state.topics_in(id).count()));
+        if !access.may_where(Action::Create, name) {
+            let error = access.refused(Action::Create, name, ResponseError::TopicAuthorizationFailed);
             not_created.insert(name.clone(), error);
-        } else if state.topic_count() + created.len() >= max as usize {
+        } else if *count >= max as usize {
             log(call, name, &too_many);
             not_created.insert(name.clone(), ResponseError::PolicyViolation);
         } else if created.len() < MAX_TOPICS_PER_REQUEST {
@@ -97,6 +105,7 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
             };
             commands.push(define(&access, path, spec, IfExists::Keep));
             created.push(name);
+            *count += 1;
         }
     }
     if created.is_empty() {
@@ -107,7 +116,17 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         .broker()
         .declarations
         .declare(CatalogCommand::WithTopicLimit { max, command });
-    match timeout(CREATE_TIMEOUT, declared).await {
+    let full_names = created.iter().filter_map(|name| access.parse(name).ok());
+    let entries: Vec<_> = full_names
+        .map(|path| call.begin_audit(format_args!("create {path}")))
+        .collect();
+    let declared = timeout(CREATE_TIMEOUT, declared).await;
+    if let Ok(result) = &declared {
+        entries
+            .into_iter()
+            .for_each(|entry| entry.finish(result, |failure| AdminError::from(failure.clone()).is_unknown()));
+    }
+    match declared {
         Ok(Ok(_)) => {
             tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created by their first use")
         }

@@ -11,6 +11,15 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 pub(crate) const NO_BROKER: i32 = -1;
 pub(crate) const NO_EPOCH: i32 = -1;
 
+/// Approximate memory of an answer that lists these topics with their partitions, while it is built and encoded.
+pub(crate) fn listing_bytes<'t>(topics: impl Iterator<Item = &'t Arc<Topic>>) -> usize {
+    const TOPIC_BYTES: usize = 1024;
+    const PARTITION_BYTES: usize = 256;
+    topics
+        .map(|topic| TOPIC_BYTES + PARTITION_BYTES * topic.partitions.len())
+        .sum()
+}
+
 /// The index of an existing partition.
 pub(crate) fn index(topic: &Topic, index: i32) -> Result<u32, ResponseError> {
     u32::try_from(index)

@@ -1,5 +1,9 @@
 //! Decodes a frame as a connection does, up to the handler call. For tests and fuzzing.
 
+mod generate;
+
+pub use generate::{Filling, largest_frames};
+
 use super::dispatch::decode_body;
 use super::guard::{Head, check, header_rest};
 use super::response::RequestError;

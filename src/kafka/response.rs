@@ -7,6 +7,9 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Encodable;
 use partition_log::Piece;
 
+/// The first size of the buffer for a response whose size was not computed.
+pub(crate) const SMALL_RESPONSE: usize = 512;
+
 /// The outcome of a request.
 pub(crate) enum KafkaResponse {
     /// A framed response in one buffer.
@@ -50,6 +53,8 @@ pub(crate) enum RequestError {
     CatalogLags(#[from] cluster::catalog::CatalogLags),
     #[error(transparent)]
     AboveQuota(#[from] auth::AboveQuota),
+    #[error(transparent)]
+    NoMemory(#[from] connections::NoMemory),
     #[error("this member has no majority, so the client must try another one")]
     NoMajority,
     /// The sign-in has expired (KIP-368).
@@ -83,8 +88,9 @@ pub(crate) fn encode<T: Encodable>(
     version: i16,
     correlation: i32,
     response: &T,
+    capacity: usize,
 ) -> Result<BytesMut, RequestError> {
-    let mut out = begin(api, version, correlation, 512);
+    let mut out = begin(api, version, correlation, capacity);
     response
         .encode(&mut out, version)
         .map_err(|e| RequestError::Answer(e.to_string()))?;

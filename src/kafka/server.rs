@@ -12,6 +12,7 @@ use crate::listener::BoundListener;
 use crate::response::RequestError;
 use auth::Auth;
 use broker::Broker;
+use connections::RepeatFilter;
 use connections::rate_limited_log::RateLimitedLog;
 use connections::{CloseReason, ConnectionActivity, LocalEnd, Port, Protocol, ReceiveBuffer};
 use consumer_groups::Coordinator;
@@ -52,6 +53,7 @@ impl KafkaServer {
             names: config.names.clone(),
             missing_topics_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
+            committers: RepeatFilter::default(),
             buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),
             arriving: limits.budget.arriving.clone(),
             memory: limits.budget.memory.clone(),

@@ -20,10 +20,20 @@ pub struct Api {
     pub flexible_from: i16,
     /// The fields of the request body.
     pub(super) layout: &'static [Field],
+    /// The memory that the handler and the answer need for each entry of a list in the request, in bytes.
+    pub(super) entry_bytes: usize,
 }
 
 /// For requests without a flexible version.
 const NEVER_FLEXIBLE: i16 = i16::MAX;
+
+const fn entry_bytes(key: ApiKey) -> usize {
+    match key {
+        // These requests hold their memory for long, or list many partitions of which the answer has few.
+        ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
+        _ => 512,
+    }
+}
 
 const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16, layout: &'static [Field]) -> Api {
     Api {
@@ -33,6 +43,7 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16, layout: &'stat
         decoded_from: min,
         flexible_from,
         layout,
+        entry_bytes: entry_bytes(key),
     }
 }
 
@@ -84,6 +95,8 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::InitProducerId, 0, 5, 2, &[TEXT, I32, I64.since(3), I16.since(3)]),
     api(ApiKey::OffsetForLeaderEpoch, 2, 4, 4, &[I32.since(3), array(&[TEXT, array(&[I32, I32, I32])])]),
     api(ApiKey::DescribeAcls, 1, 3, 2, &[I8, TEXT, I8, TEXT, TEXT, I8, I8]),
+    api(ApiKey::CreateAcls, 1, 3, 2, &[array(&[I8, TEXT, I8, TEXT, TEXT, I8, I8])]),
+    api(ApiKey::DeleteAcls, 1, 3, 2, &[array(&[I8, TEXT, I8, TEXT, TEXT, I8, I8])]),
     api(ApiKey::DescribeConfigs, 1, 4, 4, &[array(&[I8, TEXT, TEXTS]), I8, I8.since(3)]),
     api(ApiKey::AlterConfigs, 0, 2, 2, &[array(&[I8, TEXT, array(&[TEXT, TEXT])]), I8]),
     api(ApiKey::DescribeLogDirs, 1, 4, 2, &[array(&[TEXT, I32S])]),

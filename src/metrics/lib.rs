@@ -305,6 +305,8 @@ pub enum CloseReason {
     HalfFrame,
     /// The client does not read its responses.
     SlowReader,
+    /// The client keeps large requests waiting while others need their memory.
+    HeldMemory,
     /// No request for a long time.
     Idle,
 }

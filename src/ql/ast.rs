@@ -4,10 +4,11 @@ use super::error::Span;
 use super::value::{Object, Value};
 use crate::MessagePosition;
 use cluster::catalog::{
-    Acknowledge, MemberChange, MemberSpec, MoveChange, Privileges, QuotaEntity, QuotaKind, Role, Roles, ScopeName,
+    Acknowledge, MemberChange, MemberSpec, MoveChange, Operation, QuotaEntity, QuotaKind, Role, Roles, ScopeName,
     TopicChange, TopicSpec,
 };
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -66,7 +67,7 @@ pub enum Statement {
     Info(Info),
     /// Declares a namespace, a database or a topic.
     Declare(Declaration),
-    /// Changes members, users or grants. The audit log records it.
+    /// Changes members, users or grants.
     Administer(Administration),
     /// `BEGIN`: the declarations until COMMIT are applied atomically.
     Begin,
@@ -290,17 +291,37 @@ pub enum Credential {
 pub enum AlterUserClause {
     Role(Role),
     Password(SecretText),
+    /// With `RETAIN CURRENT PASSWORD`.
+    AddPassword(SecretText),
+    DiscardOldPassword,
 }
 
 /// `GRANT` and `REVOKE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// At least one.
-    pub privileges: Privileges,
-    /// The topic.
-    pub topic: TopicName,
+    pub operations: BTreeSet<Operation>,
+    /// What they are on.
+    pub on: GrantTarget,
     /// The user.
     pub user: String,
+}
+
+/// What follows `ON` in a grant. `Display` prints it as source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GrantTarget {
+    /// A topic, which need not exist.
+    Topic(TopicName),
+    /// `PREFIX 'app-' [IN shop.orders]`: the topics of a database whose names begin like this.
+    TopicPrefix(TopicName),
+    /// `PREFIX 'shop.' IN STORE`: the topics whose full names begin like this.
+    FullPrefix(String),
+    /// `GROUP 'billing'`.
+    Group(String),
+    /// `GROUP PREFIX 'app-'`.
+    GroupPrefix(String),
+    /// `STORE`: Kafka's cluster.
+    Store,
 }
 
 /// A text that never appears in messages, logs or printed statements. It is zeroed on drop.

@@ -89,13 +89,13 @@ pub enum ErrorKind {
     #[error("{user} was not granted {action} on {table}")]
     NotGranted {
         user: String,
-        action: &'static str,
+        action: auth::Action,
         table: String,
     },
     /// Moving the position of a Kafka group needs more than the right to read.
     #[error(
-        "moving the position of {0} needs the role editor or owner; READ without FOR CONSUMER and RESET with PREVIEW \
-         move nothing"
+        "moving the position of {0} needs the role editor or owner, or a grant on the group; READ without FOR CONSUMER \
+         and RESET with PREVIEW move nothing"
     )]
     MovesGroup(String),
     #[error("{0} has members, which would not notice a new position; stop its consumers first")]
@@ -113,8 +113,9 @@ pub enum ErrorKind {
     NoSuchRole(String),
     #[error("a password cannot be empty")]
     PasswordEmpty,
-    #[error("this is the last grant of {0}; DROP USER ends a user")]
-    LastGrant(String),
+    /// The tenant has used up its share of a limit.
+    #[error("{0}")]
+    NoRoom(String),
     #[error("{0} is the last owner of the store; declare another one first")]
     LastOwner(String),
     /// The first user closes the store for everybody else.
@@ -152,7 +153,7 @@ impl ErrorKind {
             | Self::NotEmpty(_)
             | Self::GroupHasMembers(_)
             | Self::NodeTombstoned(_)
-            | Self::LastGrant(_)
+            | Self::NoRoom(_)
             | Self::LastOwner(_)
             | Self::FirstUserNotOwner => Code::Conflict,
             Self::NoLeader(_) | Self::Retry(_) | Self::OutcomeUnknown(_) => Code::Retry,

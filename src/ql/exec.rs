@@ -8,6 +8,7 @@ mod compaction;
 mod declare;
 mod explain;
 mod failure;
+mod grants;
 mod groups;
 mod health;
 mod implied_database;
@@ -36,7 +37,10 @@ pub use outcome::{Note, Outcome, ResultRecord};
 
 use super::ast::{LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
-use super::parser::{MAX_WAIT, Parameters, parse_bytes};
+use super::parser::{MAX_WAIT, Parameters};
+use crate::ast::Read;
+use crate::parser::{parse_measured, value_memory};
+use auth::AuditEntry;
 use auth::topic_names::TopicNames;
 use auth::{Action, Auth, Caller, Subject, access_rights};
 use broker::Broker;
@@ -44,6 +48,7 @@ use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogState, Requester, Scope, User};
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
+use consumer_groups::group_of_reader;
 use declare::DeclarationGroup;
 use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
@@ -61,6 +66,8 @@ use tokio_util::sync::CancellationToken;
 /// Maximum size of the messages and information in the response to a script.
 pub const ANSWER_BYTES: usize = 16 * 1024 * 1024;
 
+/// Approximate memory of an object in an answer, with what it takes to build it.
+const OBJECT_BYTES: usize = 1024;
 /// Maximum number of partitions for which all READs with WAIT wait. Each takes some 200 bytes, here and on its leader.
 const MAX_WAITING_PARTITIONS: usize = 500_000;
 
@@ -93,7 +100,10 @@ impl Scripts for Engine {
         Box::pin(async move {
             let view = self.broker.catalog().view();
             let user = access_rights(&view, &caller.subject).map_err(ErrorKind::from)?.user();
-            let statements = parse_bytes(&script, &parameters)?;
+            let (statements, memory) = parse_measured(&script, &parameters)?;
+            // Waiting for it would keep the memory of the request, which all tenants share.
+            caller.answer.try_reserve(memory).map_err(ErrorKind::from)?;
+            drop((script, parameters));
             let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
             let mut run = ScriptRun {
                 engine: self,
@@ -108,6 +118,10 @@ impl Scripts for Engine {
             };
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
+                if caller.answer.shared_bytes() > 0 {
+                    // Others may need this memory, so READ no longer waits for messages.
+                    run.waits_until = Instant::now();
+                }
                 match run.statement(statement).boxed().await {
                     Ok(outcome) => outcomes.push(outcome),
                     Err(kind) => {
@@ -120,8 +134,7 @@ impl Scripts for Engine {
                     }
                 }
             }
-            // The caller's memory is freed with the script.
-            drop((script, parameters));
+
             quotas::wait(self, &caller, throttle).await;
             Ok(outcomes)
         })
@@ -173,7 +186,7 @@ impl ResultBudget {
 impl Engine {
     /// `auth` hashes passwords and writes the audit log. `groups` describes Kafka consumer groups.
     pub fn new(broker: Arc<Broker>, auth: Arc<Auth>, groups: Arc<Coordinator>, settings: Settings) -> Self {
-        let groups = GroupDirectory::new(broker.clone(), groups, settings.kafka_names.clone());
+        let groups = GroupDirectory::new(broker.clone(), groups);
         Self {
             writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
             reader: MessageReader::new(broker.clone(), groups.clone()),
@@ -227,6 +240,7 @@ impl ScriptRun<'_> {
             state: implied.as_ref().map_or(state, |implied| &implied.state),
             session: &self.session,
             names: &self.engine.settings.kafka_names,
+            memory: &self.caller.answer,
         };
         let by = Requester::from(rights.access.user());
         match statement {
@@ -248,7 +262,16 @@ impl ScriptRun<'_> {
                     return Err(ErrorKind::AnswerTooLarge(engine.answer_bytes));
                 }
                 let before = self.answer.left;
-                let outcome = self.read(read).boxed().await?;
+                // The conditions may quote messages, so they are not logged.
+                let line = || {
+                    rights.audit_line(Statement::Read(Read {
+                        filter: None,
+                        ..read.clone()
+                    }))
+                };
+                let moves_group = read.consumer.as_deref().and_then(group_of_reader).is_some();
+                let entry = moves_group.then(|| self.begin_audit(line()));
+                let outcome = audited(entry, self.read(read).boxed()).await?;
                 quotas::charge_read(engine, &self.caller.subject, before - self.answer.left);
                 if let Outcome::Records { next, .. } = &outcome {
                     // A topic may have many partitions, and a script many statements.
@@ -258,10 +281,15 @@ impl ScriptRun<'_> {
             }
             Statement::Reset(group) => {
                 let reset = reset::reset(&engine.broker, &engine.groups, &group, &rights);
-                return reset.boxed().await.map(Outcome::Value);
+                let entry =
+                    (!group.preview).then(|| self.begin_audit(rights.audit_line(Statement::Reset(group.clone()))));
+                let value = audited(entry, reset.boxed()).await?;
+                return Ok(Outcome::Value(value));
             }
             Statement::Info(info) => {
+                let before = rights.memory.bytes();
                 let value = info::info(engine, info, &rights).boxed().await?;
+                rights.memory.try_resize(before + value_memory(&value))?;
                 self.answer.take(value.to_string().len())?;
                 return Ok(Outcome::Value(value));
             }
@@ -269,25 +297,26 @@ impl ScriptRun<'_> {
                 compaction::check_stored_keys(&engine.broker, &declaration, &rights)
                     .boxed()
                     .await?;
+                let line = rights.audit_line(Statement::Declare(declaration.clone()));
                 let command = rights.declare(declaration)?;
                 check_writable(&engine.broker)?;
-                self.apply(by, command, implied, None).await?;
+                self.apply(by, command, implied, line).await?;
             }
             Statement::Administer(change) => {
-                let line = rights.audit_line(change.clone());
+                let line = rights.audit_line(Statement::Administer(change.clone()));
                 let command = rights.administer(change, &engine.broker, &engine.auth).await?;
                 // Changes of members need no writable member, otherwise the store could become read-only for good.
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
-                self.apply(by, command, implied, Some(line)).await?;
+                self.apply(by, command, implied, line).await?;
             }
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),
             Statement::Cancel => self.group = None,
             Statement::Commit => {
                 if let Some(group) = self.group.take().filter(|group| !group.commands.is_empty()) {
                     let batch = CatalogCommand::Batch(group.commands);
-                    self.propose(group.by, batch, &group.audit_lines).await?;
+                    self.propose(group.by, batch, group.audit_lines).await?;
                 }
             }
         }
@@ -300,20 +329,20 @@ impl ScriptRun<'_> {
         by: Requester,
         mut command: CatalogCommand,
         implied: Option<Box<ImpliedDatabase>>,
-        audit: Option<String>,
+        audit: String,
     ) -> Result<(), ErrorKind> {
         if let Some(implied) = implied {
             command = implied.complete(command);
         }
         match &mut self.group {
             Some(group) => group.add(command, audit),
-            None => self.propose(by, command, audit.as_slice()).await,
+            None => self.propose(by, command, vec![audit]).await,
         }
     }
 
     /// Proposes a command on behalf of `by`. The catalog refuses it if the user has changed since its
     /// rights were checked: hashing a password takes long. Writes `audit_lines` unless nothing was changed.
-    async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: &[String]) -> Result<(), ErrorKind> {
+    async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: Vec<String>) -> Result<(), ErrorKind> {
         let broker = &self.engine.broker;
         let dropped = match &command {
             CatalogCommand::DropTopic { topic } => broker.catalog().view().topic_by_id(*topic).cloned(),
@@ -324,7 +353,8 @@ impl ScriptRun<'_> {
             Subject::Anonymous | Subject::User(_) => Some(by),
         };
         let command = command.on_behalf_of(by);
-        let result = retry_without_leader(broker, || async {
+        let entries: Vec<_> = audit_lines.into_iter().map(|line| self.begin_audit(line)).collect();
+        let proposed = retry_without_leader(broker, || async {
             let done = match &dropped {
                 // This also deletes the data.
                 Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
@@ -336,14 +366,15 @@ impl ScriptRun<'_> {
                 access_rights(&broker.catalog().view(), &self.caller.subject)?;
             }
             Ok(done?)
-        })
-        .await;
-        if let Some(outcome) = audit_outcome(&result) {
-            for line in audit_lines {
-                self.engine.auth.audit().changed(self.caller, outcome, line);
-            }
-        }
-        result
+        });
+        audited(entries, proposed.boxed()).await
+    }
+
+    fn begin_audit(&self, line: String) -> AuditEntry {
+        self.engine
+            .auth
+            .audit()
+            .begin(&self.caller.subject, self.caller.origin, line)
     }
 }
 
@@ -365,13 +396,16 @@ impl ScriptSession {
     }
 }
 
-/// The outcome of a change in the audit log; `None` if nothing was changed.
-fn audit_outcome(result: &Result<(), ErrorKind>) -> Option<&'static str> {
-    match result {
-        Ok(()) => Some("done"),
-        Err(ErrorKind::OutcomeUnknown(_)) => Some("unknown"),
-        Err(_) => None,
+/// Makes a change, and ends its entries in the audit log.
+async fn audited<T>(
+    entries: impl IntoIterator<Item = AuditEntry>,
+    change: BoxFuture<'_, Result<T, ErrorKind>>,
+) -> Result<T, ErrorKind> {
+    let result = change.await;
+    for entry in entries {
+        entry.finish(&result, |error| matches!(error, ErrorKind::OutcomeUnknown(_)));
     }
+    result
 }
 
 /// Checks that this member has the role `writable`.

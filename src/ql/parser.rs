@@ -45,6 +45,12 @@ pub type Parameters = BTreeMap<String, Value>;
 
 /// Parses a script and replaces each `$name` by its value in `parameters`.
 pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStatement>, Error> {
+    parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
+}
+
+/// Parses a script from bytes. Also returns about how much memory its statements take, with the results that repeat them.
+pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
+    let script = text(script)?;
     if script.len() > MAX_SCRIPT {
         return Err(ErrorKind::ScriptTooLarge(MAX_SCRIPT).into());
     }
@@ -82,20 +88,24 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
             return Err(parser.unexpected("`;`"));
         }
     }
+    let memory = 2 * script.len() + size_of_val(&statements[..]) + parser.held.memory();
     match group {
         Some(span) => Err(ErrorKind::InvalidGroup("there is no COMMIT or CANCEL for this BEGIN").at(span)),
-        None => Ok(statements),
+        None => Ok((statements, memory)),
     }
 }
 
 /// Parses a script from bytes.
 pub fn parse_bytes(script: &[u8], parameters: &Parameters) -> Result<Vec<LocatedStatement>, Error> {
-    let text = std::str::from_utf8(script).map_err(|error| {
+    parse(text(script)?, parameters)
+}
+
+fn text(script: &[u8]) -> Result<&str, Error> {
+    std::str::from_utf8(script).map_err(|error| {
         let start = error.valid_up_to();
         let end = start + error.error_len().unwrap_or(script.len() - start);
         ErrorKind::InvalidValue("a script must be UTF-8".to_owned()).at(Span { start, end })
-    })?;
-    parse(text, parameters)
+    })
 }
 
 /// True if an interactively typed script is complete and a shell may run it: it ends with a semicolon, outside strings
@@ -123,6 +133,11 @@ pub fn is_complete(script: &str) -> bool {
             }
         }
     }
+}
+
+/// About the bytes that a value takes in memory, and once more as text.
+pub(crate) fn value_memory(value: &Value) -> usize {
+    ScriptSize::of(value).memory()
 }
 
 /// Parses a single literal, such as a parameter's value.

@@ -5,8 +5,8 @@ use super::print::{FieldName, Quoted, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    Acknowledge, Cleanup, CleanupChange, MemberChange, MoveChange, Privileges, QuotaEntity, QuotaKind, QuotaName,
-    Roles, ScopeName, TopicChange,
+    Acknowledge, Cleanup, CleanupChange, MemberChange, MoveChange, QuotaEntity, QuotaKind, QuotaName, Roles, ScopeName,
+    TopicChange,
 };
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -267,10 +267,14 @@ impl Display for Administration {
                 write!(f, " ROLE {} {secret} '{}'", <&str>::from(role), SecretText::REDACTED)
             }
             Self::AlterUser { name, change } => {
-                write!(f, "ALTER USER {} SET ", Identifier(name))?;
+                write!(f, "ALTER USER {} ", Identifier(name))?;
                 match change {
-                    AlterUserClause::Role(role) => write!(f, "ROLE {}", <&str>::from(role)),
-                    AlterUserClause::Password(_) => write!(f, "PASSWORD '{}'", SecretText::REDACTED),
+                    AlterUserClause::Role(role) => write!(f, "SET ROLE {}", <&str>::from(role)),
+                    AlterUserClause::Password(_) => write!(f, "SET PASSWORD '{}'", SecretText::REDACTED),
+                    AlterUserClause::AddPassword(_) => {
+                        write!(f, "SET PASSWORD '{}' RETAIN CURRENT PASSWORD", SecretText::REDACTED)
+                    }
+                    AlterUserClause::DiscardOldPassword => f.write_str("DISCARD OLD PASSWORD"),
                 }
             }
             Self::DropUser(name) => write!(f, "DROP USER {}", Identifier(name)),
@@ -290,8 +294,27 @@ impl Display for Administration {
 impl Grant {
     fn print(&self, f: &mut Formatter<'_>, verb: &str, link: &str) -> fmt::Result {
         write!(f, "{verb} ")?;
-        list(f, privilege_names(self.privileges))?;
-        write!(f, " ON {} {link} {}", self.topic, Identifier(&self.user))
+        list(f, &self.operations)?;
+        write!(f, " ON {} {link} {}", self.on, Identifier(&self.user))
+    }
+}
+
+impl Display for GrantTarget {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(topic) => topic.fmt(f),
+            Self::TopicPrefix(TopicName { database, name }) => {
+                write!(f, "PREFIX {}", Quoted(name))?;
+                let database = database
+                    .as_ref()
+                    .map(|(namespace, name)| format!("{}.{}", Identifier(namespace), Identifier(name)));
+                clause(f, "IN", database)
+            }
+            Self::FullPrefix(prefix) => write!(f, "PREFIX {} IN STORE", Quoted(prefix)),
+            Self::Group(group) => write!(f, "GROUP {}", Quoted(group)),
+            Self::GroupPrefix(prefix) => write!(f, "GROUP PREFIX {}", Quoted(prefix)),
+            Self::Store => f.write_str("STORE"),
+        }
     }
 }
 
@@ -302,12 +325,6 @@ impl Display for TopicName {
         }
         write!(f, "{}", Identifier(&self.name))
     }
-}
-
-/// The names of the privileges in TessariQL.
-pub(super) fn privilege_names(privileges: Privileges) -> impl Iterator<Item = &'static str> {
-    let names = [(privileges.read, "read"), (privileges.write, "write")];
-    names.into_iter().filter_map(|(has, name)| has.then_some(name))
 }
 
 fn role_names(roles: Roles) -> String {

@@ -8,11 +8,12 @@ use super::reply::RespVersion;
 use super::table::CommandRow;
 use super::transaction::Transaction;
 use super::watch::CatalogChanges;
+use auth::AuditEntry;
 use auth::topic_names::{NameError, TopicAccessError};
 use auth::{Action, Auth, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
-use connections::{DenialLog, MemoryBudget, ResponseQuota};
+use connections::{MemoryBudget, RepeatFilter, ResponseQuota};
 use metrics::RespMetrics;
 use parking_lot::Mutex;
 use ql::exec::MessageWriter;
@@ -48,6 +49,10 @@ impl RespContext {
         self.broker.catalog().view()
     }
 
+    fn quota(&self, subject: &Subject, remote: SocketAddr) -> ResponseQuota {
+        self.budget.answers.quota(self.auth.quota_holder(subject, remote.ip()))
+    }
+
     /// True if clients need not sign in.
     pub fn is_open(&self) -> bool {
         self.view().is_open()
@@ -58,10 +63,10 @@ impl RespContext {
 pub(crate) struct RespPeer {
     pub shared: Arc<RespContext>,
     pub remote: SocketAddr,
-    /// Denials that were logged already.
-    pub refusals: DenialLog,
+    /// The denials and the trims of XADD that are in the audit log already.
+    pub logged: RepeatFilter,
     /// Memory for its responses.
-    pub quota: ResponseQuota,
+    quota: Mutex<ResponseQuota>,
     /// The client has sent its last byte and may have disconnected. Reads that can end early then do.
     pub has_ended: AtomicBool,
     subject: Mutex<Subject>,
@@ -71,8 +76,8 @@ impl RespPeer {
     pub fn new(shared: Arc<RespContext>, remote: SocketAddr) -> Self {
         Self {
             remote,
-            refusals: DenialLog::default(),
-            quota: shared.budget.answers.quota(remote.ip().to_canonical()),
+            logged: RepeatFilter::default(),
+            quota: Mutex::new(shared.quota(&Subject::Anonymous, remote)),
             shared,
             has_ended: AtomicBool::new(false),
             subject: Mutex::new(Subject::Anonymous),
@@ -99,7 +104,17 @@ impl RespPeer {
 
     /// Changes the user.
     pub fn set_subject(&self, subject: Subject) {
+        *self.quota.lock() = self.shared.quota(&subject, self.remote);
         *self.subject.lock() = subject;
+    }
+
+    pub fn quota(&self) -> ResponseQuota {
+        self.quota.lock().clone()
+    }
+
+    /// Begins the entry of a change in the audit log.
+    pub fn begin_audit(&self, what: String) -> AuditEntry {
+        self.shared.auth.audit().begin(&self.subject(), self.origin(), what)
     }
 
     pub fn origin(&self) -> Origin {
@@ -166,7 +181,7 @@ impl RespCall<'_> {
         let view = self.shared.view();
         let subject = self.peer.subject();
         let access_rights = auth::access_rights(&view, &subject)?;
-        let names = &self.shared.config.names;
+        let names = self.shared.config.names.for_scope(&view, access_rights.scope());
         match names.resolve(&view, Some(&access_rights), action, Key::parse(key)?.name) {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),
@@ -176,13 +191,13 @@ impl RespCall<'_> {
     }
 
     fn forbidden(&self, action: Action, key: &[u8]) -> RespError {
-        let (number, key) = (i16::try_from(self.number).unwrap_or(i16::MAX), shown(key));
+        let key = shown(key);
         let name = self.row.name;
-        self.peer.refusals.log_once(number, &key, || {
+        if self.peer.logged.is_new((self.number, &key)) {
             let line = format!("{name}: {action:?} {key}");
             let audit = self.shared.auth.audit();
             audit.refused(&self.peer.subject(), &self.peer.origin(), &line);
-        });
+        }
         let why = format!("this user has no permissions to run the '{name}' command on {key}");
         RespError::new(ErrorWord::NoPerm, why)
     }

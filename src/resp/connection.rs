@@ -265,6 +265,9 @@ impl RespConnection<'_> {
             return Ok(());
         }
         self.answer_all().await?;
+        let _counted = self.activity.hold_request(weight);
+        self.activity
+            .set_long_poll(request.duration() == CommandDuration::MayBlock);
         let Some(reply) = self.execute(&request).await? else {
             self.session.is_closing = true;
             return Ok(());

@@ -216,6 +216,7 @@ pub(crate) fn info(call: &RespCall<'_>, command: &Command) -> Reply {
 
 /// COMMAND, COMMAND COUNT, LIST, INFO. COMMAND DOCS is empty.
 pub(crate) fn command(command: &Command) -> Result<Reply, RespError> {
+    const MAX_DESCRIBED: usize = 500;
     let supported = || TABLE.iter().filter(|row| !matches!(row.kind, CommandKind::Refused(_)));
     let subcommand = command.argument(1);
     match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
@@ -223,6 +224,9 @@ pub(crate) fn command(command: &Command) -> Result<Reply, RespError> {
         (b"list", 2) => Ok(Reply::Array(supported().map(|row| Reply::text(row.name)).collect())),
         (b"docs", _) => Ok(Reply::Map(Vec::new())),
         (_, 1) | (b"info", 2) => Ok(Reply::Array(supported().map(described).collect())),
+        (b"info", names) if names > 2 + MAX_DESCRIBED => Err(RespError::invalid(format!(
+            "COMMAND INFO takes at most {MAX_DESCRIBED} names"
+        ))),
         (b"info", _) => {
             let known = |name| find(name).filter(|(_, row)| !matches!(row.kind, CommandKind::Refused(_)));
             let rows = command

@@ -123,7 +123,7 @@ impl StreamPartition {
         before: usize,
         permit: &mut ResponsePermit,
     ) -> Result<EncodedEntries, RespError> {
-        let (queries, quota) = (&call.shared.broker.queries, &call.peer.quota);
+        let (queries, quota) = (&call.shared.broker.queries, call.peer.quota());
         let max_bytes = call.shared.config.answer_bytes;
         let before = call.bytes_before() + before;
         let mut taken = EncodedEntries {

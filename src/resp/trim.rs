@@ -79,6 +79,14 @@ impl Trim {
         Err(RespError::invalid(format!("{} is compacted, so {advice}", topic.name)))
     }
 
+    /// The threshold, as a command names it.
+    pub(crate) fn threshold(&self, ids: Ids) -> String {
+        match self.keep {
+            TrimThreshold::Newest(count) => format!("MAXLEN {count}"),
+            TrimThreshold::From(id) => format!("MINID at offset {}", ids.at_or_after(id)),
+        }
+    }
+
     /// The new start offset of a stream with these offsets; `None` if nothing is to be removed.
     pub(crate) fn start(&self, ids: Ids, (start, end): (Offset, Offset)) -> Option<Offset> {
         let to = match self.keep {

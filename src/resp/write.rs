@@ -9,7 +9,10 @@ use super::reply::Reply;
 use super::stream::StreamPartition;
 use super::trim::Trim;
 use auth::Action;
+use auth::AuditEntry;
 use broker::AppendBatch;
+use broker::DeleteError;
+use cluster::raft::ProposeError;
 use partition_log::Offset;
 use ql::exec::{check_writable, too_large};
 use ql::json::byte_name;
@@ -24,6 +27,8 @@ pub(crate) struct PreparedEntry {
     batch: AppendBatch,
     /// The trim to apply after the append.
     trim: Option<Trim>,
+    /// Producers repeat their trim with each entry. Only the first of a connection is logged.
+    audit: Option<AuditEntry>,
 }
 
 /// XADD key [NOMKSTREAM] [trim] * field value ..: appends a message, as CREATE does. `None`:
@@ -64,7 +69,7 @@ pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<Pr
         None => key.partition_of(&topic)?,
         // A trim needs another right, and a single partition, as entries of several partitions have no order.
         Some(trim) => {
-            call.topic(Action::Declare, raw)?;
+            call.topic(Action::Delete, raw)?;
             trim.check(&topic)?;
             Some(key.stream_of(&topic)?)
         }
@@ -78,7 +83,16 @@ pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<Pr
     let batch = writer.prepare(&topic, partition, value, byte_names).await?;
     let index = batch.partition.index;
     let stream = StreamPartition { topic, index };
-    Ok(Some(PreparedEntry { stream, batch, trim }))
+    let line = trim
+        .map(|trim| audit_line("xadd", &stream, &trim))
+        .filter(|line| peer.logged.is_new(line));
+    let audit = line.map(|line| peer.begin_audit(line));
+    Ok(Some(PreparedEntry {
+        stream,
+        batch,
+        trim,
+        audit,
+    }))
 }
 
 /// Appends entries. On return, their order among the connection's appends is fixed. The future resolves with one
@@ -90,7 +104,7 @@ pub(crate) async fn append(
 ) -> impl Future<Output = Vec<Reply>> + Send + use<> {
     let parts = entries
         .into_iter()
-        .map(|entry| ((entry.stream, entry.trim), entry.batch));
+        .map(|entry| ((entry.stream, entry.trim, entry.audit), entry.batch));
     let (targets, batches): (Vec<_>, Vec<_>) = parts.unzip();
     let appended = shared.broker.appender.append(batches).await;
     let shared = shared.clone();
@@ -98,7 +112,11 @@ pub(crate) async fn append(
         // If several entries trim one stream, the last one trims most.
         let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
         let mut answers = Vec::with_capacity(targets.len());
-        for ((stream, trim), appended) in targets.into_iter().zip(appended.await) {
+        for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
+            // After any error, a repeat may succeed without a line of its own.
+            if let Some(entry) = audit {
+                entry.finish(&appended, |_| true);
+            }
             answers.push(match appended {
                 Ok(appended) => {
                     let ids = stream.ids();
@@ -121,6 +139,15 @@ pub(crate) async fn append(
         }
         answers
     }
+}
+
+fn audit_line(command: &str, stream: &StreamPartition, trim: &Trim) -> String {
+    format!(
+        "{command}: {}/{} {}",
+        stream.topic.full_name(),
+        stream.index,
+        trim.threshold(stream.ids())
+    )
 }
 
 /// Minimum size of these fields as a JSON object, without escapes.
@@ -155,7 +182,7 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
     Ok((object, byte_names))
 }
 
-/// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the right to alter the topic.
+/// XTRIM key and a [`Trim`]: moves the start of the stream, always exactly. Needs the right to delete records.
 pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw)?;
@@ -163,7 +190,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     if end != command.len() {
         return Err(RespError::syntax());
     }
-    let Some(topic) = call.topic(Action::Declare, raw)? else {
+    let Some(topic) = call.topic(Action::Delete, raw)? else {
         return Ok(Reply::Int(0));
     };
     trim.check(&topic)?;
@@ -174,7 +201,12 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
         return Ok(Reply::Int(0));
     };
     let deleter = &call.shared.broker.deleter;
-    let now = deleter.delete_records(&stream.topic, stream.index, Some(to)).await?;
+    let entry = call.peer.begin_audit(audit_line("xtrim", &stream, &trim));
+    let deleted = deleter.delete_records(&stream.topic, stream.index, Some(to)).await;
+    entry.finish(&deleted, |error| {
+        matches!(error, DeleteError::Propose(ProposeError::Unknown(_)))
+    });
+    let now = deleted?;
     Ok(Reply::Int((now - offsets.log_start).max(0)))
 }
 

@@ -25,8 +25,8 @@ DEFINE DATABASE name
 DEFINE TOPIC name [PARTITIONS 3 BY field | RETAIN 7d | RETAIN BYTES 1000000 | MAX BYTES 1000000 | COMPACT]
 DEFINE TOPIC name COMPACT [PARTITIONS 3 BY field | MIN LAG 1h | MAX LAG 1d | TOMBSTONES 1d | DIRTY RATIO 0.5 \
 | SEGMENT 7d | SEGMENT BYTES 100000000]
-DEFINE USER name ROLE VIEWER|EDITOR|OWNER PASSWORD 'secret'
-DEFINE USER name ON NAMESPACE <namespace> ROLE VIEWER|EDITOR|OWNER PASSWORD 'secret'
+DEFINE USER name ROLE VIEWER|EDITOR|OWNER|NONE PASSWORD 'secret'
+DEFINE USER name ON NAMESPACE <namespace> ROLE VIEWER|EDITOR|OWNER|NONE PASSWORD 'secret'
 DEFINE REPLICA name AT 'db-1.internal:9180' [CLIENTS AT 'db-1.internal:9092' | HTTP AT 'db-1.internal:9080' \
 | KAFKA AT 'db-1.example:9092' | KAFKA NONE | NODE '0123456789abcdef0123456789abcdef' \
 | ROLES SERVING|WRITABLE|COORDINATING]
@@ -44,8 +44,9 @@ ALTER TOPIC <topic> TOMBSTONES 1d
 ALTER TOPIC <topic> DIRTY RATIO 0.5
 ALTER TOPIC <topic> SEGMENT 7d
 ALTER TOPIC <topic> SEGMENT BYTES 100000000
-ALTER USER <user> SET ROLE VIEWER|EDITOR|OWNER
-ALTER USER <user> SET PASSWORD 'secret'
+ALTER USER <user> SET ROLE VIEWER|EDITOR|OWNER|NONE
+ALTER USER <user> SET PASSWORD 'secret' [RETAIN CURRENT PASSWORD]
+ALTER USER <user> DISCARD OLD PASSWORD
 ALTER REPLICA <member> AT 'db-1.internal:9180'
 ALTER REPLICA <member> CLIENTS|HTTP|KAFKA AT 'db-1.example:9092'
 ALTER REPLICA <member> KAFKA LISTENER outside AT 'lb.example:9094'
@@ -60,8 +61,14 @@ ALTER STORE HOLD|RELEASE VERSION
 ALTER QUOTA FOR USER <user> [WRITE 1000000 | READ 1000000]
 ALTER QUOTA FOR CLIENT 'id' [WRITE 1000000 | READ 1000000]
 ALTER QUOTA FOR DEFAULT USER|CLIENT [WRITE 1000000 | READ 1000000]
-GRANT READ|WRITE ON <topic> TO <user>
-REVOKE READ|WRITE ON <topic> FROM <user>
+GRANT READ|WRITE|CREATE|DELETE|DESCRIBE|ALL ON <topic> TO <user>
+GRANT READ|WRITE|CREATE|DELETE|DESCRIBE|ALL ON PREFIX 'app-' TO <user>
+GRANT READ|DELETE|DESCRIBE|ALL ON GROUP <group> TO <user>
+GRANT READ|DELETE|DESCRIBE|ALL ON GROUP PREFIX 'app-' TO <user>
+REVOKE READ|WRITE|CREATE|DELETE|DESCRIBE|ALL ON <topic> FROM <user>
+REVOKE READ|WRITE|CREATE|DELETE|DESCRIBE|ALL ON PREFIX 'app-' FROM <user>
+REVOKE READ|DELETE|DESCRIBE|ALL ON GROUP <group> FROM <user>
+REVOKE READ|DELETE|DESCRIBE|ALL ON GROUP PREFIX 'app-' FROM <user>
 DROP TOPIC <topic>
 DROP DATABASE <database>
 DROP NAMESPACE <namespace>
@@ -72,7 +79,7 @@ COMMIT
 CANCEL";
 
 /// The forms that contain all these words, for `\h`.
-pub(super) fn forms(words: &str) -> impl Iterator<Item = &'static str> {
+pub fn forms(words: &str) -> impl Iterator<Item = &'static str> {
     let words: Vec<String> = words.split_whitespace().map(str::to_ascii_uppercase).collect();
     FORMS.lines().filter(move |form| {
         let (head, _) = parts(form);
@@ -257,14 +264,14 @@ mod tests {
             ("USE NAMESPACE", "<namespace>"),
             ("USE NAMESPACE a", "DATABASE"),
             ("GRANT READ, WRITE", "ON"),
-            ("GRANT READ,", "READ WRITE"),
+            ("GRANT READ,", "READ WRITE CREATE DELETE DESCRIBE ALL"),
             ("GRANT READ ON a.`b-c`.d", "TO"),
             ("DEFINE TOPIC IF NOT EXISTS t RETAIN 7d MAX", "BYTES"),
             ("DEFINE TOPIC t RETAIN", "7d BYTES"),
             ("CREATE t = { a: [1, 2] }", ""),
             ("CREATE t = { a:", ""),
             ("INSERT INTO t (a, b)", "VALUES"),
-            ("ALTER USER ada SET ROLE", "VIEWER EDITOR OWNER"),
+            ("ALTER USER ada SET ROLE", "VIEWER EDITOR OWNER NONE"),
             ("READ FROM t FOR", "CONSUMER"),
             ("READ FROM t nonsense", ""),
             ("nonsense", ""),
@@ -278,7 +285,7 @@ mod tests {
 
     #[test]
     fn help_finds_forms_by_their_keywords() {
-        assert_eq!(forms("alter user").count(), 4);
+        assert_eq!(forms("alter user").count(), 5);
         assert_eq!(forms("topic").next(), Some("INFO FOR TOPIC <topic>"));
         assert_eq!(forms("nonsense").count(), 0);
         assert!(is_keyword("read") && is_keyword("COORDINATING") && !is_keyword("payments"));

@@ -81,6 +81,17 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
             break;
         }
         shell.interrupts = Some(Interrupts::catch());
+        let questions = shell.questions(&input);
+        shell.interrupts = None;
+        editor.set_helper(None);
+        let mut answers = questions
+            .iter()
+            .map(|question| editor.readline(question).unwrap_or_default());
+        if !answers.all(|answer| matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")) {
+            println!("Nothing was run.");
+            continue;
+        }
+        shell.interrupts = Some(Interrupts::catch());
         if let Err(error) = shell.run_command(command.unwrap_or(Command::Run(input))) {
             eprintln!("{}", shell.view.error("", &error));
         }
@@ -125,7 +136,10 @@ impl Shell {
         };
         let user = remote.user().map(|name| format!("INFO FOR USER {}", Identifier(&name)));
         let user = user.and_then(|script| self.info(&script).ok());
-        matches!(user, Some(Value::Object(user)) if user.contains_key("on") || user.contains_key("grants"))
+        user.is_some_and(|user| {
+            ["on", "grants"].iter().any(|field| *user.field(field) != Value::None)
+                || user.field("role").as_str() == Some("none")
+        })
     }
 
     fn run_command(&mut self, command: Command) -> Result<(), StoreError> {

@@ -10,6 +10,7 @@
 
 mod answer;
 mod command;
+mod confirm;
 mod editor;
 mod follow;
 mod form;
@@ -30,6 +31,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
+pub use grammar::forms as statement_forms;
 pub use prompt::{ask_password, can_ask};
 pub use remote::Remote;
 pub use store::{ScriptTarget, StoreError};

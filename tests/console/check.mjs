@@ -357,6 +357,23 @@ async function phone(browser, url, prepare) {
   await one.close();
 }
 
+/** Grants a group to the user `clerk`, and revokes it. */
+async function editGrants(page) {
+  await page.getByRole("button", { name: "New user" }).click();
+  await page.getByLabel("Name").fill("clerk");
+  await page.getByLabel("Password").fill("clerk-password");
+  await page.getByRole("button", { name: "Declare" }).click();
+  const granted = page.getByText("Is granted read on GROUP 'billing'.");
+  await row(page, "clerk").getByRole("button", { name: "Grant" }).click();
+  await page.getByLabel("Kind").selectOption("group");
+  await page.getByLabel("Name or prefix").fill("billing");
+  await page.getByRole("dialog").getByRole("button", { name: "Grant" }).click();
+  await granted.waitFor();
+  await row(page, "clerk").getByRole("button", { name: "Revoke" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Revoke" }).click();
+  await granted.waitFor({ state: "detached" });
+}
+
 /** Closes an open store, and looks at it as somebody who may only read. */
 async function closedStore(browser, url, [owner, password], open) {
   const one = await openPage(browser, url);
@@ -383,6 +400,7 @@ async function closedStore(browser, url, [owner, password], open) {
   await page.getByLabel("Password").fill("reader-password");
   await page.getByRole("button", { name: "Declare" }).click();
   await row(page, "reader").waitFor();
+  if (CONSOLE_OWNER) await editGrants(page);
   await go("#/query");
   await page.getByRole("button", { name: "Run" }).click();
   await page.getByRole("region", { name: "Results" }).waitFor();

@@ -81,7 +81,7 @@ impl Wire {
     pub fn signed_in(port: u16, user: &str, password: &str) -> Self {
         let mut wire = Self::connect(port);
         let answer = wire.sign_in(user, password);
-        assert_eq!((answer.error_code, answer.error_message), (0, None), "{user}");
+        assert_eq!(answer.error_code, 0, "{user}: {:?}", answer.error_message);
         wire
     }
 

@@ -7,7 +7,7 @@
 //! * [`stored`]: the stored batches of a partition.
 
 mod consumer_protocol;
-mod ecosystem;
+pub(crate) mod ecosystem;
 mod example;
 mod groups;
 mod kafka_tools;

@@ -5,5 +5,6 @@ mod authorization;
 mod proxy;
 mod quotas;
 mod sasl;
+mod tenants;
 mod tls;
 mod users;

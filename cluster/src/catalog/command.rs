@@ -6,16 +6,19 @@
 
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
+use super::grants::Grant;
 use super::member::MemberCommand;
-use super::model::{Acknowledge, PasswordHash, Privileges, Role, Topic, User};
+use super::model::{Acknowledge, PasswordHash, Role, Scope, Topic, User};
 use super::quotas::{QuotaEntity, QuotaKind};
+use super::sign_ins::Guess;
+use super::state::GroupRecord;
 use super::state::GroupSetting;
 use super::version::check_supported;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use storage::ids::{BrokerId, NamespaceId, NodeId, RangeId, TopicId, UserId};
+use storage::ids::{BrokerId, DatabaseId, NodeId, RangeId, TopicId, UserId};
 use storage::machine::{NewerVersion, Payload};
 use uuid::Uuid;
 
@@ -97,14 +100,27 @@ pub struct UserRef {
     pub id: Option<UserId>,
 }
 
+impl From<&User> for UserRef {
+    fn from(user: &User) -> Self {
+        Self {
+            name: user.name.clone(),
+            id: Some(user.id),
+        }
+    }
+}
+
 /// One change of a user.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UserChange {
     /// A new role; the scope stays.
     Role(Role),
-    /// A new password. Ends all sessions that signed in with the old one.
+    /// A new password. Ends all sessions that signed in with an earlier one.
     Password(PasswordHash),
+    /// A new password. The current one stays valid, as the old one.
+    AddPassword(PasswordHash),
+    /// Ends the old password, and the sessions that signed in with it.
+    DiscardOldPassword,
 }
 
 /// The user who requested a command, as of the moment when the rights were checked.
@@ -114,24 +130,15 @@ pub enum UserChange {
 pub enum Requester {
     /// No user: the store had none.
     Anonymous,
-    /// A user, with everything that its rights depend on.
-    User {
-        id: UserId,
-        /// The number of its password.
-        credential: u64,
-        role: Role,
-        /// Whether it had grants.
-        granted: bool,
-    },
+    /// A user, with its [`User::revision`].
+    User { id: UserId, revision: u64 },
 }
 
 impl From<Option<&User>> for Requester {
     fn from(user: Option<&User>) -> Self {
         user.map_or(Self::Anonymous, |user| Self::User {
             id: user.id,
-            credential: user.credential,
-            role: user.role,
-            granted: user.granted,
+            revision: user.revision,
         })
     }
 }
@@ -195,13 +202,13 @@ pub enum CatalogCommand {
     AlterTopic { topic: TopicId, changes: Vec<TopicChange> },
     /// Drops a topic with all its data.
     DropTopic { topic: TopicId },
-    /// Records the namespace that coordinates a group, where nothing else decides it. The first record wins.
-    RecordGroup { group: String, namespace: NamespaceId },
-    /// Removes the record of a deleted group, if it still names this namespace.
-    ForgetGroup { group: String, namespace: NamespaceId },
+    /// Records the database of a group. The first record for its scope wins.
+    RecordGroup(GroupRecord),
+    /// Removes the records of deleted groups, as far as they name this database.
+    ForgetGroups { database: DatabaseId, groups: Vec<String> },
     /// Sets or removes settings of a group.
     AlterGroup {
-        scope: Option<NamespaceId>,
+        scope: Scope,
         group: String,
         changes: Vec<(GroupSetting, Option<u32>)>,
     },
@@ -218,7 +225,7 @@ pub enum CatalogCommand {
         ranges: Vec<RangeId>,
         command: Box<CatalogCommand>,
     },
-    /// A command that is refused if it adds topics, and the store then has more than `max`.
+    /// A command that is refused if it adds topics, and their database then has more than `max`.
     WithTopicLimit { max: u32, command: Box<CatalogCommand> },
     /// Allocates a block of producer ids. No id is allocated twice.
     AllocateProducerIds { count: u32 },
@@ -240,18 +247,10 @@ pub enum CatalogCommand {
     AlterUser { user: UserRef, change: UserChange },
     /// Drops a user. Dropping the last one opens the store again.
     DropUser { user: UserRef },
-    /// Grants a user privileges on a topic within its scope.
-    Grant {
-        user: UserRef,
-        topic: TopicId,
-        privileges: Privileges,
-    },
-    /// Revokes a user's privileges on a topic.
-    Revoke {
-        user: UserRef,
-        topic: TopicId,
-        privileges: Privileges,
-    },
+    /// Gives a user grants within its scope.
+    Grant { user: UserRef, grants: Vec<Grant> },
+    /// Removes those of the grants that the user has.
+    Revoke { user: UserRef, grants: Vec<Grant> },
     /// Sets or removes quotas, in bytes per second.
     AlterQuota {
         entity: QuotaEntity,
@@ -259,6 +258,7 @@ pub enum CatalogCommand {
     },
     /// Counts a wrong password for a name, whether or not such a user exists.
     CountWrongPassword {
+        guess: Guess,
         /// The name; its first 200 bytes are kept.
         name: String,
         /// The proposer's clock, milliseconds since the epoch.
@@ -269,7 +269,12 @@ pub enum CatalogCommand {
     /// Records that a user signed in from an address, and resets the count of wrong passwords from there.
     RecordSignIn { name: String, address: IpAddr, now_ms: i64 },
     /// Counts a wrong password from an address that the user has signed in from. It delays no other address.
-    CountWrongPasswordFrom { name: String, address: IpAddr, now_ms: i64 },
+    CountWrongPasswordFrom {
+        guess: Guess,
+        name: String,
+        address: IpAddr,
+        now_ms: i64,
+    },
     /// Changes members or the placement of ranges.
     Member(MemberCommand),
     /// Applies all of these commands or none.
@@ -329,8 +334,8 @@ pub enum CatalogReply {
     Store(Uuid),
     /// The node's broker id in the Kafka protocol.
     Broker(BrokerId),
-    /// The namespace that coordinates the group.
-    Namespace(NamespaceId),
+    /// The database of the group.
+    Database(DatabaseId),
     /// First id of the block.
     ProducerIds(i64),
     /// One reply for each command of `Together`.

@@ -46,11 +46,13 @@ pub enum CatalogError {
     #[error("{requested} partitions: {why}")]
     InvalidPartitions { requested: u32, why: String },
     /// The command would add a topic beyond its limit.
-    #[error("the store may have at most {max} topics")]
+    #[error("the database may have at most {max} topics")]
     TooManyTopics { max: u32 },
-    /// The revocation would remove the user's last grant.
-    #[error("this is the last grant of {name}")]
-    LastGrant { name: String },
+    /// The tenant has used up its share of the catalog.
+    #[error(
+        "this database or namespace has used up its share of the catalog; drop topics, users or grants that are not needed"
+    )]
+    NoRoom,
     /// The store would have users but no owner.
     #[error("{name} is the last owner of the store")]
     LastOwner { name: String },
@@ -61,7 +63,7 @@ pub enum CatalogError {
     #[error("node {node} was dropped and cannot come back")]
     NodeTombstoned { node: NodeId },
     /// Before the command was applied, the store got its first user, or the requesting user was dropped or got another
-    /// role, a new password or its first grant.
+    /// role, a new password or fewer rights.
     #[error("your rights changed before the command was applied; sign in again and retry")]
     RequesterChanged,
     /// A value out of bounds.

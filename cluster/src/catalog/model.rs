@@ -1,7 +1,7 @@
 //! The rows of the catalog.
 
 use super::cleanup::Cleanup;
-use imbl::OrdMap;
+use super::grants::Grants;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,7 +132,7 @@ pub struct RangeRow {
     pub lost: bool,
     /// Number of partitions on it, for even placement.
     pub partitions: u32,
-    /// Number of namespaces whose coordinator range it is.
+    /// Number of namespaces whose coordinator range it is. A dropped database that still has groups counts as one.
     pub coordinated_namespaces: u32,
     /// The ranges that its first partitions came through by splits, the oldest first.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -187,26 +187,44 @@ pub struct User {
     pub role: Role,
     /// The password's hash.
     pub hash: PasswordHash,
-    /// Grows with each change of the password. Sessions with an earlier number end.
+    /// The hash of the password before, while that is still valid.
+    pub old_hash: Option<PasswordHash>,
+    /// The number of the password. It grows with each change.
     pub credential: u64,
-    /// Grants, by topic.
-    pub grants: OrdMap<TopicId, Privileges>,
-    /// Set by the first grant for ever: from then on the user has its grants only, and no rights of its role.
+    /// Grows with each change that may take a right away.
+    pub revision: u64,
+    /// Its grants.
+    pub grants: Grants,
+    /// Set by the first grant on topics, until the role is set again: the user has its grants only, and no rights of its role.
     pub granted: bool,
+    /// Set by the first grant on groups, until the role is set again: the user has only the groups that it is granted.
+    pub has_group_grants: bool,
 }
 
 impl User {
+    /// The valid passwords with their numbers, the newest first.
+    pub fn passwords(&self) -> impl Iterator<Item = (u64, &PasswordHash)> {
+        let old = self.old_hash.iter().map(|hash| (self.credential - 1, hash));
+        [(self.credential, &self.hash)].into_iter().chain(old)
+    }
+
+    /// The role, unless grants have replaced it.
+    pub fn effective_role(&self) -> Role {
+        if self.granted { Role::None } else { self.role }
+    }
+
     /// Whether the user has all rights in the whole store.
     pub fn owns_store(&self) -> bool {
-        self.scope == Scope::Store && self.role == Role::Owner && !self.granted
+        self.scope == Scope::Store && self.effective_role() == Role::Owner && !self.has_group_grants
     }
 }
 
-/// Where a user's role holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A part of the store: where a user's rights hold, or where a consumer group lives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
     /// Everywhere.
+    #[default]
     Store,
     /// In one namespace.
     Namespace(NamespaceId),
@@ -214,34 +232,29 @@ pub enum Scope {
     Database(DatabaseId),
 }
 
+impl Scope {
+    /// The database, if it is one.
+    pub fn database(self) -> Option<DatabaseId> {
+        match self {
+            Self::Database(id) => Some(id),
+            Self::Store | Self::Namespace(_) => None,
+        }
+    }
+}
+
 /// A user's rights. Each role includes the rights of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "lowercase")]
 pub enum Role {
+    /// Has no rights but its grants.
+    None,
     /// May read.
     Viewer,
     /// May also write and declare.
     Editor,
     /// May also manage users, and in the store scope its members.
     Owner,
-}
-
-/// The rights that a grant gives on its topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Privileges {
-    /// Reading.
-    pub read: bool,
-    /// Writing.
-    pub write: bool,
-}
-
-impl Privileges {
-    /// Whether no right is given.
-    pub fn is_empty(self) -> bool {
-        !self.read && !self.write
-    }
 }
 
 /// A password's hash in PHC form. `Debug` does not show it.
@@ -260,13 +273,4 @@ impl PasswordHash {
     pub fn expose(&self) -> &str {
         &self.0
     }
-}
-
-/// Consecutive wrong passwords for a name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrongPasswords {
-    /// How many.
-    pub count: u32,
-    /// Time of the last one, milliseconds since the epoch.
-    pub last_ms: i64,
 }

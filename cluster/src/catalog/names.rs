@@ -6,6 +6,8 @@ use super::error::{CatalogError, ObjectKind};
 pub const MAX_NAME: usize = 200;
 /// Most bytes in a topic's name, as in Kafka.
 pub const MAX_TOPIC_NAME: usize = 249;
+/// Most bytes in the id of a consumer group.
+pub const MAX_GROUP_ID: usize = 1024;
 
 impl ObjectKind {
     /// Whether names of this kind may contain the character. Separators are excluded: `.` before a topic's name, `/`

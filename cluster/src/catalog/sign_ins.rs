@@ -3,7 +3,6 @@
 //! An address that a user has signed in from has a count of its own. All other addresses share one count for each name.
 //! Unknown names are counted, too, which hides who exists.
 
-use super::model::WrongPasswords;
 use super::names::MAX_NAME;
 use super::state::CatalogState;
 use imbl::OrdMap;
@@ -17,6 +16,42 @@ pub const MAX_NAMES: usize = 10_000;
 const MAX_CLIENTS: usize = 10_000;
 /// A count expires after this time without a wrong password. Milliseconds.
 const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
+
+/// So many different wrong passwords are recognised when they come again.
+const MAX_GUESSES: usize = 8;
+
+/// Tells wrong passwords apart: 32 bits of a salted Argon2id hash. It protects them as well as the right one is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guess(pub u32);
+
+/// Consecutive wrong passwords for a name. A client that repeats an outdated password makes one guess.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrongPasswords {
+    /// How many different ones.
+    pub count: u32,
+    /// Time of the last one, milliseconds since the epoch.
+    pub last_ms: i64,
+    /// The last ones, the newest first.
+    pub guesses: [Option<Guess>; MAX_GUESSES],
+}
+
+impl WrongPasswords {
+    /// Whether this password is counted already.
+    pub fn includes(&self, guess: Guess) -> bool {
+        self.guesses.contains(&Some(guess))
+    }
+
+    /// Counts a password, unless it is counted already.
+    pub fn add(&mut self, guess: Guess, now_ms: i64) {
+        if !self.includes(guess) {
+            self.count = self.count.saturating_add(1);
+            // Members' clocks differ, so the last time never goes back.
+            self.last_ms = self.last_ms.max(now_ms);
+            self.guesses.rotate_right(1);
+            self.guesses[0] = Some(guess);
+        }
+    }
+}
 
 /// A user at an address that it has signed in from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,9 +70,9 @@ pub(super) struct SignIns {
 }
 
 impl SignIns {
-    pub(super) fn count(&mut self, name: &str, now_ms: i64) {
+    pub(super) fn count(&mut self, name: &str, guess: Guess, now_ms: i64) {
         let name = key(name);
-        let wrong = counted(self.names.get(name).copied(), now_ms);
+        let wrong = counted(self.names.get(name).copied(), guess, now_ms);
         insert(&mut self.names, name.to_owned(), wrong, MAX_NAMES, |wrong| {
             (wrong.count, wrong.last_ms)
         });
@@ -57,13 +92,13 @@ impl SignIns {
         );
     }
 
-    pub(super) fn count_from(&mut self, name: &str, address: IpAddr, now_ms: i64) {
+    pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
         // The proposer knows of a sign-in, but its record may have been lost.
         let before = self.clients.get(&key);
         let client = KnownClient {
             signed_in_ms: before.map_or(now_ms, |before| before.signed_in_ms),
-            wrong: Some(counted(before.and_then(|before| before.wrong), now_ms)),
+            wrong: Some(counted(before.and_then(|before| before.wrong), guess, now_ms)),
         };
         self.put(key, client);
     }
@@ -76,14 +111,11 @@ impl SignIns {
 }
 
 /// The count after another wrong password.
-fn counted(before: Option<WrongPasswords>, now_ms: i64) -> WrongPasswords {
-    let count = match before {
-        Some(before) if now_ms.saturating_sub(before.last_ms) < EXPIRY_MS => before.count.saturating_add(1),
-        _ => 1,
-    };
-    // Members' clocks differ, so the last time never goes back.
-    let last_ms = before.map_or(now_ms, |before| before.last_ms.max(now_ms));
-    WrongPasswords { count, last_ms }
+fn counted(before: Option<WrongPasswords>, guess: Guess, now_ms: i64) -> WrongPasswords {
+    let recent = before.filter(|before| now_ms.saturating_sub(before.last_ms) < EXPIRY_MS);
+    let mut wrong = recent.unwrap_or_default();
+    wrong.add(guess, now_ms);
+    wrong
 }
 
 /// Inserts into a map of at most `most` entries. The entry of the lowest rank makes room.

@@ -17,7 +17,7 @@ impl CatalogCommand {
             | Self::DropNamespace { .. }
             | Self::DropDatabase { .. }
             | Self::DropTopic { .. }
-            | Self::ForgetGroup { .. } => SpaceUse::Deletion,
+            | Self::ForgetGroups { .. } => SpaceUse::Deletion,
             Self::InitializeStore { .. }
             | Self::JoinNode { .. }
             | Self::Member(_)
@@ -38,7 +38,7 @@ impl CatalogCommand {
             | Self::DefineUser { .. }
             | Self::Grant { .. }
             | Self::AlterQuota { .. }
-            | Self::RecordGroup { .. }
+            | Self::RecordGroup(_)
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::AlterTopic { changes, .. } => topic_space_use(changes),
             Self::OnBehalfOf { command, .. }

@@ -1,32 +1,40 @@
 //! The catalog's state. Its maps are persistent, so a view is a cheap clone and never changes.
 
+use super::accounts::Charges;
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
+use super::grants::Resource;
 use super::member::Member;
-use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User, is_default};
+use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User};
 use super::moves::MoveSettings;
 use super::names::check_name;
 use super::quotas::{QuotaEntity, QuotaRates};
 use super::sign_ins::SignIns;
 use dropped::Dropped;
+use groups::{DroppedDatabase, GroupRecords};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
 use uuid::Uuid;
 
+mod charges;
 mod dropped;
 mod groups;
 mod members;
 mod pool;
 mod racks;
 mod retention;
+mod rows;
+mod scopes;
 mod splits;
 mod topics;
 
-pub use groups::{GroupSetting, GroupSettings};
+pub use charges::MAX_DECLARED_BYTES;
+pub use groups::{GroupRecord, GroupSetting, GroupSettings, MAX_GROUP_RECORD_BYTES};
 pub use pool::MAX_REPLICAS;
 pub(crate) use racks::Candidate;
+pub(super) use rows::Rows;
 
 /// Most partitions one topic may have.
 pub const MAX_PARTITIONS: u32 = 100_000;
@@ -44,7 +52,9 @@ pub struct CatalogState {
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
     namespaces: OrdMap<String, Arc<Namespace>>,
+    namespace_names: OrdMap<NamespaceId, String>,
     databases: OrdMap<(NamespaceId, String), Arc<Database>>,
+    databases_by_id: OrdMap<DatabaseId, Arc<Database>>,
     topics: OrdMap<(DatabaseId, String), Arc<Topic>>,
     topics_by_id: OrdMap<TopicId, Arc<Topic>>,
     topics_by_uuid: OrdMap<Uuid, Arc<Topic>>,
@@ -52,10 +62,15 @@ pub struct CatalogState {
     /// The highest term of a range that was retired.
     retired_term: u64,
     moves: MoveSettings,
-    groups: OrdMap<String, NamespaceId>,
-    group_settings: OrdMap<(Option<NamespaceId>, String), GroupSettings>,
+    groups: GroupRecords,
+    dropped_databases: OrdMap<DatabaseId, DroppedDatabase>,
+    group_settings: OrdMap<(Scope, String), GroupSettings>,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
+    /// How many grants name each group or prefix, by the scope of their users.
+    pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, i32>>,
+    /// What the declarations cost.
+    pub(super) charges: Charges,
     /// See [`Self::has_changed_users`].
     has_changed_users: bool,
     pub(super) quotas: OrdMap<QuotaEntity, QuotaRates>,
@@ -93,109 +108,6 @@ impl Default for NextIds {
             range: 1,
             producer_id: 1000,
             user: 1,
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) struct Rows {
-    store: Option<Uuid>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    incarnation: Option<Uuid>,
-    store_version: u32,
-    is_version_held: bool,
-    default_retain_ms: Option<u64>,
-    members: Vec<Arc<Member>>,
-    banned: Vec<NodeId>,
-    namespaces: Vec<Arc<Namespace>>,
-    databases: Vec<Arc<Database>>,
-    topics: Vec<Arc<Topic>>,
-    ranges: Vec<Arc<RangeRow>>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    retired_term: u64,
-    #[serde(default, skip_serializing_if = "is_default")]
-    moves: MoveSettings,
-    groups: Vec<(String, NamespaceId)>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    group_settings: Vec<((Option<NamespaceId>, String), GroupSettings)>,
-    dropped: Dropped,
-    users: Vec<Arc<User>>,
-    has_changed_users: bool,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    quotas: Vec<(QuotaEntity, QuotaRates)>,
-    sign_ins: SignIns,
-    next: NextIds,
-    first_producer_id: i64,
-    version: u64,
-    rights_version: u64,
-}
-
-impl From<&CatalogState> for Rows {
-    fn from(s: &CatalogState) -> Self {
-        Self {
-            store: s.store,
-            incarnation: s.incarnation,
-            store_version: s.store_version,
-            is_version_held: s.is_version_held,
-            default_retain_ms: s.default_retain_ms,
-            members: s.members.values().cloned().collect(),
-            banned: s.banned.iter().copied().collect(),
-            namespaces: s.namespaces.values().cloned().collect(),
-            databases: s.databases.values().cloned().collect(),
-            topics: s.topics.values().cloned().collect(),
-            ranges: s.ranges.values().cloned().collect(),
-            retired_term: s.retired_term,
-            moves: s.moves,
-            groups: s.groups.iter().map(|(k, v)| (k.clone(), *v)).collect(),
-            group_settings: s.group_settings.clone().into_iter().collect(),
-            dropped: s.dropped.clone(),
-            users: s.users.values().cloned().collect(),
-            has_changed_users: s.has_changed_users,
-            quotas: s.quotas.clone().into_iter().collect(),
-            sign_ins: s.sign_ins.clone(),
-            next: s.next,
-            first_producer_id: s.first_producer_id,
-            version: s.version,
-            rights_version: s.rights_version,
-        }
-    }
-}
-
-fn index<K: Ord + Clone, V>(rows: &[Arc<V>], key: fn(&V) -> K) -> OrdMap<K, Arc<V>> {
-    rows.iter().map(|row| (key(row), row.clone())).collect()
-}
-
-impl From<Rows> for CatalogState {
-    fn from(r: Rows) -> Self {
-        Self {
-            store: r.store,
-            incarnation: r.incarnation,
-            store_version: r.store_version,
-            is_version_held: r.is_version_held,
-            default_retain_ms: r.default_retain_ms,
-            members: index(&r.members, |m| m.broker),
-            banned: r.banned.into_iter().collect(),
-            namespaces: index(&r.namespaces, |n| n.name.clone()),
-            databases: index(&r.databases, |d| (d.namespace, d.name.clone())),
-            topics_by_id: index(&r.topics, |t| t.id),
-            topics_by_uuid: index(&r.topics, |t| t.uuid),
-            topics: index(&r.topics, |t| (t.database, t.name.clone())),
-            ranges: index(&r.ranges, |g| g.id),
-            retired_term: r.retired_term,
-            moves: r.moves,
-            groups: r.groups.into_iter().collect(),
-            group_settings: r.group_settings.into_iter().collect(),
-            dropped: r.dropped,
-            users: index(&r.users, |u| u.name.clone()),
-            has_changed_users: r.has_changed_users,
-            quotas: r.quotas.into_iter().collect(),
-            sign_ins: r.sign_ins,
-            next: r.next,
-            first_producer_id: r.first_producer_id,
-            version: r.version,
-            rights_version: r.rights_version,
-            avoided: Vec::new(),
-            avoided_ranges: Vec::new(),
         }
     }
 }
@@ -240,12 +152,12 @@ impl CatalogState {
 
     /// One namespace, by identity.
     pub fn namespace_by_id(&self, id: NamespaceId) -> Option<&Arc<Namespace>> {
-        self.namespaces.values().find(|n| n.id == id)
+        self.namespaces.get(self.namespace_names.get(&id)?)
     }
 
     /// One database, by identity.
     pub fn database_by_id(&self, id: DatabaseId) -> Option<&Arc<Database>> {
-        self.databases.values().find(|d| d.id == id)
+        self.databases_by_id.get(&id)
     }
 
     /// The member's name, or its node id if it has none.
@@ -349,6 +261,11 @@ impl CatalogState {
         self.topics.ptr_eq(&other.topics)
     }
 
+    /// The same check for databases.
+    pub fn has_databases_of(&self, other: &CatalogState) -> bool {
+        self.databases.ptr_eq(&other.databases)
+    }
+
     /// The same check for users and their rights.
     pub fn has_users_of(&self, other: &CatalogState) -> bool {
         self.users.ptr_eq(&other.users)
@@ -404,6 +321,8 @@ impl CatalogState {
                     coordinator: self.pick_coordinator_range(replication)?,
                 };
                 self.next.namespace += 1;
+                self.admit(self.container_charge(Scope::Store))?;
+                self.namespace_names.insert(row.id, name.clone());
                 self.namespaces.insert(name, Arc::new(row));
             }
             CatalogCommand::AlterNamespace {
@@ -432,16 +351,12 @@ impl CatalogState {
                 }
                 let id = DatabaseId(self.next.database);
                 self.next.database += 1;
-                self.databases.insert(key, Arc::new(Database { id, namespace, name }));
+                self.admit(self.container_charge(Scope::Namespace(namespace)))?;
+                let row = Arc::new(Database { id, namespace, name });
+                self.databases.insert(key, row.clone());
+                self.databases_by_id.insert(id, row);
             }
-            CatalogCommand::DropDatabase { namespace, name } => {
-                let row = self.find_database(&namespace, &name)?.clone();
-                let topics = self.topics_in(row.id).map(|topic| &topic.name);
-                check_empty(ObjectKind::Database, &name, ObjectKind::Topic, topics)?;
-                let users = self.users_on(Scope::Database(row.id));
-                check_empty(ObjectKind::Database, &name, ObjectKind::User, users)?;
-                self.databases.remove(&(row.namespace, name));
-            }
+            CatalogCommand::DropDatabase { namespace, name } => self.drop_database(&namespace, name)?,
             CatalogCommand::DefineTopic {
                 namespace,
                 database,
@@ -453,13 +368,9 @@ impl CatalogState {
             } => return self.define_topic(&namespace, &database, name, if_not_exists, spec, uuid, now_ms),
             CatalogCommand::AlterTopic { topic, changes } => return self.alter_topic(topic, changes),
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
-            CatalogCommand::RecordGroup { group, namespace } => return self.record_group(group, namespace),
-            CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group((scope, group), changes)?,
-            CatalogCommand::ForgetGroup { group, namespace } => {
-                if self.groups.get(&group) == Some(&namespace) {
-                    self.groups.remove(&group);
-                }
-            }
+            CatalogCommand::RecordGroup(record) => return self.record_group(record),
+            CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(scope, group, changes)?,
+            CatalogCommand::ForgetGroups { database, groups } => self.forget_groups(database, &groups),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
                 return self.apply_command(*command);
             }
@@ -476,15 +387,7 @@ impl CatalogState {
                 self.avoided_ranges.clear();
                 return reply;
             }
-            CatalogCommand::WithTopicLimit { max, command } => {
-                let allowed = self.topic_count().max(max as usize);
-                let reply = self.apply_command(*command)?;
-                return if self.topic_count() <= allowed {
-                    Ok(reply)
-                } else {
-                    Err(CatalogError::TooManyTopics { max })
-                };
-            }
+            CatalogCommand::WithTopicLimit { max, command } => return self.apply_with_topic_limit(max, *command),
             CatalogCommand::AllocateProducerIds { count } => {
                 let first = self.next.producer_id;
                 self.next.producer_id = first
@@ -503,23 +406,22 @@ impl CatalogState {
             } => return self.define_user(name, if_not_exists, &scope, role, hash),
             CatalogCommand::AlterUser { user, change } => self.alter_user(&user, change)?,
             CatalogCommand::DropUser { user } => self.drop_user(&user)?,
-            CatalogCommand::Grant {
-                user,
-                topic,
-                privileges,
-            } => self.grant(&user, topic, privileges)?,
-            CatalogCommand::Revoke {
-                user,
-                topic,
-                privileges,
-            } => self.revoke(&user, topic, privileges)?,
+            CatalogCommand::Grant { user, grants } => {
+                grants.into_iter().try_for_each(|grant| self.grant(&user, grant))?
+            }
+            CatalogCommand::Revoke { user, grants } => {
+                grants.into_iter().try_for_each(|grant| self.revoke(&user, grant))?
+            }
             CatalogCommand::AlterQuota { entity, changes } => self.alter_quota(entity, changes)?,
-            CatalogCommand::CountWrongPassword { name, now_ms } => self.sign_ins.count(&name, now_ms),
+            CatalogCommand::CountWrongPassword { guess, name, now_ms } => self.sign_ins.count(&name, guess, now_ms),
             CatalogCommand::ForgetWrongPasswords { name } => self.sign_ins.forget(&name),
             CatalogCommand::RecordSignIn { name, address, now_ms } => self.sign_ins.record(&name, address, now_ms),
-            CatalogCommand::CountWrongPasswordFrom { name, address, now_ms } => {
-                self.sign_ins.count_from(&name, address, now_ms)
-            }
+            CatalogCommand::CountWrongPasswordFrom {
+                guess,
+                name,
+                address,
+                now_ms,
+            } => self.sign_ins.count_from(&name, address, guess, now_ms),
             CatalogCommand::Member(command) => return self.change_members(command),
             CatalogCommand::Batch(commands) => {
                 let replies = commands.into_iter().map(|command| self.apply_command(command));
@@ -553,6 +455,21 @@ impl CatalogState {
         })
     }
 
+    fn drop_database(&mut self, namespace: &str, name: String) -> Result<(), CatalogError> {
+        let row = self.find_database(namespace, &name)?.clone();
+        let topics = self.topics_in(row.id).map(|topic| &topic.name);
+        check_empty(ObjectKind::Database, &name, ObjectKind::Topic, topics)?;
+        let users = self.users_on(Scope::Database(row.id));
+        check_empty(ObjectKind::Database, &name, ObjectKind::User, users)?;
+        self.keep_coordinator(&row);
+        self.end_groups_of(Scope::Database(row.id));
+        self.charges
+            .remove(self.container_charge(Scope::Namespace(row.namespace)));
+        self.databases.remove(&(row.namespace, name));
+        self.databases_by_id.remove(&row.id);
+        Ok(())
+    }
+
     fn drop_namespace(&mut self, name: &str) -> Result<(), CatalogError> {
         let row = self.find_namespace(name)?.clone();
         let databases = self.databases(row.id).map(|database| &database.name);
@@ -560,10 +477,12 @@ impl CatalogState {
         let users = self.users_on(Scope::Namespace(row.id));
         check_empty(ObjectKind::Namespace, name, ObjectKind::User, users)?;
         self.namespaces.remove(name);
+        self.namespace_names.remove(&row.id);
         self.change_range(row.coordinator, |range| {
             range.coordinated_namespaces = range.coordinated_namespaces.saturating_sub(1);
         });
-        self.forget_groups(row.id);
+        self.end_groups_of(Scope::Namespace(row.id));
+        self.charges.remove(self.container_charge(Scope::Store));
         Ok(())
     }
 }

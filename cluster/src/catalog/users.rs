@@ -2,11 +2,12 @@
 
 use super::command::{CatalogReply, Requester, ScopeName, UserChange, UserRef};
 use super::error::{CatalogError, ObjectKind};
-use super::model::{PasswordHash, Privileges, Role, Scope, User};
+use super::grants::{Grant, Grants, Resource, ResourceKind, any_covering};
+use super::model::{PasswordHash, Role, Scope, User};
 use super::names::check_name;
 use super::state::{CatalogState, name_taken, unknown};
 use std::sync::Arc;
-use storage::ids::{TopicId, UserId};
+use storage::ids::UserId;
 
 impl CatalogState {
     /// The users, by name.
@@ -54,11 +55,15 @@ impl CatalogState {
             scope: self.find_scope(scope)?,
             role,
             hash,
+            old_hash: None,
             credential: 1,
-            grants: imbl::OrdMap::new(),
+            revision: 0,
+            grants: Grants::default(),
             granted: false,
+            has_group_grants: false,
             name,
         };
+        self.admit(self.user_charge(&user))?;
         self.next.user += 1;
         // Earlier wrong passwords for this name don't count against the new user.
         self.sign_ins.forget(&user.name);
@@ -69,63 +74,103 @@ impl CatalogState {
     pub(super) fn alter_user(&mut self, user: &UserRef, change: UserChange) -> Result<(), CatalogError> {
         let row = self.change_user(user)?;
         match change {
-            UserChange::Role(role) => row.role = role,
+            UserChange::Role(role) => {
+                let has = |kind| row.grants.iter().any(|grant| grant.resource.kind == kind);
+                (row.granted, row.has_group_grants) = (has(ResourceKind::Topic), has(ResourceKind::Group));
+                row.role = role;
+                row.revision += 1;
+            }
             UserChange::Password(hash) => {
-                row.hash = hash;
+                (row.hash, row.old_hash) = (hash, None);
                 row.credential += 1;
+                row.revision += 1;
                 self.sign_ins.forget(&user.name);
+            }
+            // A repeated statement would end the password that the clients still use.
+            UserChange::AddPassword(_) if row.old_hash.is_some() => {
+                let why = format!("{} has two passwords already; DISCARD OLD PASSWORD first", user.name);
+                return Err(CatalogError::InvalidValue(why));
+            }
+            UserChange::AddPassword(hash) => {
+                row.old_hash = Some(std::mem::replace(&mut row.hash, hash));
+                row.credential += 1;
+            }
+            UserChange::DiscardOldPassword => {
+                row.old_hash = None;
+                row.revision += 1;
             }
         }
         Ok(())
     }
 
     pub(super) fn drop_user(&mut self, user: &UserRef) -> Result<(), CatalogError> {
-        self.change_user(user)?;
+        let row = self.change_user(user)?.clone();
+        for grant in row.grants.iter() {
+            self.count_closing_grant(row.scope, grant.resource, -1);
+        }
+        self.charges.remove(self.user_charge(&row));
         self.users.remove(&user.name);
         Ok(())
     }
 
-    pub(super) fn grant(&mut self, user: &UserRef, topic: TopicId, more: Privileges) -> Result<(), CatalogError> {
-        let row = self.find_topic(topic)?.clone();
-        let user = self.change_user(user)?;
-        let reachable = match user.scope {
-            Scope::Store => true,
-            Scope::Namespace(id) => id == row.namespace,
-            Scope::Database(id) => id == row.database,
-        };
-        if !reachable {
+    pub(super) fn grant(&mut self, user: &UserRef, grant: Grant) -> Result<(), CatalogError> {
+        grant.check()?;
+        let (scope, kind) = (self.change_user(user)?.scope, grant.resource.kind);
+        if kind == ResourceKind::Topic && !grant.resource.overlaps(&self.name_prefix(scope)) {
             return Err(CatalogError::OutsideScope {
                 name: user.name.clone(),
             });
         }
-        if !more.is_empty() {
-            let held = user.grants.entry(topic).or_default();
-            held.read |= more.read;
-            held.write |= more.write;
-            user.granted = true;
+        self.remove_grant(user, grant.clone())?;
+        self.admit(self.row_charge(scope, &grant))?;
+        self.count_closing_grant(scope, grant.resource.clone(), 1);
+        let row = self.change_user(user)?;
+        row.grants.insert(grant);
+        let is_restricted = match kind {
+            ResourceKind::Topic => &mut row.granted,
+            ResourceKind::Group => &mut row.has_group_grants,
+            ResourceKind::Store => return Ok(()),
+        };
+        if !*is_restricted {
+            *is_restricted = true;
+            row.revision += 1;
         }
         Ok(())
     }
 
-    /// Refuses to remove the last grant: a user without any is useless, so the operator most likely wants to drop the
-    /// user.
-    pub(super) fn revoke(&mut self, user: &UserRef, topic: TopicId, less: Privileges) -> Result<(), CatalogError> {
-        self.find_topic(topic)?;
-        let user = self.change_user(user)?;
-        let Some(held) = user.grants.get_mut(&topic) else {
-            return Ok(());
-        };
-        held.read &= !less.read;
-        held.write &= !less.write;
-        if held.is_empty() {
-            user.grants.remove(&topic);
-        }
-        if user.grants.is_empty() {
-            return Err(CatalogError::LastGrant {
-                name: user.name.clone(),
-            });
+    pub(super) fn revoke(&mut self, user: &UserRef, grant: Grant) -> Result<(), CatalogError> {
+        self.change_user(user)?.revision += 1;
+        self.remove_grant(user, grant)
+    }
+
+    fn remove_grant(&mut self, user: &UserRef, grant: Grant) -> Result<(), CatalogError> {
+        let row = self.change_user(user)?;
+        if let (scope, Some(removed)) = (row.scope, row.grants.remove(grant)) {
+            self.charges.remove(self.row_charge(scope, &removed));
+            self.count_closing_grant(scope, removed.resource, -1);
         }
         Ok(())
+    }
+
+    /// Whether a grant of a user with exactly this scope names the group.
+    pub fn is_group_granted(&self, scope: Scope, group: &str) -> bool {
+        let closed = self.closed_groups.get(&scope);
+        closed.is_some_and(|closed| any_covering(closed, Resource::named(ResourceKind::Group, group), |_| true))
+    }
+
+    /// Keeps the index of [`Self::is_group_granted`] up to date, for a grant that comes or goes.
+    pub(super) fn count_closing_grant(&mut self, scope: Scope, resource: Resource, change: i32) {
+        if !resource.closes_groups() {
+            return;
+        }
+        let closed = self.closed_groups.entry(scope).or_default();
+        match closed.get(&resource).unwrap_or(&0) + change {
+            0 => closed.remove(&resource),
+            count => closed.insert(resource, count),
+        };
+        if closed.is_empty() {
+            self.closed_groups.remove(&scope);
+        }
     }
 
     fn change_user(&mut self, user: &UserRef) -> Result<&mut User, CatalogError> {
@@ -133,17 +178,6 @@ impl CatalogState {
         row.filter(|row| user.id.is_none_or(|id| id == row.id))
             .map(Arc::make_mut)
             .ok_or_else(|| unknown(ObjectKind::User, &user.name))
-    }
-
-    /// Removes all grants on a dropped topic.
-    pub(super) fn drop_grants(&mut self, topic: TopicId) {
-        let holders = self.users.values().filter(|u| u.grants.contains_key(&topic));
-        let holders: Vec<String> = holders.map(|u| u.name.clone()).collect();
-        for name in holders {
-            if let Some(row) = self.users.get_mut(&name) {
-                Arc::make_mut(row).grants.remove(&topic);
-            }
-        }
     }
 
     /// Refuses a change that removes the last owner of the store, unless it removes the last user and so opens the

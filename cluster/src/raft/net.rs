@@ -42,8 +42,11 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The longest message: the longest entry plus its envelope. Snapshots are shorter, as they have no record data.
-const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
+/// The largest snapshot. It has no records, but all that the limits on groups, positions and declarations admit.
+pub const MAX_SNAPSHOT: usize = 1 << 30;
+/// The longest message: a snapshot or an entry, plus its envelope.
+const MAX_MESSAGE: usize = MAX_SNAPSHOT + (2 << 20);
+const _: () = assert!(MAX_COMMAND <= MAX_SNAPSHOT);
 
 /// The connections of a range to its other members. Without peers, no node is reachable.
 #[derive(Clone)]

@@ -114,9 +114,8 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
         .collect()
 }
 
-/// A user with grants has nothing but its grants, so all that the connector needs is granted. Groups need no grant of
-/// their own: who may read a topic may join groups in its namespace. A name without a database is one of the node's
-/// `--kafka-database`, which has to be selected first.
+/// A user with grants has nothing but its grants, so all that the connector needs is granted. A name without a database
+/// is one of the node's `--kafka-database`, which has to be selected first.
 fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
         let names: Vec<String> = operations.iter().map(|o| o.to_string().to_lowercase()).collect();
@@ -127,7 +126,11 @@ fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> 
         };
         format!("GRANT {} ON `{topic}` TO `{user}`;", names.join(", "))
     });
-    grants.collect()
+    let groups = needs.groups.iter().map(|group| {
+        let group = group.replace('\\', r"\\").replace('\'', r"\'");
+        format!("GRANT read ON GROUP '{group}' TO `{user}`;")
+    });
+    grants.chain(groups).collect()
 }
 
 /// A word for a shell.
@@ -183,6 +186,7 @@ mod tests {
             [
                 "GRANT write ON `shop`.`orders`.`dead` TO `tessel`;",
                 "GRANT read ON `shop`.`orders`.`payments` TO `tessel`;",
+                "GRANT read ON GROUP 'tessel orders' TO `tessel`;",
             ]
         );
     }

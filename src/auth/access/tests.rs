@@ -1,7 +1,9 @@
 //! All combinations of roles, scopes and grants.
 
 use super::*;
-use cluster::catalog::{Acknowledge, CatalogCommand, PasswordHash, ScopeName, TopicSpec, UserChange, UserRef};
+use cluster::catalog::{
+    Acknowledge, CatalogCommand, Grant, PasswordHash, Resource, ScopeName, TopicSpec, UserChange, UserRef,
+};
 use storage::ids::NodeId;
 
 use crate::Principal;
@@ -66,18 +68,18 @@ fn define(s: &mut CatalogState, name: &str, scope: ScopeName, role: Role) {
 }
 
 fn grant(s: &mut CatalogState, name: &str, topic: (&str, &str, &str), read: bool, write: bool) {
-    let topic = s.topic(topic.0, topic.1, topic.2).unwrap().id;
+    let topic = s.topic(topic.0, topic.1, topic.2).unwrap().full_name();
     let user = UserRef {
         name: name.into(),
         id: None,
     };
-    let privileges = Privileges { read, write };
-    s.apply(CatalogCommand::Grant {
-        user,
-        topic,
-        privileges,
-    })
-    .unwrap();
+    let operations = [read.then_some(Operation::Read), write.then_some(Operation::Write)]
+        .into_iter()
+        .flatten();
+    let grants = operations
+        .map(|operation| Grant::new(operation, Resource::named(ResourceKind::Topic, &topic)))
+        .collect();
+    s.apply(CatalogCommand::Grant { user, grants }).unwrap();
 }
 
 fn subject(s: &CatalogState, name: &str) -> Subject {
@@ -112,26 +114,24 @@ fn letters(s: &CatalogState, name: &str, on: &str, within: bool) -> String {
         [n, d, t] => AccessTarget::Topic(s.topic(n, d, t).unwrap()),
         _ => panic!("{on}"),
     };
-    let may = |action: &Action| {
-        if within {
-            rights.may_within(*action, on)
-        } else {
-            rights.may(*action, on)
-        }
+    let may = |action: &Action| match on {
+        AccessTarget::Store if within => rights.may_within(*action, Scope::Store),
+        AccessTarget::Namespace(row) if within => rights.may_within(*action, Scope::Namespace(row.id)),
+        AccessTarget::Database(row) if within => rights.may_within(*action, Scope::Database(row.id)),
+        _ => rights.may(*action, on),
     };
-    let word = |action: &Action| match action {
-        Action::Describe => 'd',
-        Action::Read => 'r',
-        Action::Write => 'w',
-        Action::Declare => 'D',
-        Action::Administer => 'A',
-    };
-    ACTIONS.iter().filter(|action| may(action)).map(word).collect()
+    ACTIONS
+        .iter()
+        .zip("drwDA".chars())
+        .filter(|(action, _)| may(action))
+        .map(|(_, letter)| letter)
+        .collect()
 }
 
 #[test]
 fn roles_apply_within_the_scope_only() {
     let all = |role| match role {
+        Role::None => "",
         Role::Viewer => "dr",
         Role::Editor => "drwD",
         Role::Owner => "drwDA",
@@ -210,8 +210,12 @@ fn revoking_all_grants_does_not_restore_the_role() {
     define(&mut s, "root", ScopeName::Store, Role::Owner);
     define(&mut s, "user", ScopeName::Store, Role::Owner);
     grant(&mut s, "user", ("a", "x", "t"), true, true);
-    let topic = s.topic("a", "x", "t").unwrap().id;
-    s.apply(CatalogCommand::DropTopic { topic }).unwrap();
+    let user = s.user("user").unwrap().clone();
+    s.apply(CatalogCommand::Revoke {
+        user: UserRef::from(&*user),
+        grants: user.grants.iter().collect(),
+    })
+    .unwrap();
     for on in ["", "a", "a.x", "a.x.u"] {
         assert_eq!(letters(&s, "user", on, false), "", "{on}");
         assert_eq!(letters(&s, "user", on, true), "", "{on}");

@@ -17,16 +17,16 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
             need(SpaceUse::Deletion)
         }
         Some(RangeCommand::ChangePositions {
-            namespace,
+            database,
             reader,
             changes,
             ..
         }) => {
             let positions = view.positions.lock();
-            let grows = positions.would_grow(namespace, &reader, &changes);
+            let grows = positions.would_grow(database, &reader, &changes);
             SpaceNeed {
                 purpose: if grows { SpaceUse::Growth } else { SpaceUse::Update },
-                bytes: command.size() as u64 + positions.rewritten_bytes(namespace, &reader),
+                bytes: command.size() as u64 + positions.rewritten_bytes(database, &reader),
             }
         }
     }

@@ -1,10 +1,10 @@
-//! StoredReader positions: the interface for protocol servers and group coordinators.
+//! Reader positions: the interface for protocol servers and group coordinators.
 
 use crate::LeaderLocation;
 use crate::command::{PositionVerdict, RangeAnswer, RangeCommand};
-use crate::positions::{MemberRows, Positions, StoredReader};
+use crate::positions::{Positions, StoredReader};
 use crate::ranges::Ranges;
-use crate::{BrokerParts, GroupMetadata, Position, PositionError, ReaderChange, RemoteReader, StoredPosition};
+use crate::{BrokerParts, Position, PositionError, ReaderChange, RemoteReader, StoredPosition};
 use cluster::catalog::{Catalog, Topic};
 use cluster::peer::proto::{PositionQuery, PositionRow};
 use cluster::raft::ProposeError;
@@ -12,8 +12,11 @@ use futures::future::join_all;
 use partition_log::Offset;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::{NamespaceId, PartitionId, RangeId, TopicId};
+use storage::ids::{DatabaseId, PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
+
+/// A list of the positions in a topic ends with the reader that brings it to this size. No answer could show more.
+const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the positions of readers and consumer groups.
 pub struct PositionStore {
@@ -35,21 +38,21 @@ impl PositionStore {
         }
     }
 
-    /// Changes a reader's positions with one entry in the log of the namespace's coordinator range. All changes apply
+    /// Changes a reader's positions with one entry in the log of the database's coordinator range. All changes apply
     /// or none. Conditions are checked against the state before. Positions in dropped topics are ignored.
     pub async fn change(
         &self,
-        namespace: NamespaceId,
+        database: DatabaseId,
         reader: &str,
         changes: Vec<ReaderChange>,
     ) -> Result<(), PositionError> {
         if changes.is_empty() {
             return Ok(());
         }
-        let range = self.coordinator_range(namespace)?;
+        let range = self.coordinator_range(database)?;
         let answer = self
             .ranges
-            .propose(range, self.command(namespace, reader, changes, None))
+            .propose(range, self.command(database, reader, changes, None))
             .await?;
         changed(&answer)
     }
@@ -59,33 +62,33 @@ impl PositionStore {
     pub async fn change_in(
         &self,
         term: u64,
-        namespace: NamespaceId,
+        database: DatabaseId,
         reader: &str,
         changes: Vec<ReaderChange>,
     ) -> Result<(), PositionError> {
         if changes.is_empty() {
             return Ok(());
         }
-        let range = self.coordinator_range(namespace)?;
+        let range = self.coordinator_range(database)?;
         let held = self.ranges.get(range).filter(|held| {
             let now = held.leadership();
             now.serves_here && now.term == term
         });
         let held = held.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The lead may be lost and won again before the command is in the log.
-        let command = self.command(namespace, reader, changes, Some(term)).encode();
+        let command = self.command(database, reader, changes, Some(term)).encode();
         changed(&held.range.propose(Payload::head(command)).await?)
     }
 
     fn command(
         &self,
-        namespace: NamespaceId,
+        database: DatabaseId,
         reader: &str,
         changes: Vec<ReaderChange>,
         term: Option<u64>,
     ) -> RangeCommand {
         RangeCommand::ChangePositions {
-            namespace,
+            database,
             reader: reader.to_owned(),
             changes,
             max_bytes: self.max_bytes,
@@ -96,101 +99,81 @@ impl PositionStore {
     /// All positions of one reader.
     pub async fn of_reader(
         &self,
-        namespace: NamespaceId,
+        database: DatabaseId,
         reader: &str,
     ) -> Result<Vec<(PartitionId, Position)>, PositionError> {
         let query = PositionQuery {
             reader: Some(reader.to_owned()),
-            ..self.query(namespace)?
+            ..self.query(database)?
         };
         let rows = self.list_positions(query).await?.into_iter();
         let id = |row: &PositionRow| PartitionId::new(row.topic, row.index);
         Ok(rows.map(|row| (id(&row), row.position.unwrap_or_default())).collect())
     }
 
-    /// Everything that is stored about a reader. Only for the node that leads the namespace's coordinator range; others
+    /// Everything that is stored about a reader. Only for the node that leads the database's coordinator range; others
     /// get [`ProposeError::NotLeader`].
-    pub async fn reader(&self, namespace: NamespaceId, name: &str) -> Result<StoredReader, PositionError> {
-        let find = |positions: &Positions| positions.reader(namespace, name).cloned();
-        Ok(self.read_namespace(namespace, find).await?.unwrap_or_default())
+    pub async fn reader(&self, database: DatabaseId, name: &str) -> Result<StoredReader, PositionError> {
+        let find = |positions: &Positions| positions.reader(database, name).cloned();
+        Ok(self.read_database(database, find).await?.unwrap_or_default())
     }
 
-    /// What `select` takes from the positions of several readers, in order. The list ends with the reader that
-    /// brings it to `most` offsets. For the same node as [`Self::reader`].
-    pub async fn offsets_of<T>(
+    /// Up to `most` readers of a database from a name on, with what `select` takes from each. Reads this node's copy.
+    pub fn local_page<T>(
         &self,
-        namespace: NamespaceId,
-        readers: &[String],
+        database: DatabaseId,
+        from: &str,
         most: usize,
-        select: fn(PartitionId, &Position) -> T,
-    ) -> Result<Vec<Vec<T>>, PositionError> {
-        let list = |positions: &Positions| {
-            let (mut all, mut count) = (Vec::new(), 0);
-            for name in readers {
-                let reader = positions.reader(namespace, name);
-                let offsets = reader.into_iter().flat_map(|reader| &reader.positions);
-                let offsets: Vec<_> = offsets.map(|(id, position)| select(*id, position)).collect();
-                count += offsets.len();
-                all.push(offsets);
-                if count >= most {
-                    break;
-                }
-            }
-            all
-        };
-        self.read_namespace(namespace, list).await
+        select: fn(&StoredReader) -> T,
+    ) -> Vec<(String, T)> {
+        let page = self.read_local(database, |positions| {
+            let readers = positions.readers_from(database, from).take(most);
+            Some(readers.map(|(name, reader)| (name.clone(), select(reader))).collect())
+        });
+        page.unwrap_or_default()
     }
 
-    /// All readers of a namespace, with their groups' metadata. For the same node as [`Self::reader`].
-    pub async fn readers(&self, namespace: NamespaceId) -> Result<Vec<(String, Option<GroupMetadata>)>, PositionError> {
-        let list = |positions: &Positions| {
-            let readers = positions.readers(namespace);
-            readers
-                .map(|(name, r)| (name.clone(), r.group.clone()))
-                .collect::<Vec<_>>()
-        };
-        self.read_namespace(namespace, list).await
-    }
-
-    /// Resolves once this node surely leads the namespace's coordinator range, and has applied all that was committed
+    /// Resolves once this node surely leads the database's coordinator range, and has applied all that was committed
     /// before. Waits briefly for a range that is starting.
-    pub async fn read_barrier(&self, namespace: NamespaceId) -> Result<(), PositionError> {
-        self.read_namespace(namespace, |_| ()).await
+    pub async fn read_barrier(&self, database: DatabaseId) -> Result<(), PositionError> {
+        self.read_database(database, |_| ()).await
     }
 
-    /// The names of a namespace's readers that match, in this node's copy of the coordinator range.
-    pub fn local_readers(&self, namespace: NamespaceId, matches: impl Fn(&StoredReader) -> bool) -> Vec<String> {
-        let names = self.read_local(namespace, |positions| {
-            let readers = positions.readers(namespace).filter(|(_, reader)| matches(reader));
+    /// The names of a database's readers that match, in this node's copy of the coordinator range.
+    pub fn local_readers(&self, database: DatabaseId, matches: impl Fn(&StoredReader) -> bool) -> Vec<String> {
+        let names = self.read_local(database, |positions| {
+            let readers = positions.readers(database).filter(|(_, reader)| matches(reader));
             Some(readers.map(|(name, _)| name.clone()).collect())
         });
         names.unwrap_or_default()
     }
 
-    /// The metadata and members of a reader's group, in this node's copy of the coordinator range.
-    pub fn local_group(&self, namespace: NamespaceId, reader: &str) -> Option<(GroupMetadata, MemberRows)> {
-        self.read_local(namespace, |positions| {
-            let reader = positions.reader(namespace, reader)?;
-            Some((reader.group.clone()?, reader.members.clone()))
-        })
+    /// What `select` takes from a reader, in this node's copy of the coordinator range. `None` if it has no such reader.
+    pub fn local_reader<T>(
+        &self,
+        database: DatabaseId,
+        name: &str,
+        select: impl FnOnce(&StoredReader) -> T,
+    ) -> Option<T> {
+        self.read_local(database, |positions| positions.reader(database, name).map(select))
     }
 
-    /// Reads this node's copy of a namespace's coordinator range, without a barrier. `None` if it has none.
-    fn read_local<T>(&self, namespace: NamespaceId, read: impl FnOnce(&Positions) -> Option<T>) -> Option<T> {
-        let held = self.ranges.get(self.coordinator_range(namespace).ok()?)?;
+    /// Reads this node's copy of a database's coordinator range, without a barrier. `None` if it has none.
+    fn read_local<T>(&self, database: DatabaseId, read: impl FnOnce(&Positions) -> Option<T>) -> Option<T> {
+        let held = self.ranges.get(self.coordinator_range(database).ok()?)?;
         read(&held.view.positions.lock())
     }
 
     /// The readers in all coordinator ranges that this node leads.
-    pub fn led_readers(&self) -> BTreeSet<(NamespaceId, String)> {
+    pub fn led_readers(&self) -> BTreeSet<(DatabaseId, String)> {
         let led = self.ranges.led_here().into_iter();
         led.flat_map(|(_, held)| held.view.positions.lock().all()).collect()
     }
 
     /// The committed offsets of one of these readers, without those that are just being committed.
-    pub fn led_offsets(&self, namespace: NamespaceId, reader: &str) -> Vec<(PartitionId, Offset)> {
-        let offsets = self.read_local(namespace, |positions| {
-            let own = positions.reader(namespace, reader)?.positions.iter();
+    pub fn led_offsets(&self, database: DatabaseId, reader: &str) -> Vec<(PartitionId, Offset)> {
+        let offsets = self.read_local(database, |positions| {
+            let own = positions.reader(database, reader)?.positions.iter();
             Some(own.map(|(id, position)| (*id, Offset(position.offset))).collect())
         });
         offsets.unwrap_or_default()
@@ -200,7 +183,7 @@ impl PositionStore {
     pub async fn in_topic(&self, topic: &Topic) -> Result<Vec<(String, u32, Position)>, PositionError> {
         let query = PositionQuery {
             topic: Some(topic.id.0),
-            ..self.query(topic.namespace)?
+            ..self.query(topic.database)?
         };
         let rows = self.list_positions(query).await?.into_iter();
         Ok(rows
@@ -209,25 +192,25 @@ impl PositionStore {
             .collect())
     }
 
-    /// Positions in a topic that readers of these namespaces hold. Each coordinator range gets one request. The error
+    /// Positions in a topic that readers of these databases hold. Each coordinator range gets one request. The error
     /// says why some are missing, if any are.
     ///
-    /// A reader belongs to the topic's namespace. The exception is Kafka groups: they belong to the namespace of their
-    /// user, or to the one that resolves their unqualified topic names, and may read topics of other namespaces.
-    pub async fn in_namespaces(
+    /// A reader belongs to the topic's database. The exception is Kafka groups: they may read topics of other databases.
+    pub async fn in_databases(
         &self,
-        namespaces: &BTreeSet<NamespaceId>,
+        databases: &BTreeSet<DatabaseId>,
         topic: TopicId,
+        reader: Option<&str>,
     ) -> (Vec<StoredPosition>, Option<PositionError>) {
         let coordinator_ranges: BTreeSet<RangeId> = {
             let view = self.catalog.view();
-            let rows = namespaces.iter().filter_map(|id| view.namespace_by_id(*id));
-            rows.map(|row| row.coordinator).collect()
+            databases.iter().filter_map(|id| view.coordinator_range(*id)).collect()
         };
         let lists = coordinator_ranges.into_iter().map(|range| {
             self.list_positions(PositionQuery {
                 range: range.0,
                 topic: Some(topic.0),
+                reader: reader.map(str::to_owned),
                 ..PositionQuery::default()
             })
         });
@@ -236,7 +219,7 @@ impl PositionStore {
             match kept {
                 Ok(kept) => {
                     let kept = kept.into_iter().map(stored);
-                    all.extend(kept.filter(|(namespace, ..)| namespaces.contains(namespace)));
+                    all.extend(kept.filter(|(database, ..)| databases.contains(database)));
                 }
                 Err(error) => missed = Some(error),
             }
@@ -244,18 +227,18 @@ impl PositionStore {
         (all, missed)
     }
 
-    fn coordinator_range(&self, namespace: NamespaceId) -> Result<RangeId, PositionError> {
-        match self.catalog.view().namespace_by_id(namespace) {
-            Some(row) => Ok(row.coordinator),
-            None => Err(PositionError::NoNamespace),
-        }
+    fn coordinator_range(&self, database: DatabaseId) -> Result<RangeId, PositionError> {
+        self.catalog
+            .view()
+            .coordinator_range(database)
+            .ok_or(PositionError::NoDatabase)
     }
 
-    /// A query for the readers of a namespace.
-    fn query(&self, namespace: NamespaceId) -> Result<PositionQuery, PositionError> {
+    /// A query for the readers of a database.
+    fn query(&self, database: DatabaseId) -> Result<PositionQuery, PositionError> {
         Ok(PositionQuery {
-            range: self.coordinator_range(namespace)?.0,
-            namespace: Some(namespace.0),
+            range: self.coordinator_range(database)?.0,
+            database: Some(database.0),
             ..PositionQuery::default()
         })
     }
@@ -275,13 +258,13 @@ impl PositionStore {
             .await
     }
 
-    /// Reads from a namespace's coordinator range, if this node leads it. Waits briefly for a range that is starting.
-    async fn read_namespace<T>(
+    /// Reads from a database's coordinator range, if this node leads it. Waits briefly for a range that is starting.
+    async fn read_database<T>(
         &self,
-        namespace: NamespaceId,
+        database: DatabaseId,
         read: impl FnOnce(&Positions) -> T,
     ) -> Result<T, PositionError> {
-        let range = self.coordinator_range(namespace)?;
+        let range = self.coordinator_range(database)?;
         self.ranges.wait_for_local_lead(range).await?;
         self.read_led(range, read).await
     }
@@ -298,28 +281,43 @@ impl PositionStore {
 }
 
 fn select(positions: &Positions, query: &PositionQuery) -> Vec<PositionRow> {
-    let namespace = NamespaceId(query.namespace.unwrap_or_default());
-    let row = |namespace: NamespaceId, reader, id: PartitionId, position| PositionRow {
-        namespace: namespace.0,
+    let database = DatabaseId(query.database.unwrap_or_default());
+    let row = |database: DatabaseId, reader, id: PartitionId, position| PositionRow {
+        database: database.0,
         reader,
         topic: id.topic.0,
         index: id.index,
         position: Some(position),
     };
-    if let Some(reader) = &query.reader {
-        let own = positions.of(namespace, reader).into_iter();
-        return own.map(|(id, at)| row(namespace, String::new(), id, at)).collect();
+    if let (Some(reader), None) = (&query.reader, query.topic) {
+        let own = positions.of(database, reader).into_iter();
+        return own.map(|(id, at)| row(database, String::new(), id, at)).collect();
     }
     let topic = TopicId(query.topic.unwrap_or_default());
-    let kept = positions.in_topic_of_all(topic).into_iter();
-    let kept = kept.filter(|(of, ..)| query.namespace.is_none() || *of == namespace);
-    kept.map(|(of, reader, index, at)| row(of, reader, PartitionId { topic, index }, at))
-        .collect()
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    for of in positions
+        .databases()
+        .filter(|of| query.database.is_none() || *of == database)
+    {
+        for (name, reader) in positions
+            .readers(of)
+            .filter(|(name, _)| query.reader.as_ref().is_none_or(|wanted| wanted == *name))
+        {
+            for (id, position) in reader.in_topic(topic) {
+                bytes += size_of::<PositionRow>() + name.len() + position.metadata.len();
+                rows.push(row(of, name.clone(), *id, position.clone()));
+            }
+            if bytes > MAX_LISTED_BYTES {
+                return rows;
+            }
+        }
+    }
+    rows
 }
 
 fn stored(row: PositionRow) -> StoredPosition {
     let position = row.position.unwrap_or_default();
-    (NamespaceId(row.namespace), row.reader, row.index, position)
+    (DatabaseId(row.database), row.reader, row.index, position)
 }
 
 fn changed(answer: &[u8]) -> Result<(), PositionError> {

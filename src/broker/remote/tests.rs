@@ -13,7 +13,7 @@ use messages::{decode, encode};
 use partition_log::{Offset, ReadError, Slice};
 use proptest::prelude::*;
 use record::BatchHeader;
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
 
 fn from(offset: Offset) -> FetchFrom {
     FetchFrom {
@@ -296,33 +296,33 @@ async fn positions_are_the_same_from_every_member() {
         index: 1,
     };
     let change = vec![ReaderChange::Set(id, position.clone())];
-    let namespace = topic.namespace;
+    let database = topic.database;
     trio.get(3)
         .broker
         .positions
-        .change(namespace, "r", change)
+        .change(database, "r", change)
         .await
         .unwrap();
     let mut leaders = 0;
     for member in [1, 2, 3].map(|id| &trio.get(id).broker) {
-        let positions = member.positions.of_reader(namespace, "r").await.unwrap();
+        let positions = member.positions.of_reader(database, "r").await.unwrap();
         assert_eq!(positions, [(id, position.clone())]);
-        assert_eq!(member.positions.of_reader(namespace, "nobody").await.unwrap(), []);
-        // Only the leader of the coordinator range lists readers.
-        if let Ok(readers) = member.positions.readers(namespace).await {
-            assert_eq!(readers, [("r".to_owned(), None)]);
+        assert_eq!(member.positions.of_reader(database, "nobody").await.unwrap(), []);
+        // Only the leader of the coordinator range has a barrier.
+        if member.positions.read_barrier(database).await.is_ok() {
+            assert_eq!(member.positions.local_readers(database, |_| true), ["r"]);
             leaders += 1;
         }
         let all = member.positions.in_topic(&topic).await.unwrap();
         assert_eq!(all, [("r".to_owned(), 1, position.clone())]);
-        let (kept, missed) = member.positions.in_namespaces(&[namespace].into(), topic.id).await;
+        let (kept, missed) = member.positions.in_databases(&[database].into(), topic.id, None).await;
         assert_eq!(
             (kept, missed),
-            (vec![(namespace, "r".to_owned(), 1, position.clone())], None)
+            (vec![(database, "r".to_owned(), 1, position.clone())], None)
         );
         let (others, _) = member
             .positions
-            .in_namespaces(&[NamespaceId(99)].into(), topic.id)
+            .in_databases(&[DatabaseId(99)].into(), topic.id, None)
             .await;
         assert_eq!(others, []);
     }

@@ -5,7 +5,7 @@ use crate::{
     AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionError,
     ReaderChange,
 };
-use cluster::catalog::{CatalogError, CatalogFailure, Requester, Role, Topic, TopicSpec};
+use cluster::catalog::{CatalogError, CatalogFailure, Requester, Topic, TopicSpec};
 use cluster::raft::ProposeError;
 use futures::FutureExt;
 use partition_log::Offset;
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::clock::own_ms;
 use storage::fs::MemoryFs;
-use storage::ids::{NamespaceId, PartitionId, UserId};
+use storage::ids::{DatabaseId, PartitionId, UserId};
 
 /// What a query finds in the first partition.
 fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {
@@ -439,32 +439,29 @@ async fn positions_are_kept_per_reader_and_survive() {
     ];
     broker
         .positions
-        .change(topic.namespace, "kafka:billing", set.clone())
+        .change(topic.database, "kafka:billing", set.clone())
         .await
         .unwrap();
-    let moved = broker.positions.change(topic.namespace, "kafka:billing", set).await;
+    let moved = broker.positions.change(topic.database, "kafka:billing", set).await;
     assert_eq!(moved, Err(PositionError::Moved));
-    let readers = broker.positions.readers(topic.namespace).await.unwrap();
+    let readers = broker
+        .positions
+        .local_page(topic.database, "", 10, |reader| reader.group.clone());
     assert_eq!(readers, [("kafka:billing".to_owned(), None)]);
-    let nowhere = broker.positions.of_reader(NamespaceId(99), "kafka:billing").await;
-    assert_eq!(nowhere, Err(PositionError::NoNamespace));
+    let nowhere = broker.positions.of_reader(DatabaseId(99), "kafka:billing").await;
+    assert_eq!(nowhere, Err(PositionError::NoDatabase));
     let store = store.crash().await;
     let found = store
         .broker
         .positions
-        .of_reader(topic.namespace, "kafka:billing")
+        .of_reader(topic.database, "kafka:billing")
         .await
         .unwrap();
     assert_eq!(found, [(id(0), position(3)), (id(1), position(4))]);
     let found = store.broker.positions.in_topic(&topic).await.unwrap();
     assert_eq!(found[1], ("kafka:billing".to_owned(), 1, position(4)));
     assert_eq!(
-        store
-            .broker
-            .positions
-            .of_reader(topic.namespace, "other")
-            .await
-            .unwrap(),
+        store.broker.positions.of_reader(topic.database, "other").await.unwrap(),
         []
     );
 }
@@ -480,14 +477,12 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
     let positions = [&topic, &kept].map(|t| ReaderChange::Set(PartitionId { topic: t.id, index: 0 }, position(1)));
     broker
         .positions
-        .change(topic.namespace, "r", positions.to_vec())
+        .change(topic.database, "r", positions.to_vec())
         .await
         .unwrap();
     let dropped_user = Requester::User {
         id: UserId(1),
-        credential: 1,
-        role: Role::Owner,
-        granted: false,
+        revision: 0,
     };
     let refused = broker.deleter.drop_topic(topic.clone(), Some(dropped_user)).await;
     assert_eq!(refused, Err(CatalogFailure::Refused(CatalogError::RequesterChanged)));
@@ -496,7 +491,7 @@ async fn a_dropped_topic_is_gone_with_data_and_positions() {
     for answer in broker.appender.append(late).await.await {
         assert_eq!(answer, Err(AppendError::Gone));
     }
-    let left = broker.positions.of_reader(topic.namespace, "r").await.unwrap();
+    let left = broker.positions.of_reader(topic.database, "r").await.unwrap();
     assert_eq!(left.iter().map(|(id, _)| id.topic).collect::<Vec<_>>(), [kept.id]);
     assert!(broker.deleter.drop_topic(topic, None).await.is_err(), "it is not there");
 }
@@ -514,7 +509,7 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
         },
         position(1),
     )];
-    store.broker.positions.change(topic.namespace, "r", set).await.unwrap();
+    store.broker.positions.change(topic.database, "r", set).await.unwrap();
     // Drop only the catalog row.
     let drop = cluster::catalog::CatalogCommand::DropTopic { topic: topic.id };
     store.broker.catalog().propose(drop).await.unwrap();
@@ -524,10 +519,7 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
     for answer in store.broker.appender.append(late).await.await {
         assert_eq!(answer, Err(AppendError::Gone));
     }
-    assert_eq!(
-        store.broker.positions.of_reader(topic.namespace, "r").await.unwrap(),
-        []
-    );
+    assert_eq!(store.broker.positions.of_reader(topic.database, "r").await.unwrap(), []);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use crate::{GroupMetadata, Position, ReaderChange};
 use partition_log::Offset;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use storage::ids::{NamespaceId, PartitionId, TopicId};
+use storage::ids::{DatabaseId, PartitionId, TopicId};
 
 fn partition() -> impl Strategy<Value = PartitionId> {
     any::<(u64, u32)>().prop_map(|(topic, index)| PartitionId {
@@ -75,13 +75,13 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             }
         ),
         vec((partition(), any::<i64>().prop_map(Offset)), 0..20).prop_map(RangeCommand::TrimLogStart),
-        (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(namespace, reader, changes)| {
+        (any::<u32>(), "\\PC{0,40}", vec(change(), 0..20)).prop_map(|(database, reader, changes)| {
             RangeCommand::ChangePositions {
                 term: None,
-                namespace: NamespaceId(namespace),
+                database: DatabaseId(database),
                 reader,
                 changes,
-                max_bytes: namespace.into(),
+                max_bytes: database.into(),
             }
         }),
         any::<u64>().prop_map(|topic| RangeCommand::DropTopic(TopicId(topic))),

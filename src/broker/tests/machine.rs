@@ -20,7 +20,7 @@ use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::path::Path;
 use std::sync::Arc;
 use storage::fs::MemoryFs;
-use storage::ids::{NamespaceId, NodeId, PartitionId, RangeId, TopicId};
+use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
 use storage::machine::LogIndex;
 use storage::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
 use storage::meta::MetaStore;
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 const ME: NodeId = NodeId(1);
 const RANGE: RangeId = RangeId(3);
-pub(super) const NAMESPACE: NamespaceId = NamespaceId(1);
+pub(super) const DATABASE: DatabaseId = DatabaseId(1);
 pub(super) const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
 pub(super) fn partition(topic: u64, index: u32) -> PartitionId {
@@ -244,7 +244,7 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
     RangeCommand::ChangePositions {
         term: None,
         max_bytes: u64::MAX,
-        namespace: NAMESPACE,
+        database: DATABASE,
         reader: "r".into(),
         changes: vec![ReaderChange::Set(
             partition(topic, index),

@@ -243,10 +243,10 @@ async fn requests_move_to_the_next_leader_when_one_stops() {
 async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_only() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "t", partitions(1)).await;
-    let namespace = topic.namespace;
+    let database = topic.database;
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(namespace).unwrap().coordinator
+        view.coordinator_range(database).unwrap()
     };
     many.give(coordinator_range, 1).await;
     let position = |offset| Position {
@@ -262,13 +262,13 @@ async fn positions_are_changed_from_any_member_and_by_a_coordinator_in_its_term_
     };
     let set = |offset| vec![ReaderChange::Set(partition, position(offset))];
     let (one, three) = (&many.member(1).broker, &many.member(3).broker);
-    three.positions.change(namespace, "r", set(5)).await.unwrap();
-    assert_eq!(one.positions.of_reader(namespace, "r").await.unwrap()[0].1.offset, 5);
+    three.positions.change(database, "r", set(5)).await.unwrap();
+    assert_eq!(one.positions.of_reader(database, "r").await.unwrap()[0].1.offset, 5);
     let term = one.ranges.leadership(coordinator_range).unwrap().borrow().term;
-    one.positions.change_in(term, namespace, "r", set(6)).await.unwrap();
+    one.positions.change_in(term, database, "r", set(6)).await.unwrap();
     for (broker, term) in [(one, term + 1), (three, term)] {
-        let refused = broker.positions.change_in(term, namespace, "r", set(9)).await;
+        let refused = broker.positions.change_in(term, database, "r", set(9)).await;
         assert!(refused.is_err());
     }
-    assert_eq!(one.positions.of_reader(namespace, "r").await.unwrap()[0].1.offset, 6);
+    assert_eq!(one.positions.of_reader(database, "r").await.unwrap()[0].1.offset, 6);
 }

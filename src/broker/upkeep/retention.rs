@@ -1,17 +1,24 @@
 //! Retention: periodically trims old records in the ranges that this node leads. It also finishes the removal of
-//! dropped topics that a crash or an unreachable range interrupted.
+//! dropped topics that a crash or an unreachable range interrupted, and deletes the groups of dropped databases.
 
+use crate::ReaderChange;
+use crate::command::RangeCommand;
+use crate::positions::Positions;
 use crate::ranges::{Ranges, partitions_of};
 use cluster::catalog::{Catalog, CatalogState, Topic};
+use futures::future::join_all;
 use partition_log::{Logs, Offset, PartitionLog};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
+use storage::ids::DatabaseId;
 use storage::ids::{PartitionId, RangeId};
 use tokio::time::MissedTickBehavior;
 
 /// Maximal number of partitions that one command trims.
 const MAX_TRIMS: usize = 1000;
+/// Maximal number of abandoned readers that one run deletes in a range.
+const MAX_DELETED_READERS: usize = 10_000;
 
 /// Minimal number of segments in a topic's retention time and bytes.
 pub(crate) const MIN_SEGMENTS: u64 = 8;
@@ -52,6 +59,13 @@ impl Retention {
             for topic in topics.into_iter().filter(|topic| catalog.was_dropped(*topic)) {
                 self.ranges.drop_in_range(range, topic).await;
             }
+            let abandoned = abandoned_readers(&catalog, &held.view.positions.lock());
+            join_all(
+                abandoned
+                    .into_iter()
+                    .map(|(database, reader)| self.delete_reader(range, database, reader)),
+            )
+            .await;
             if self.expired(range, now_ms).await.is_empty() {
                 continue;
             }
@@ -69,12 +83,40 @@ impl Retention {
         }
     }
 
+    async fn delete_reader(&self, range: RangeId, database: DatabaseId, reader: String) {
+        for change in [ReaderChange::DeleteMembers, ReaderChange::DeleteAll] {
+            let command = RangeCommand::ChangePositions {
+                database,
+                reader: reader.clone(),
+                changes: vec![change],
+                max_bytes: 0,
+                term: None,
+            };
+            if let Err(error) = self.ranges.propose(range, command).await {
+                tracing::debug!(%range, %error, "can't delete a group of a dropped database, will retry");
+                return;
+            }
+        }
+    }
+
     async fn expired(&self, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
         let (catalog, logs) = (self.catalog.view(), self.logs.clone());
         // Reads index files, so run it on a blocking thread.
         let expired = storage::threads::blocking(move || expired(&catalog, &logs, range, now_ms));
         expired.await.unwrap_or_default()
     }
+}
+
+/// Some of the groups whose databases have ended. One that still has an offset stays: the catalog may lack its record.
+fn abandoned_readers(catalog: &CatalogState, positions: &Positions) -> Vec<(DatabaseId, String)> {
+    let ended = positions.databases().filter(|database| catalog.has_ended(*database));
+    let readers = ended.flat_map(|database| {
+        let unused = positions
+            .readers(database)
+            .filter(|(_, reader)| reader.positions.is_empty());
+        unused.map(move |(name, _)| (database, name.clone()))
+    });
+    readers.take(MAX_DELETED_READERS).collect()
 }
 
 /// The range's partitions that have a log and a limit, with the limits in milliseconds and bytes.

@@ -3,7 +3,7 @@
 use super::{ClassicGroup, ClassicMember};
 use crate::answer::{GroupEffect, GroupError, GroupState, JoinAnswer};
 use crate::consumer_protocol;
-use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, Ticket, protocols_bytes};
+use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, Ticket, member_bytes};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl ClassicGroup {
         let more = self.bytes_to_add(&join);
         if !self.has_room_for(&id) || more > 0 && self.bytes + more > self.limits.max_bytes {
             self.refuse_full(&id, ticket, now);
-        } else if more > self.limits.free_bytes {
+        } else if more > self.free_bytes() {
             self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, id);
         } else if !self.agrees_with(&join.protocol_type, &join.protocols) {
             self.refuse_join(ticket, GroupError::InconsistentProtocol, id);
@@ -54,8 +54,19 @@ impl ClassicGroup {
     fn bytes_to_add(&self, join: &JoinRequest) -> usize {
         let replaced = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let replaced = self.members.get(replaced.unwrap_or(&join.member_id));
-        let before = replaced.map_or(0, |member| MEMBER_BYTES + protocols_bytes(&member.protocols));
-        (MEMBER_BYTES + protocols_bytes(&join.protocols)).saturating_sub(before)
+        let id = if join.member_id.is_empty() {
+            &join.fresh_id
+        } else {
+            &join.member_id
+        };
+        // A known member keeps its names, whatever the request says.
+        let (instance, client) = match self.members.get(id) {
+            Some(member) => (&member.instance, &member.client),
+            None => (&join.instance, &join.client),
+        };
+        let after = member_bytes(id, instance.as_deref(), client, &join.protocols) + join.protocol_type.len();
+        let before = replaced.map_or(0, |member| member.bytes() - member.assignment.len());
+        after.saturating_sub(before + self.protocol_type.as_deref().map_or(0, str::len))
     }
 
     fn refuse_full(&mut self, id: &str, ticket: Ticket, now: Millis) {
@@ -80,6 +91,9 @@ impl ClassicGroup {
         if let Some(old) = replaced {
             self.replace_static(&old, join, ticket, now);
         } else if join.instance.is_none() && join.requires_known_id {
+            if MEMBER_BYTES + id.len() > self.limits.free_bytes {
+                return self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, join.member_id);
+            }
             // First return the id. If the client never receives it, no member is left behind.
             self.add_pending(id.clone(), join.session_timeout, now);
             self.refuse_join(ticket, GroupError::MemberIdRequired, id);

@@ -1,6 +1,6 @@
 //! A member of a classic group.
 
-use crate::member::{AssignmentProtocol, Client, JoinRequest, MEMBER_BYTES, Millis, NEVER, Ticket, protocols_bytes};
+use crate::member::{AssignmentProtocol, Client, JoinRequest, Millis, NEVER, Ticket, member_bytes};
 use bytes::Bytes;
 use cluster::peer::proto::MemberRow;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl ClassicMember {
 
     /// Approximate memory of the member, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        protocols_bytes(&self.protocols) + self.assignment.len() + MEMBER_BYTES
+        member_bytes(&self.id, self.instance.as_deref(), &self.client, &self.protocols) + self.assignment.len()
     }
 
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {

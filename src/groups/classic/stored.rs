@@ -31,6 +31,7 @@ impl ClassicGroup {
                 .or_else(|| stored.is_rebalancing.then(|| stored.generation - 1));
             group.add(ClassicMember::from_row(id, row, now));
         }
+        group.stored_bytes = group.bytes;
         if group.members.is_empty() {
             return group;
         }
@@ -49,6 +50,13 @@ impl ClassicGroup {
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         if std::mem::take(&mut self.is_unsaved) {
             self.unsaved_removals = Some(Vec::new());
+            // The assignments of a new generation follow. They keep the room of the old ones.
+            let kept = if self.state == GroupState::CompletingRebalance {
+                self.stored_bytes
+            } else {
+                0
+            };
+            self.stored_bytes = self.bytes.max(kept);
             let rows = self.members.values().map(|m| (m.id.clone(), m.row()));
             return Some(GroupWrite::whole(self.metadata(), rows));
         }

@@ -45,8 +45,16 @@ impl ClassicGroup {
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &self.protocol) {
             return Err(GroupError::InconsistentProtocol);
         }
+        let assigned: usize = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();
+        let replaced = || self.members.values().map(|member| member.assignment.len()).sum();
         match self.state {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
+            _ if assigned > self.limits.max_bytes => Err(GroupError::GroupFull),
+            GroupState::CompletingRebalance
+                if assigned > 0 && assigned.saturating_sub(replaced()) > self.free_bytes() =>
+            {
+                Err(GroupError::CoordinatorNotAvailable)
+            }
             _ => Ok(()),
         }
     }

@@ -525,7 +525,7 @@ fn the_last_to_leave_empties_the_group_and_the_generation_goes_on() {
     rig.leave("a", None).unwrap();
     rig.leave("b", None).unwrap();
     assert_eq!(rig.group.state, GroupState::Empty);
-    assert_eq!(rig.group.bytes(), 0);
+    assert_eq!(rig.group.bytes(), "consumer".len());
     assert_eq!(rig.leave("b", None), Err(GroupError::UnknownMember));
     rig.advance(10_000_000);
     assert_eq!(rig.group.wake, NEVER, "an empty group needs no timer");

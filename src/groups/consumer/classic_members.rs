@@ -7,6 +7,7 @@ use super::ConsumerGroup;
 use super::member::ConsumerMember;
 use crate::answer::{GroupEffect, GroupError, JoinAnswer, SyncAnswer};
 use crate::consumer_protocol::{self, CONSUMER};
+use crate::member::Client;
 use crate::member::{AssignmentProtocol, JoinRequest, MemberClaim, Millis, NEVER, SyncRequest, Ticket};
 use crate::topics::{Subscription, TopicView};
 use std::collections::BTreeSet;
@@ -17,10 +18,15 @@ use storage::ids::PartitionId;
 const MAX_SUBSCRIPTION_BYTES: usize = 1 << 20;
 
 /// The existing ones among partitions that are named by topic name.
-pub(super) fn partition_ids(named: Vec<(String, Vec<i32>)>, view: &TopicView) -> BTreeSet<PartitionId> {
+pub(super) fn partition_ids(
+    named: Vec<(String, Vec<i32>)>,
+    view: &TopicView,
+    client: &Client,
+) -> BTreeSet<PartitionId> {
+    let names = view.names_of(client.user);
     let topics = named
         .into_iter()
-        .filter_map(|(name, all)| Some((view.find(&name)?, all)));
+        .filter_map(|(name, all)| Some((names.topic(&view.state, &name).ok()?, all)));
     let ids = topics.flat_map(|(topic, all)| {
         let indexes = all.into_iter().filter_map(|index| u32::try_from(index).ok());
         let existing = indexes.filter(|index| (*index as usize) < topic.partitions.len());
@@ -74,9 +80,9 @@ impl ConsumerGroup {
             ..ConsumerMember::new(id.clone(), join.instance, join.client)
         };
         self.admit(replaced, member, subscription, now)?;
-        self.update_targets(view, None, now);
+        self.update_targets(&id, view, None, now)?;
         let owned = consumer_protocol::owned(&protocol.metadata).unwrap_or_default();
-        let owned = partition_ids(owned, view);
+        let owned = partition_ids(owned, view, &self.members[&id].client);
         self.reconcile(&id, self.members[&id].epoch, Some(&owned), view, now);
         let member = self.members.get_mut(&id).expect("it was admitted");
         if member.revoking.is_empty() {
@@ -101,7 +107,7 @@ impl ConsumerGroup {
 
     /// SyncGroup.
     pub(crate) fn sync(&mut self, sync: &SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
-        self.subscriptions.refresh(view);
+        self.refresh_topics(view);
         let answer = self.classic_member(&sync.claim).and_then(|member| {
             let topics = self.subscriptions.topics(member.subscription);
             let topics = topics.ok_or(GroupError::CoordinatorLoading)?;
@@ -128,7 +134,7 @@ impl ConsumerGroup {
     ) -> Result<(), GroupError> {
         self.classic_member(claim)?;
         self.renew(&claim.member_id, now);
-        self.update_targets(view, None, now);
+        self.update_targets(&claim.member_id, view, None, now)?;
         let member = self.members.get_mut(&claim.member_id).expect("it was checked");
         let loses = !member.revoking.is_empty() || member.assigned.keys().any(|id| !member.target.contains(id));
         let gains = member.target.iter().any(|id| !self.held.contains(id));

@@ -95,7 +95,7 @@ pub(super) fn encode(topics: &[NamedPartitions]) -> Bytes {
 
 impl ConsumerGroup {
     pub(crate) fn describe(&mut self, view: &TopicView) -> ConsumerDescription {
-        self.subscriptions.refresh(view);
+        self.refresh_topics(view);
         let member = |member: &ConsumerMember| {
             let topics = self.subscriptions.topics(member.subscription);
             DescribedConsumer {

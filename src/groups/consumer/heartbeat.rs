@@ -146,7 +146,7 @@ impl ConsumerGroup {
         if let Some((member, subscription)) = self.updated(known, request, timing) {
             self.admit(known.map(|known| known.id.clone()), member, subscription, now)?;
         }
-        self.update_targets(view, timing.assignment_interval, now);
+        self.update_targets(id, view, timing.assignment_interval, now)?;
         let has_missed_answer = self.members[id].epoch != request.epoch;
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
         let interval = self.interval(timing, now);

@@ -2,7 +2,7 @@
 
 use super::Assignor;
 use super::subscriptions::SubscriptionId;
-use crate::member::{AssignmentProtocol, Client, MEMBER_BYTES, Millis, NEVER, protocols_bytes};
+use crate::member::{AssignmentProtocol, Client, Millis, NEVER, member_bytes};
 use crate::topics::TopicView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -114,13 +114,7 @@ impl ConsumerMember {
 
     /// Approximate memory without its subscription and partitions, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let texts = [
-            Some(&self.id),
-            self.instance.as_ref(),
-            self.rack.as_ref(),
-            Some(&self.client.id),
-        ];
-        let texts: usize = texts.into_iter().flatten().map(|text| text.len()).sum();
-        MEMBER_BYTES + texts + protocols_bytes(&self.protocols)
+        member_bytes(&self.id, self.instance.as_deref(), &self.client, &self.protocols)
+            + self.rack.as_deref().map_or(0, str::len)
     }
 }

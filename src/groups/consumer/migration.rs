@@ -43,13 +43,16 @@ impl ConsumerGroup {
             }
             group.adopt(old, view, now).ok_or(GroupError::NotConvertible)?;
             let owned = consumer_protocol::owned(&old.metadata(protocol)).unwrap_or_default();
-            reported.push((old.id.clone(), partition_ids(owned, view)));
+            reported.push((old.id.clone(), partition_ids(owned, view, &old.client)));
         }
         // During a cooperative rebalance, a member still owns partitions that are in no assignment.
         for (id, owned) in reported {
             let revoking = group.unheld(owned);
             group.held.extend(revoking.keys());
             group.members.get_mut(&id).expect("it was adopted").revoking = revoking;
+        }
+        if group.bytes().saturating_sub(classic.bytes()) > classic.limits.free_bytes {
+            return Err(GroupError::CoordinatorNotAvailable);
         }
         // All clients retry this error without telling the application.
         for id in classic.ids_of(|_| true) {
@@ -72,7 +75,11 @@ impl ConsumerGroup {
         };
         let assigned = match &old.assignment[..] {
             [] => HeldPartitions::new(),
-            assignment => self.unheld(partition_ids(consumer_protocol::assigned(assignment)?, view)),
+            assignment => self.unheld(partition_ids(
+                consumer_protocol::assigned(assignment)?,
+                view,
+                &old.client,
+            )),
         };
         let member = ConsumerMember {
             subscription: self.subscriptions.add(subscription),
@@ -108,7 +115,7 @@ impl ConsumerGroup {
             let mut assigned = named(member.assigned.keys(), self.subscriptions.topics(member.subscription));
             for unnamed in assigned.iter_mut().filter(|partitions| partitions.name.is_none()) {
                 let topic = view.state.topic_by_id(unnamed.topic);
-                unnamed.name = topic.and_then(|topic| view.names.listed_name(topic));
+                unnamed.name = topic.and_then(|topic| view.names_of(member.client.user).listed_name(topic));
             }
             let row = MemberRow {
                 assignment: encode(&assigned),

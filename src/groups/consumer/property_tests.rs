@@ -124,7 +124,10 @@ impl World {
         if self.clients[n].id.is_empty() {
             self.clients[n].id = self.fresh_id().into();
         }
-        let (client, topic) = (&self.clients[n], self.rig.view.find("t").unwrap().id);
+        let (client, topic) = (
+            &self.clients[n],
+            self.rig.view.state.topic("main", "main", "t").unwrap().id,
+        );
         let owned = client
             .owned
             .iter()

@@ -1,8 +1,10 @@
 //! Computes the targets, and moves each member towards its own.
 
+use super::PARTITION_BYTES;
 use super::assignor::Subscriber;
 use super::member::ConsumerMember;
 use super::{Assignor, ConsumerGroup};
+use crate::answer::GroupError;
 use crate::member::{Millis, NEVER};
 use crate::topics::TopicView;
 use std::collections::BTreeSet;
@@ -26,15 +28,32 @@ impl ConsumerGroup {
     }
 
     /// Computes the targets if they are outdated, all topics are resolved, and `interval` has passed since the last time.
-    pub(super) fn update_targets(&mut self, view: &TopicView, interval: Option<u32>, now: Millis) {
-        self.subscriptions.refresh(view);
+    ///
+    /// # Errors
+    /// The topics or their partitions need more memory than the group may have. The member that asks is removed then,
+    /// unless it has partitions and a newer member may be the cause.
+    pub(super) fn update_targets(
+        &mut self,
+        asking: &str,
+        view: &TopicView,
+        interval: Option<u32>,
+        now: Millis,
+    ) -> Result<(), GroupError> {
+        self.refresh_topics(view);
         let by_size = (self.members.len() + self.partitions) / SIZE_PER_MILLISECOND;
         let interval = interval.map_or(by_size as Millis, Millis::from);
-        let is_outdated = self.epoch != self.assignment_epoch || self.subscriptions.have_changed;
+        let is_outdated =
+            self.epoch != self.assignment_epoch || self.subscriptions.have_changed || self.subscriptions.lacks_room;
         if !is_outdated || self.assigned_at.is_some_and(|at| now < at + interval) {
-            return;
+            return Ok(());
         }
-        let Some(changed) = self.changed_targets() else { return };
+        let more = self.subscriptions.partitions().saturating_sub(self.partitions) * PARTITION_BYTES;
+        if self.subscriptions.lacks_room || more > self.room() {
+            return self.make_room(asking, now);
+        }
+        let Some(changed) = self.changed_targets() else {
+            return Ok(());
+        };
         if self.epoch == self.assignment_epoch && !changed.is_empty() {
             self.next_epoch(now);
         }
@@ -52,6 +71,20 @@ impl ConsumerGroup {
         }
         self.subscriptions.have_changed = false;
         self.assigned_at = Some(now);
+        Ok(())
+    }
+
+    fn make_room(&mut self, asking: &str, now: Millis) -> Result<(), GroupError> {
+        let is_new = |member: &ConsumerMember| member.target.is_empty();
+        if !is_new(&self.members[asking]) && self.members.values().any(is_new) {
+            return Ok(());
+        }
+        self.remove(
+            asking,
+            "the partitions of its group need more memory than its user may have",
+            now,
+        );
+        Err(GroupError::GroupFull)
     }
 
     /// The members whose targets change, with the new ones. `None` if a subscription is not resolved yet.

@@ -28,6 +28,8 @@ pub(crate) struct Subscriptions {
     is_job_running: bool,
     /// Whether topics have changed since the targets were computed.
     pub(super) have_changed: bool,
+    /// The last topics that were resolved did not fit, and no subscription has ended since.
+    pub(super) lacks_room: bool,
 }
 
 struct SharedSubscription {
@@ -39,29 +41,41 @@ struct SharedSubscription {
 
 impl SharedSubscription {
     fn bytes(&self) -> usize {
-        let topics = self.resolved.iter().flat_map(|(_, topics)| topics.values());
-        self.subscription.bytes() + topics.map(|topic| topic.name.len() + NAME_BYTES).sum::<usize>()
+        self.subscription.bytes() + self.resolved_bytes()
     }
+
+    fn resolved_bytes(&self) -> usize {
+        self.resolved.as_ref().map_or(0, |(_, topics)| topics_bytes(topics))
+    }
+}
+
+fn topics_bytes(topics: &Topics) -> usize {
+    topics.values().map(|topic| topic.name.len() + NAME_BYTES).sum()
 }
 
 /// Resolves subscriptions.
 pub(crate) struct ResolveJob {
     view: TopicView,
     subscriptions: Vec<Arc<Subscription>>,
+    /// The job gives up when its topics take more bytes.
+    max_bytes: usize,
 }
 
 /// The result of a [`ResolveJob`].
 pub(crate) struct ResolvedTopics {
     version: u64,
-    topics: Vec<(Arc<Subscription>, Topics)>,
+    /// `None` if the job has given up.
+    topics: Option<Vec<(Arc<Subscription>, Topics)>>,
 }
 
 impl ResolveJob {
     /// Can take long.
     pub(crate) fn run(self) -> ResolvedTopics {
+        let mut bytes = 0;
         let resolve = |subscription: Arc<Subscription>| {
             let topics = self.view.resolve(&subscription);
-            (subscription, topics)
+            bytes += topics_bytes(&topics);
+            (bytes <= self.max_bytes).then_some((subscription, topics))
         };
         ResolvedTopics {
             version: self.view.version,
@@ -104,6 +118,9 @@ impl Subscriptions {
             self.bytes -= entry.bytes();
             self.ids.remove(&entry.subscription);
             self.entries.remove(&id);
+            if std::mem::take(&mut self.lacks_room) {
+                self.version = None;
+            }
         }
     }
 
@@ -120,6 +137,17 @@ impl Subscriptions {
     /// The topics of all subscriptions; `None` if one is not resolved yet.
     pub(super) fn all_topics(&self) -> Option<BTreeMap<SubscriptionId, &Topics>> {
         self.entries.keys().map(|id| Some((*id, self.topics(*id)?))).collect()
+    }
+
+    /// The number of partitions of all resolved topics.
+    pub(super) fn partitions(&self) -> usize {
+        let topics = self
+            .entries
+            .values()
+            .flat_map(|entry| &entry.resolved)
+            .flat_map(|(_, topics)| topics);
+        let distinct: BTreeMap<_, _> = topics.map(|(id, topic)| (id, topic.partitions as usize)).collect();
+        distinct.into_values().sum()
     }
 
     /// All names that members have given, and those of the topics that patterns match.
@@ -145,8 +173,8 @@ impl Subscriptions {
             .then(|| subscription.row_bytes() + subscription.bytes())
     }
 
-    /// Resolves what is new or older than `view`: at once, or by a job.
-    pub(super) fn refresh(&mut self, view: &TopicView) {
+    /// Resolves what is new or older than `view`: at once, or by a job. It may take `room` more bytes.
+    pub(super) fn refresh(&mut self, view: &TopicView, room: usize) {
         if self.is_job_running || self.version >= Some(view.version) {
             return;
         }
@@ -155,23 +183,36 @@ impl Subscriptions {
         let stale = self.entries.values().filter(is_stale);
         let job = ResolveJob {
             view: view.clone(),
+            max_bytes: room.saturating_add(self.bytes),
             subscriptions: stale.map(|entry| entry.subscription.clone()).collect(),
         };
         if job.is_quick() {
-            self.finish(job.run());
+            self.finish(job.run(), room);
         } else {
             (self.job, self.is_job_running) = (Some(job), true);
         }
     }
 
-    /// The caller must run the job, and pass its result to [`Self::finish`].
+    /// The caller must run the job, and pass its result to the group.
     pub(crate) fn take_job(&mut self) -> Option<ResolveJob> {
         self.job.take()
     }
 
-    pub(crate) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics) {
+    /// The result of a running job will not arrive.
+    pub(crate) fn abandon_job(&mut self) {
+        (self.is_job_running, self.version) = (false, None);
+    }
+
+    /// Takes resolved topics, unless they need more than `room` further bytes.
+    pub(super) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics, room: usize) {
         self.is_job_running = false;
-        for (subscription, topics) in topics {
+        let growth = |(subscription, topics): &(Arc<Subscription>, Topics)| {
+            let entry = &self.entries[self.ids.get(subscription)?];
+            Some(topics_bytes(topics).saturating_sub(entry.resolved_bytes()))
+        };
+        let topics = topics.filter(|topics| topics.iter().filter_map(growth).sum::<usize>() <= room);
+        self.lacks_room = topics.is_none();
+        for (subscription, topics) in topics.into_iter().flatten() {
             // Its last member may have left.
             let Some(entry) = self.ids.get(&subscription).and_then(|id| self.entries.get_mut(id)) else {
                 continue;

@@ -92,7 +92,7 @@ impl Rig {
         if let Some(group) = self.group.as_consumer()
             && let Some(job) = group.subscriptions.take_job()
         {
-            group.subscriptions.finish(job.run());
+            group.finish_job(job.run());
         }
     }
 
@@ -132,7 +132,7 @@ impl Rig {
 
     /// Returns whether the offset is stored.
     fn commit(&mut self, member: &str, epoch: i32, index: u32) -> Result<bool, GroupError> {
-        let topic = self.view.find("t").unwrap().id;
+        let topic = self.view.state.topic("main", "main", "t").unwrap().id;
         let mut commits = vec![crate::PartitionCommit {
             partition: PartitionId { topic, index },
             offset: Default::default(),
@@ -359,7 +359,7 @@ fn topics_that_come_grow_and_go_change_the_assignment() {
     rig.beat(&mut a);
     rig.define("u", 1);
     assert_eq!(rig.beat(&mut a).len(), 7);
-    let topic = rig.view.find("u").unwrap().id;
+    let topic = rig.view.state.topic("main", "main", "u").unwrap().id;
     let changes = vec![TopicChange::Partitions(3)];
     rig.declare(CatalogCommand::AlterTopic { topic, changes });
     rig.fail_over();
@@ -410,7 +410,7 @@ fn a_full_coordinator_refuses_only_what_grows() {
 fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
     let (mut rig, mut a) = (Rig::new(), joining("a"));
     rig.beat(&mut a);
-    let topic = rig.view.find("t").unwrap().id;
+    let topic = rig.view.state.topic("main", "main", "t").unwrap().id;
     rig.declare(CatalogCommand::DropTopic { topic });
     rig.define("t", 6);
     for _ in 0..2 {

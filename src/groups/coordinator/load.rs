@@ -1,14 +1,17 @@
-//! Brings groups into memory: stored ones, new ones, and those that have got a namespace.
+//! Brings groups into memory: stored ones, new ones, and those that have got a database.
 
+use super::empty_bytes;
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
 use crate::answer::GroupError;
 use crate::group::Group;
 use crate::member::NEVER;
 use crate::placement::{GroupAddress, reader_name};
 use crate::writer::GroupWriter;
+use broker::StoredReader;
 use broker::{GroupMetadata, MemberRows};
+use cluster::catalog::Account;
+use cluster::catalog::Scope;
 use std::collections::HashMap;
-use storage::ids::NamespaceId;
 
 impl Coordinator {
     /// The key of the group. If the group has members, it is in memory afterwards.
@@ -16,15 +19,17 @@ impl Coordinator {
         &self,
         groups: &mut LiveGroups,
         address: &GroupAddress,
-        namespace: Option<NamespaceId>,
+        home: Scope,
     ) -> Result<GroupKey, GroupError> {
-        let key: GroupKey = (namespace, address.group.clone());
+        let key: GroupKey = (home, address.group.clone());
         let term = self.load(groups, &key)?;
-        // If the user's scope decides the namespace, a group of this name without a namespace is a different group.
-        let moves = namespace.is_some() && address.scope.is_none() && !groups.by_key.contains_key(&key);
-        if let Some(mut live) = moves.then(|| groups.remove(&(None, address.group.clone()))).flatten() {
-            // The group has used its first topic. Move it, with its members, to the topic's namespace.
-            live.group.mark_unsaved();
+        let moves = home != address.scope && !groups.by_key.contains_key(&key);
+        if let Some(mut live) = moves
+            .then(|| groups.remove(&(address.scope, address.group.clone())))
+            .flatten()
+        {
+            // The group has got its database. Move it there, with its members.
+            live.group.mark_moved();
             // The timer has the old key.
             (live.term, live.writer, live.scheduled) = (term, self.writer(&key, term), NEVER);
             groups.insert(key.clone(), live);
@@ -44,40 +49,48 @@ impl Coordinator {
             Some(_) => drop(groups.remove(key)),
             None => {}
         }
-        let (term, Some(namespace)) = (term?, key.0) else {
+        let (term, Scope::Database(_)) = (term?, key.0) else {
             return term;
         };
-        if groups.confirmed.get(&namespace).is_none_or(|last| last.term != term) {
+        if self.confirmation(groups, key.0).is_none_or(|last| last.term != term) {
             return Err(GroupError::CoordinatorLoading);
         }
-        let stored = self.broker.positions.local_group(namespace, &reader_name(&key.1));
-        if let Some((metadata, members)) = stored.filter(|(_, members)| !members.is_empty()) {
-            self.add(groups, key, term, self.restore(metadata, members));
+        if let Some((metadata, members, account)) = self.stored(key).filter(|(_, members, _)| !members.is_empty()) {
+            self.add(groups, key, term, account, self.restore(metadata, members));
         }
         Ok(term)
     }
 
+    fn stored(&self, (home, group): &GroupKey) -> Option<(GroupMetadata, MemberRows, Account)> {
+        let select = |reader: &StoredReader| Some((reader.group.clone()?, reader.members.clone(), reader.account));
+        self.broker
+            .positions
+            .local_reader(home.database()?, &reader_name(group), select)?
+    }
+
     /// Creates a group in memory, unless it is there.
-    pub(crate) fn create(&self, address: &GroupAddress, namespace: Option<NamespaceId>) -> Result<(), GroupError> {
+    pub(crate) fn create(&self, address: &GroupAddress, home: Scope) -> Result<(), GroupError> {
         let mut groups = self.groups.lock();
-        let key = (namespace, address.group.clone());
+        let key = (home, address.group.clone());
         let term = self.load(&mut groups, &key)?;
         if groups.by_key.contains_key(&key) {
             return Ok(());
         }
-        if groups.by_key.len() >= self.config.max_groups {
+        let (metadata, members, _) = self.stored(&key).unwrap_or_default();
+        let group = self.restore(metadata, members);
+        if empty_bytes(&key) + group.bytes() as u64 > groups.charges.room(address.account, self.config.max_bytes as u64)
+        {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        let stored = namespace.and_then(|namespace| self.broker.positions.local_group(namespace, &reader_name(&key.1)));
-        let (metadata, members) = stored.unwrap_or_default();
-        self.add(&mut groups, &key, term, self.restore(metadata, members));
+        self.add(&mut groups, &key, term, address.account, group);
         Ok(())
     }
 
     /// Puts a group into memory, and starts its timer.
-    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: u64, group: Group) {
+    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: u64, account: Account, group: Group) {
         let live = LiveGroup {
             group,
+            account,
             waiting: HashMap::new(),
             last_ticket: 0,
             writer: self.writer(key, term),
@@ -86,11 +99,12 @@ impl Coordinator {
             forget_at: NEVER,
         };
         groups.insert(key.clone(), live);
-        self.run(groups, key, |_, _| ());
+        self.run(groups, key, None, |_, _| ());
     }
 
-    fn writer(&self, (namespace, group): &GroupKey, term: u64) -> Option<GroupWriter> {
-        namespace.map(|namespace| GroupWriter::new(self.broker.clone(), namespace, group, term))
+    fn writer(&self, (home, group): &GroupKey, term: u64) -> Option<GroupWriter> {
+        home.database()
+            .map(|database| GroupWriter::new(self.broker.clone(), database, group, term))
     }
 
     pub(crate) fn restore(&self, metadata: GroupMetadata, members: MemberRows) -> Group {

@@ -34,9 +34,8 @@ fn quick() -> GroupConfig {
 fn at(group: &str, topic: Option<&Topic>) -> GroupAddress {
     GroupAddress {
         group: Arc::from(group),
-        scope: None,
-        topic_namespace: topic.map(|t| t.namespace),
-        user: None,
+        topic_database: topic.map(|t| t.database),
+        ..GroupAddress::default()
     }
 }
 
@@ -118,7 +117,7 @@ async fn offsets_and_members_survive_a_crash() {
 
     let store = store.crash().await;
     let groups = Coordinator::new(store.broker.clone(), quick());
-    // No topic was named: the catalog knows the group's namespace.
+    // No topic was named: the catalog knows the group's database.
     let address = at("billing", None);
     let offsets = groups.offsets(&address).await.unwrap();
     assert_eq!(offsets.len(), 1);
@@ -128,7 +127,7 @@ async fn offsets_and_members_survive_a_crash() {
     }];
     assert_eq!((position.offset, position.leader_epoch), (42, 3));
     assert_eq!(position.metadata, "where I was");
-    let listed = groups.list(None).await.unwrap();
+    let listed = groups.list(Scope::Store, None, None).await.unwrap();
     assert_eq!(listed.len(), 1);
     assert_eq!((&*listed[0].group, &*listed[0].protocol_type), ("billing", "consumer"));
     assert_eq!(listed[0].state, GroupState::Stable);
@@ -146,17 +145,17 @@ async fn the_next_coordinator_continues_the_generations() {
     let topic = many.topic(1, "orders", partitions(1)).await;
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(topic.namespace).unwrap().coordinator
+        view.coordinator_range(topic.database).unwrap()
     };
     let address = GroupAddress {
-        scope: Some(topic.namespace),
+        scope: Scope::Database(topic.database),
         ..at("billing", None)
     };
     let mut last = 0;
     for id in [2, 3, 1] {
         many.give(coordinator_range, id).await;
         let groups = Coordinator::new(many.member(id).broker.clone(), quick());
-        let coordinates = || groups.placement.term(Some(topic.namespace)).is_ok();
+        let coordinates = || groups.placement.term(Scope::Database(topic.database)).is_ok();
         until("the member knows that it coordinates the group", coordinates).await;
         let (member, generation) = settle(&groups, &address).await;
         assert!(generation > last, "{generation} follows {last}");
@@ -166,7 +165,7 @@ async fn the_next_coordinator_continues_the_generations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_keeps_its_members_when_it_gets_a_namespace() {
+async fn a_group_keeps_its_members_when_it_gets_a_database() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
@@ -181,8 +180,8 @@ async fn a_group_keeps_its_members_when_it_gets_a_namespace() {
         .await
         .unwrap();
     assert_eq!(groups.heartbeat(&at("g", None), &me).await, Ok(()));
-    assert_eq!(groups.placement.namespace(&at("g", None)), Some(topic.namespace));
-    assert_eq!(groups.list(None).await.unwrap().len(), 1);
+    assert_eq!(groups.placement.home(&at("g", None)), Scope::Database(topic.database));
+    assert_eq!(groups.list(Scope::Store, None, None).await.unwrap().len(), 1);
     assert_eq!(groups.offsets(&at("g", None)).await.unwrap().len(), 1);
 }
 
@@ -267,9 +266,9 @@ async fn deleting_groups_and_offsets() {
     assert_eq!(groups.delete(&address).await, Ok(()));
     assert!(groups.offsets(&address).await.unwrap().is_empty());
     assert_eq!(groups.describe(&address).await, Ok(None));
-    assert!(groups.list(None).await.unwrap().is_empty());
+    assert!(groups.list(Scope::Store, None, None).await.unwrap().is_empty());
     assert_eq!(groups.delete(&address).await, Err(GroupError::UnknownGroup));
-    assert_eq!(groups.groups.lock().bytes, 0);
+    assert_eq!(groups.memory().0, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -301,7 +300,7 @@ async fn an_empty_group_without_offsets_is_forgotten_and_one_with_offsets_is_kep
     .await;
     let lasting = groups.describe(&at("lasting", None)).await.unwrap().unwrap();
     assert_eq!(&*lasting.protocol_type, "consumer");
-    assert_eq!(groups.groups.lock().bytes, 0);
+    assert_eq!(groups.memory().0, 0);
 }
 
 /// Regression: the catalog kept a row for every group name that was ever used.
@@ -314,7 +313,7 @@ async fn deleted_groups_are_removed_from_the_catalog() {
         ..quick()
     };
     let groups = Coordinator::new(store.broker.clone(), config);
-    let recorded = |group: &str| store.broker.catalog().view().group_namespace(group);
+    let recorded = |group: &str| store.broker.catalog().view().group_database(Scope::Store, group);
     let (asks, commits, passes) = (
         at("asks", Some(&topic)),
         at("commits", Some(&topic)),
@@ -326,12 +325,12 @@ async fn deleted_groups_are_removed_from_the_catalog() {
 
     let no_member = claim("", -1);
     groups.commit(&commits, &no_member, commit(&topic, 0, 1)).await.unwrap();
-    assert_eq!(recorded("commits"), Some(topic.namespace));
+    assert_eq!(recorded("commits"), Some(topic.database));
     groups.delete(&commits).await.unwrap();
     assert_eq!(recorded("commits"), None);
 
     let (member, _) = settle(&groups, &passes).await;
-    assert_eq!(recorded("passes"), Some(topic.namespace));
+    assert_eq!(recorded("passes"), Some(topic.database));
     leave(&groups, &passes, member).await;
     soon(async {
         while recorded("passes").is_some() {
@@ -343,16 +342,16 @@ async fn deleted_groups_are_removed_from_the_catalog() {
 
 /// Regression: the group could commit, but its offsets were reported as missing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_recreated_during_its_removal_keeps_its_namespace() {
+async fn a_group_recreated_during_its_removal_keeps_its_database() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
     let address = at("g", Some(&topic));
     let no_member = claim("", -1);
     groups.commit(&address, &no_member, commit(&topic, 0, 1)).await.unwrap();
-    groups.forget_namespace(&address.group, topic.namespace).await;
-    let recorded = store.broker.catalog().view().group_namespace("g");
-    assert_eq!(recorded, Some(topic.namespace));
+    groups.remove_records(topic.database, &[address.group]).await;
+    let recorded = store.broker.catalog().view().group_database(Scope::Store, "g");
+    assert_eq!(recorded, Some(topic.database));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -402,14 +401,14 @@ async fn a_replaced_coordinator_answers_waiting_requests() {
     let topic = many.topic(1, "orders", partitions(1)).await;
     let range = {
         let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(topic.namespace).unwrap().coordinator
+        view.coordinator_range(topic.database).unwrap()
     };
     many.give(range, 2).await;
     let groups = Coordinator::new(many.member(2).broker.clone(), quick());
-    let coordinates = || groups.placement.term(Some(topic.namespace)).is_ok();
+    let coordinates = || groups.placement.term(Scope::Database(topic.database)).is_ok();
     until("the member knows that it coordinates the group", coordinates).await;
     let address = GroupAddress {
-        scope: Some(topic.namespace),
+        scope: Scope::Database(topic.database),
         ..at("billing", None)
     };
     let patient = || JoinRequest {
@@ -430,7 +429,7 @@ async fn a_replaced_coordinator_answers_waiting_requests() {
     until("the second member has joined", joins).await;
     many.give(range, 3).await;
     assert_eq!(soon(waiting).await.unwrap().error, Some(GroupError::NotCoordinator));
-    assert_eq!(groups.groups.lock().bytes, 0);
+    assert_eq!(groups.memory().0, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

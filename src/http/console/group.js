@@ -9,7 +9,7 @@ import {
   address, button, dim, facts, clientName, link, note, ownName, table, title, topicLabel, topicPath,
 } from "./parts.js";
 import { reset } from "./reset.js";
-import { mayTopic } from "./rights.js";
+import { mayReset } from "./rights.js";
 import { Samples, sparkPoints } from "./series.js";
 
 const known = new Map();
@@ -35,7 +35,7 @@ export function group(view) {
       h("nav", { class: "crumbs", "aria-label": "Path" }, link(["groups"], "Groups"),
         which.namespace && dim(which.namespace)),
       h("div", { class: "head" }, title(name),
-        info?.topics.some((topic) => mayTopic("declare", topic)) &&
+        info?.topics.some((topic) => mayReset(topic)) &&
           button("Reset offsets", () => reset(which, info, refresh))),
       info && overall(view, info, lags),
       info && info.topics.map((topic) => partitions(view, topic, info, lags)),

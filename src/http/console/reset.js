@@ -5,7 +5,7 @@ import { form } from "./dialog.js";
 import { h } from "./dom.js";
 import { count, exact } from "./format.js";
 import { clientName, toast } from "./parts.js";
-import { mayTopic } from "./rights.js";
+import { mayReset } from "./rights.js";
 import { name, string, topicName } from "./tessariql.js";
 
 const TARGETS = [
@@ -15,7 +15,7 @@ const TARGETS = [
 const HEAD = ["Partition", "Offset now", "New offset", "New lag"];
 
 export function reset(group, info, done) {
-  const topics = info.topics.filter((topic) => mayTopic("declare", topic));
+  const topics = info.topics.filter((topic) => mayReset(topic));
   const select = group.namespace ? `USE NAMESPACE ${name(group.namespace)}; ` : "";
   const most = topics.reduce((a, b) => (b.each.length > a.each.length ? b : a));
   let preview = null, problem = null, timer, requested = 0;

@@ -9,16 +9,36 @@ export const me = { user: null };
 const covers = (on, { namespace, database }) =>
   !on || on === name(namespace) || (database && on === `${name(namespace)}.${name(database)}`);
 
-/** Whether the user may `read`, `write` or `declare` a topic. */
-export function mayTopic(action, topic) {
-  const { user } = me;
-  if (!user) return true;
-  if (user.grants) return (user.grants[topicName(topic)] ?? []).includes(action);
-  return covers(user.on, topic) && (action === "read" || user.role !== "viewer");
+/** Whether a grant is on a topic. `on` is what follows ON in the statement. */
+function isOn(on, topic) {
+  const [, prefix, within] = /^PREFIX '(.*)' IN (.*)$/.exec(on) ?? [];
+  if (!within) return on === topicName(topic);
+  const database = within === "STORE" ? "" : `${within.replaceAll("`", "")}.`;
+  return `${topic.namespace}.${topic.database}.${topic.name}`.startsWith(database + prefix);
 }
 
+const allows = (operations, wanted) => operations.includes(wanted) || operations.includes("all");
+const isEditor = (user) => !user.grants && ["editor", "owner"].includes(user.role);
+
+/** All grants of a user: what each is on, and its operations. */
+export const grantsOf = (user) => Object.entries({ ...user.grants, ...user.group_grants, ...user.store_grants });
+
+/** Whether the user may `read`, `write`, `delete` or `alter_configs` a topic. */
+export function mayTopic(operation, topic) {
+  const { user } = me;
+  if (!user) return true;
+  if (!covers(user.on, topic)) return false;
+  if (user.grants) return grantsOf(user).some(([on, operations]) => isOn(on, topic) && allows(operations, operation));
+  return isEditor(user) || (operation === "read" && user.role === "viewer");
+}
+
+/** Whether the user may reset its groups in a topic. */
+export const mayReset = (topic) =>
+  mayTopic("read", topic) && (!me.user || isEditor(me.user) || Boolean(me.user.group_grants));
+
 /** Whether the user may declare topics anywhere. */
-export const mayDeclare = () => !me.user || (!me.user.grants && me.user.role !== "viewer");
+export const mayDeclare = () => !me.user || isEditor(me.user) ||
+  grantsOf(me.user).some(([on, operations]) => !on.startsWith("GROUP ") && allows(operations, "create"));
 
 /** Whether the user may manage other users. */
 export const mayManageUsers = () => !me.user || (!me.user.grants && me.user.role === "owner");
@@ -26,13 +46,13 @@ export const mayManageUsers = () => !me.user || (!me.user.grants && me.user.role
 /** The user's rights in a sentence. */
 export function rightsInWords(user) {
   const where = user.on ? `in ${user.on}` : "in the whole store";
-  if (user.grants) {
-    const granted = Object.entries(user.grants).map(([topic, rights]) => `${rights.join(" and ")} ${topic}`);
-    return `May ${granted.join(", ") || "do nothing yet"}.`;
-  }
-  return {
+  const granted = grantsOf(user).map(([on, operations]) => `${operations.join(", ")} on ${on}`).join("; ");
+  const grants = granted && `Is granted ${granted}.`;
+  if (user.grants || user.role === "none") return grants || "May do nothing yet.";
+  const role = {
     viewer: `Reads messages ${where}. Changes nothing.`,
     editor: `Reads and writes messages, and manages topics ${where}.`,
     owner: `May do everything ${where}.`,
   }[user.role];
+  return `${role} ${grants}`.trim();
 }

@@ -36,9 +36,8 @@ export function topic(view) {
         !isPlain(which) && dim(`${namespace}.${database}`)),
       h("div", { class: "head" }, title(name, " ", h("small", null, summary(which))),
         info && button("Client code", () => clientCode(which)),
-        info && mayTopic("declare", which) && [
-          button("Settings", () => alterTopic(which, info, refresh)), button("Drop", () => dropTopic(which)),
-        ],
+        info && mayTopic("alter_configs", which) && button("Settings", () => alterTopic(which, info, refresh)),
+        info && mayTopic("delete", which) && button("Drop", () => dropTopic(which)),
         info && mayTopic("write", which) && button("Produce", () => produce(which, info.partitions),
           { class: "primary", "data-new": true })),
       info && overall(state),

@@ -4,11 +4,20 @@ import * as api from "./api.js";
 import { confirm, form } from "./dialog.js";
 import { h } from "./dom.js";
 import { button, dim, empty, table, title, toast } from "./parts.js";
-import { me, mayManageUsers, rightsInWords } from "./rights.js";
+import { grantsOf, me, mayManageUsers, rightsInWords } from "./rights.js";
 import { name, string, topicName } from "./tessariql.js";
 
 const ROLES = [["viewer", "viewer: reads"], ["editor", "editor: also writes, and manages topics"],
-  ["owner", "owner: also manages users"]];
+  ["owner", "owner: also manages users"], ["none", "none: only its grants"]];
+const RIGHTS = ["read", "write", "read, write", "create", "delete", "alter", "describe", "describe_configs",
+  "alter_configs", "all"];
+/** What a grant can be on, and how a statement names it. */
+const TARGETS = {
+  topic: (text) => text,
+  "prefix of topics": (text) => `PREFIX ${string(text)}`,
+  group: (text) => `GROUP ${string(text)}`,
+  "prefix of groups": (text) => `GROUP PREFIX ${string(text)}`,
+};
 const password = (more) =>
   ({ name: "password", label: "Password", type: "password", required: true, autocomplete: "new-password", ...more });
 
@@ -29,7 +38,8 @@ export function users(view) {
     { title: "May", class: "wide", cell: rightsInWords },
     { title: "Change", class: "acts", cell: (one) => [
       !one.grants && button("Role", () => changeRole(one, refresh)), button("Password", () => changePassword(one)),
-      button("Grants", () => grant(one, refresh)),
+      button("Grant", () => grant(one, refresh)),
+      grantsOf(one).length > 0 && button("Revoke", () => revoke(one, refresh)),
       one.name !== me.user?.name && button("Drop", () => drop(one, refresh)),
     ] },
   ];
@@ -111,25 +121,32 @@ export const changePassword = (user) => form({
   },
 });
 
-function grant(user, done) {
-  const given = Object.entries(user.grants ?? {});
-  form({
-    title: `Grants of ${user.name}`,
-    text: given.length
-      ? rightsInWords(user)
-      : "A user with grants may do only what they say. They replace the role for good.",
-    submit: "Change",
-    fields: [
-      { name: "act", label: "What to do", options: given.length ? ["GRANT", "REVOKE"] : ["GRANT"] },
-      { name: "right", label: "Right", options: ["read", "write", "read, write"] },
-      { name: "topic", label: "Topic", required: true, autofocus: true, among: (api.last.topics ?? []).map(topicName),
-        placeholder: "shop.orders.payments" },
-    ],
-    script: ({ act, right, topic }) => topic &&
-      `${act} ${right} ON ${topic} ${act === "GRANT" ? "TO" : "FROM"} ${name(user.name)}`,
-    done: () => (toast("Changed"), done()),
-  });
-}
+const grant = (user, done) => form({
+  title: `Grant to ${user.name}`,
+  text: "Grants on topics replace the role for good. A granted group is closed to other readers.",
+  submit: "Grant",
+  fields: [
+    { name: "right", label: "Right", options: RIGHTS },
+    { name: "kind", label: "Kind", options: Object.keys(TARGETS) },
+    { name: "target", label: "Name or prefix", required: true, autofocus: true,
+      among: (api.last.topics ?? []).map(topicName), placeholder: "shop.orders.payments" },
+  ],
+  script({ right, kind, target }) {
+    // Short names are those of the user's own database.
+    const use = user.on?.includes(".") ? `USE NAMESPACE ${user.on.replace(".", " DATABASE ")}; ` : "";
+    return target && `${use}GRANT ${right} ON ${TARGETS[kind](target)} TO ${name(user.name)}`;
+  },
+  done: () => (toast("Granted"), done()),
+});
+
+const revoke = (user, done) => form({
+  title: `Revoke from ${user.name}`,
+  submit: "Revoke",
+  fields: [{ name: "grant", label: "Grant",
+    options: grantsOf(user).flatMap(([on, operations]) => operations.map((operation) => `${operation} ON ${on}`)) }],
+  script: ({ grant }) => `REVOKE ${grant} FROM ${name(user.name)}`,
+  done: () => (toast("Revoked"), done()),
+});
 
 const drop = (user, done) => confirm({
   title: `Drop ${user.name}`,

@@ -141,12 +141,18 @@ async fn wrong_passwords_get_a_retry_time() {
     let node = start().await;
     node.auth.declare_first("ada", b"password").await.unwrap();
     for what in ["POST /script", "GET /metrics", "POST /session"] {
-        assert_eq!(signed(node.address, what, &basic("ada:wrong")).await.0, 401);
+        assert_eq!(
+            signed(node.address, what, &basic(&format!("ada:wrong for {what}")))
+                .await
+                .0,
+            401
+        );
     }
     // One more failure, from a clock that is ahead, so that the full delay remains however slow this test runs.
     let clock = node.catalog.view().wrong_passwords("ada").unwrap();
     assert_eq!(clock.count, 3);
     let further = cluster::catalog::CatalogCommand::CountWrongPassword {
+        guess: cluster::catalog::Guess(1),
         name: "ada".into(),
         now_ms: clock.last_ms + 60_000,
     };

@@ -1,9 +1,14 @@
 //! The group requests: which groups each names, and how it is split among their coordinators.
 
+use crate::access::Access;
+use crate::call::KafkaCall;
 use crate::call::KafkaPeer;
+use crate::handlers::groups;
 use auth::Action;
+use consumer_groups::GroupAddress;
 use consumer_groups::{TopicEffect, consumer_protocol};
 use itertools::Itertools;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use std::time::Duration;
@@ -23,11 +28,21 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     type Answer: Decodable + Encodable + Send;
     /// The right it needs on the groups.
     const ACTION: Action = Action::Read;
-    /// The effect of the topics in the request on a group without a namespace.
+    /// The effect of the topics in the request on a group without a database.
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Nothing;
     const TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
     fn groups(&self, version: i16) -> Vec<NamedGroup>;
+
+    /// The address of one of them, as the request's handler finds it.
+    fn address(
+        &self,
+        call: &KafkaCall,
+        access: &Access<'_>,
+        (group, topics): &NamedGroup,
+    ) -> Result<GroupAddress, ResponseError> {
+        groups::address(call, access, Self::ACTION, group, topics.iter().map(String::as_str))
+    }
 
     /// Notes what the connection must remember of the request, before it is forwarded.
     fn note_on(&self, _peer: &KafkaPeer) {}
@@ -102,6 +117,10 @@ impl GroupRequest for OffsetCommitRequest {
     type Answer = OffsetCommitResponse;
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
 
+    fn address(&self, call: &KafkaCall, access: &Access<'_>, _: &NamedGroup) -> Result<GroupAddress, ResponseError> {
+        groups::commit_address(call, access, self)
+    }
+
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
     }
@@ -109,6 +128,7 @@ impl GroupRequest for OffsetCommitRequest {
 
 impl GroupRequest for OffsetDeleteRequest {
     type Answer = OffsetDeleteResponse;
+    const ACTION: Action = Action::Delete;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.name))
@@ -117,6 +137,7 @@ impl GroupRequest for OffsetDeleteRequest {
 
 impl GroupRequest for OffsetFetchRequest {
     type Answer = OffsetFetchResponse;
+    const ACTION: Action = Action::Describe;
     const TOPIC_EFFECT: TopicEffect = TopicEffect::Routed;
 
     fn groups(&self, version: i16) -> Vec<NamedGroup> {
@@ -140,6 +161,7 @@ impl GroupRequest for OffsetFetchRequest {
 
 impl GroupRequest for DescribeGroupsRequest {
     type Answer = DescribeGroupsResponse;
+    const ACTION: Action = Action::Describe;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         self.groups.iter().flat_map(without_topics).collect()
@@ -156,7 +178,7 @@ impl GroupRequest for DescribeGroupsRequest {
 
 impl GroupRequest for DeleteGroupsRequest {
     type Answer = DeleteGroupsResponse;
-    const ACTION: Action = Action::Declare;
+    const ACTION: Action = Action::Delete;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         self.groups_names.iter().flat_map(without_topics).collect()
@@ -190,6 +212,7 @@ impl GroupRequest for ConsumerGroupHeartbeatRequest {
 
 impl GroupRequest for ConsumerGroupDescribeRequest {
     type Answer = ConsumerGroupDescribeResponse;
+    const ACTION: Action = Action::Describe;
 
     fn groups(&self, _version: i16) -> Vec<NamedGroup> {
         self.group_ids.iter().flat_map(without_topics).collect()

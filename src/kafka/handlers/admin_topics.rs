@@ -1,18 +1,18 @@
-//! CreateTopics (19), DeleteTopics (20), CreatePartitions (37), DeleteRecords (21).
+//! CreateTopics (19), DeleteTopics (20), CreatePartitions (37).
 
+use super::configs::CONFIG_BYTES;
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::{self, AdminError};
 use crate::new_topics::{self, IfExists};
-use crate::partitions;
 use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, set, topic_value};
 use auth::Action;
 use broker::DeclarationTarget;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    CatalogCommand, CatalogReply, CatalogState, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, Topic, TopicChange,
-    TopicSpec,
+    CatalogCommand, CatalogReply, CatalogState, MAX_PARTITIONS, MAX_REPLICAS, Topic, TopicChange, TopicSpec,
 };
+use connections::NoMemory;
 use futures::future::join_all;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -20,15 +20,13 @@ use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use partition_log::Offset;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -43,11 +41,29 @@ fn distinct<T, K: Hash + Eq>(topics: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, R
     topics.into_iter().filter_map(once).collect()
 }
 
-pub(crate) async fn create_topics(call: &KafkaCall, request: CreateTopicsRequest) -> CreateTopicsResponse {
+/// Runs changes a batch at a time. Those of a batch share a sync, and each takes memory while it runs.
+pub(super) async fn in_batches<F: Future>(mut changes: impl Iterator<Item = F>) -> Vec<F::Output> {
+    const BATCH_SIZE: usize = 256;
+    let mut outcomes = Vec::new();
+    loop {
+        let batch: Vec<F> = changes.by_ref().take(BATCH_SIZE).collect();
+        if batch.is_empty() {
+            return outcomes;
+        }
+        outcomes.extend(join_all(batch).await);
+    }
+}
+
+pub(crate) async fn create_topics(
+    call: &KafkaCall,
+    request: CreateTopicsRequest,
+) -> Result<CreateTopicsResponse, NoMemory> {
     let state = call.view();
     let access = &Access::new(call, &state);
-    // In parallel, so that they share a sync.
     let work = distinct(request.topics, |topic| topic.name.clone()).into_iter();
+    call.answer
+        .reserve(work.len() * TOPIC_KEYS.len() * CONFIG_BYTES)
+        .await?;
     let work = work.map(|(topic, checked)| async move {
         let outcome = match checked {
             Ok(()) => create(call, access, &topic, request.validate_only).await,
@@ -60,12 +76,12 @@ pub(crate) async fn create_topics(call: &KafkaCall, request: CreateTopicsRequest
         });
         (result.with_name(topic.name), declared)
     });
-    let (topics, declared): (_, Vec<_>) = join_all(work).await.into_iter().unzip();
+    let (topics, declared): (_, Vec<_>) = in_batches(work).await.into_iter().unzip();
     // Wait until all members know the topics, so that the client can use any of them.
     if let Some(declared) = declared.into_iter().flatten().reduce(DeclarationTarget::and) {
         call.broker().declarations.wait_for_members(declared).await;
     }
-    CreateTopicsResponse::default().with_topics(topics)
+    Ok(CreateTopicsResponse::default().with_topics(topics))
 }
 
 /// Declares a topic, unless `validate_only` is set. Returns its entry in the response, and the declaration that all
@@ -78,9 +94,9 @@ async fn create(
 ) -> Result<(CreatableTopicResult, Option<DeclarationTarget>), AdminError> {
     let state = access.state();
     let parts = access.parse(&requested.name).map_err(errors::name)?;
-    if !access.may_where(Action::Declare, &requested.name) {
+    if !access.may_where(Action::Create, &requested.name) {
         let error = ResponseError::TopicAuthorizationFailed;
-        return Err(access.refused(Action::Declare, &requested.name, error).into());
+        return Err(access.refused(Action::Create, &requested.name, error).into());
     }
     let namespace = state.namespace(parts.namespace);
     if !new_topics::has_database(call, access, parts) {
@@ -138,8 +154,11 @@ async fn create(
     if validate_only {
         return Ok((result, None));
     }
+    let what = format!("{parts} with {} partitions {:?}", spec.partitions, spec.kafka_configs);
     let command = new_topics::define(access, parts, spec, IfExists::Refuse);
-    let (reply, declared) = call.broker().declarations.declare_local(command).await?;
+    let (reply, declared) = call
+        .audited(what, call.broker().declarations.declare_local(command))
+        .await?;
     if let CatalogReply::Together(replies) = reply
         && let Some(CatalogReply::Topic(topic)) = replies.last()
     {
@@ -268,15 +287,15 @@ pub(crate) async fn delete_topics(call: &KafkaCall, request: DeleteTopicsRequest
                 result.name = result.name.or_else(|| access.listed_name(topic));
                 result.topic_id = topic.uuid;
                 let by = Some(access.requester());
-                let dropped = call.broker().deleter.drop_topic(topic.clone(), by).await;
-                dropped.map_err(AdminError::from)
+                call.audited(topic.full_name(), call.broker().deleter.drop_topic(topic.clone(), by))
+                    .await
             }
             Err(error) => Err(error),
         };
         let (code, message) = AdminError::fields(outcome);
         result.with_error_code(code).with_error_message(message)
     });
-    DeleteTopicsResponse::default().with_responses(join_all(work).await)
+    DeleteTopicsResponse::default().with_responses(in_batches(work).await)
 }
 
 fn to_delete<'s>(access: &Access<'s>, requested: &DeleteTopicState) -> Result<&'s Arc<Topic>, AdminError> {
@@ -284,8 +303,8 @@ fn to_delete<'s>(access: &Access<'s>, requested: &DeleteTopicState) -> Result<&'
     let found = match (&requested.name, requested.topic_id.is_nil()) {
         (Some(_), false) => return invalid("a topic is named or given by id, not both"),
         (None, true) => return invalid("neither a name nor an id"),
-        (Some(name), true) => access.topic(Action::Declare, name),
-        (None, false) => access.topic_by_id(Action::Declare, requested.topic_id),
+        (Some(name), true) => access.topic(Action::Delete, name),
+        (None, false) => access.topic_by_id(Action::Delete, requested.topic_id),
     };
     found.map_err(AdminError::from)
 }
@@ -305,7 +324,7 @@ pub(crate) async fn create_partitions(call: &KafkaCall, request: CreatePartition
             .with_error_code(code)
             .with_error_message(message)
     });
-    CreatePartitionsResponse::default().with_results(join_all(work).await)
+    CreatePartitionsResponse::default().with_results(in_batches(work).await)
 }
 
 async fn grow(
@@ -314,7 +333,7 @@ async fn grow(
     requested: &CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<(), AdminError> {
-    let topic = access.topic(Action::Declare, &requested.name)?;
+    let topic = access.topic(Action::Alter, &requested.name)?;
     let now = topic.partitions.len();
     let wanted = usize::try_from(requested.count).unwrap_or(0);
     if wanted <= now || wanted > MAX_PARTITIONS as usize {
@@ -339,112 +358,8 @@ async fn grow(
             changes: vec![TopicChange::Partitions(wanted as u32)],
         };
         let command = command.on_behalf_of(Some(access.requester()));
-        call.broker().declarations.declare(command).await?;
+        let what = format!("{} to {wanted}", topic.full_name());
+        call.audited(what, call.broker().declarations.declare(command)).await?;
     }
     Ok(())
-}
-
-pub(crate) async fn delete_records(call: &KafkaCall, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let state = call.view();
-    let access = Access::new(call, &state);
-    let named = request.topics.into_iter().filter(|t| !t.partitions.is_empty());
-    let work = named.map(|requested| {
-        let topic = access.topic(Action::Declare, &requested.name);
-        async move {
-            let partitions = requested.partitions.into_iter().map(|partition| async move {
-                let index = partition.partition_index;
-                let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
-                match trim(call, topic, index, partition.offset).await {
-                    Ok(low) => result.with_low_watermark(low),
-                    Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
-                }
-            });
-            DeleteRecordsTopicResult::default()
-                .with_partitions(join_all(partitions).await)
-                .with_name(requested.name)
-        }
-    });
-    DeleteRecordsResponse::default().with_topics(join_all(work).await)
-}
-
-/// Moves the log start offset. -1 means the high watermark.
-async fn trim(
-    call: &KafkaCall,
-    topic: Result<&Arc<Topic>, ResponseError>,
-    partition: i32,
-    offset: i64,
-) -> Result<i64, ResponseError> {
-    let topic = topic?;
-    let index = partitions::index(topic, partition)?;
-    if topic.cleanup.policy == CleanupPolicy::Compact {
-        return Err(ResponseError::PolicyViolation);
-    }
-    let to = match offset {
-        -1 => None,
-        0.. => Some(Offset(offset)),
-        _ => return Err(ResponseError::OffsetOutOfRange),
-    };
-    let trimmed = call.broker().deleter.delete_records(topic, index, to).await;
-    trimmed.map(|log_start| log_start.0).map_err(|e| errors::delete(&e))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::topic_configs::tests::members;
-    use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-
-    /// Two replicas of up to three.
-    const REPLICAS: NamespaceReplicas<'static> = NamespaceReplicas {
-        namespace: "shop",
-        own: 2,
-        most: 3,
-    };
-
-    /// Error code and message.
-    fn code_and_value(outcome: Result<u32, AdminError>) -> (i16, String) {
-        match outcome {
-            Ok(partitions) => (0, partitions.to_string()),
-            Err(error) => (error.code.code(), error.message),
-        }
-    }
-
-    /// Regression: a replication factor of 3 was accepted and reported in a namespace with fewer replicas.
-    #[test]
-    fn a_higher_replication_factor_than_the_namespaces_is_refused() {
-        let requested = |factor: i16| {
-            let topic = CreatableTopic::default().with_num_partitions(4);
-            code_and_value(counts(&topic.with_replication_factor(factor), 1, &REPLICAS))
-        };
-        for factor in [-1, 1, 2] {
-            assert_eq!(requested(factor), (0, "4".to_owned()), "{factor}");
-        }
-        let (code, why) = requested(3);
-        assert_eq!(code, 38);
-        assert!(why.contains("ALTER NAMESPACE shop REPLICATION FACTOR 3"), "{why}");
-        for factor in [4, 0, -2] {
-            let (code, why) = requested(factor);
-            assert_eq!(code, 38, "{factor}");
-            assert!(!why.contains("ALTER"), "{why}");
-        }
-    }
-
-    #[test]
-    fn more_assigned_replicas_than_the_namespaces_are_refused() {
-        let state = members(3);
-        let brokers: Vec<BrokerId> = state.members().map(|member| BrokerId(member.broker.0)).collect();
-        let requested = |count: usize| {
-            let assignment = CreatableReplicaAssignment::default()
-                .with_partition_index(0)
-                .with_broker_ids(brokers[..count].to_vec());
-            let topic = CreatableTopic::default()
-                .with_num_partitions(-1)
-                .with_replication_factor(-1)
-                .with_assignments(vec![assignment]);
-            code_and_value(assigned(&state, &topic, &REPLICAS))
-        };
-        for (count, code) in [(0, 39), (1, 0), (2, 0), (3, 38)] {
-            assert_eq!(requested(count).0, code, "{count} of {}", brokers.len());
-        }
-    }
 }

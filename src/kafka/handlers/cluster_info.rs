@@ -3,9 +3,11 @@
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
+use crate::partitions::listing_bytes;
 use crate::partitions::{self, LeaderLookup};
 use auth::Action;
 use cluster::catalog::Topic;
+use connections::NoMemory;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_log_dirs_response::{
@@ -60,16 +62,22 @@ pub(crate) async fn describe_cluster(call: &KafkaCall, request: DescribeClusterR
 
 /// Reports one log directory with the replicas of this member, whether it leads them or not. So the sum over all
 /// members counts each replica once, as in Kafka. Missing topics are omitted.
-pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub(crate) async fn describe_log_dirs(
+    call: &KafkaCall,
+    request: DescribeLogDirsRequest,
+) -> Result<DescribeLogDirsResponse, NoMemory> {
     let state = call.view();
     let access = Access::new(call, &state);
     if let Err(error) = access.cluster(Action::Describe) {
         let refused = DescribeLogDirsResponse::default();
         // Before version 3 the response has no error code, so the client gets an empty list.
-        return match call.version {
+        return Ok(match call.version {
             3.. => refused.with_error_code(error.code()),
             _ => refused,
-        };
+        });
+    }
+    if request.topics.is_none() {
+        call.answer.reserve(listing_bytes(access.named_topics())).await?;
     }
     let describe = |(topic, name, all): (&Topic, TopicName, Vec<i32>)| {
         let partitions = all.into_iter().filter_map(|partition| {
@@ -88,22 +96,25 @@ pub(crate) async fn describe_log_dirs(call: &KafkaCall, request: DescribeLogDirs
     let requested = request
         .topics
         .map(|topics| topics.into_iter().map(|one| (one.topic, one.partitions)));
-    let topics = selected(call, &access, requested).into_iter().map(describe);
-    DescribeLogDirsResponse::default().with_results(vec![
+    let topics = selected(&access, requested).into_iter().map(describe);
+    Ok(DescribeLogDirsResponse::default().with_results(vec![
         DescribeLogDirsResult::default()
             .with_log_dir(StrBytes::from_string(call.shared.config.log_dir.clone()))
             .with_topics(topics.filter(|t| !t.partitions.is_empty()).collect()),
-    ])
+    ]))
 }
 
 /// Lists the partitions whose ranges are moving to other members (KIP-455).
 pub(crate) async fn list_partition_reassignments(
     call: &KafkaCall,
     request: ListPartitionReassignmentsRequest,
-) -> ListPartitionReassignmentsResponse {
+) -> Result<ListPartitionReassignmentsResponse, NoMemory> {
     let (state, members) = (call.view(), call.broker().routes().members());
     let access = Access::new(call, &state);
     let allowed = access.cluster(Action::Describe);
+    if allowed.is_ok() && request.topics.is_none() && !members.moves.is_empty() {
+        call.answer.reserve(listing_bytes(access.named_topics())).await?;
+    }
     let brokers = |nodes: &[NodeId]| {
         let rows = nodes.iter().filter_map(|node| state.member(*node));
         rows.map(|member| BrokerId(member.broker.0)).collect()
@@ -122,9 +133,7 @@ pub(crate) async fn list_partition_reassignments(
     let requested = request
         .topics
         .map(|topics| topics.into_iter().map(|one| (one.name, one.partition_indexes)));
-    let topics = selected(call, &access, requested)
-        .into_iter()
-        .filter(|_| allowed.is_ok());
+    let topics = selected(&access, requested).into_iter().filter(|_| allowed.is_ok());
     let topics = topics.map(|(topic, name, partitions)| {
         let moving = partitions
             .into_iter()
@@ -135,15 +144,14 @@ pub(crate) async fn list_partition_reassignments(
     });
     let topics = topics.filter(|topic| !topic.partitions.is_empty()).collect();
     let (code, message) = AdminError::fields(allowed.map_err(AdminError::from));
-    ListPartitionReassignmentsResponse::default()
+    Ok(ListPartitionReassignmentsResponse::default()
         .with_error_code(code)
         .with_error_message(message)
-        .with_topics(topics)
+        .with_topics(topics))
 }
 
 /// The requested topics that exist, with their names and partitions. `None`: all that the client may see.
 fn selected<'s>(
-    call: &KafkaCall,
     access: &Access<'s>,
     requested: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>,
 ) -> Vec<(&'s Topic, TopicName, Vec<i32>)> {
@@ -151,7 +159,7 @@ fn selected<'s>(
     let all_partitions = |topic: &Topic| (0..topic.partitions.len() as i32).collect();
     let whole = |topic: &'s Arc<Topic>| Some((&**topic, access.listed_name(topic)?, all_partitions(topic)));
     let named =
-        |(name, partitions): (TopicName, _)| Some((&**call.shared.names.topic(state, &name).ok()?, name, partitions));
+        |(name, partitions): (TopicName, _)| Some((&**access.names.topic(state, &name).ok()?, name, partitions));
     match requested {
         None => state.topics().filter_map(whole).collect(),
         Some(requested) => requested.filter_map(named).collect(),

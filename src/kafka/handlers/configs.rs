@@ -12,8 +12,10 @@ use crate::topic_configs::{
 };
 use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
+use connections::NoMemory;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
@@ -29,6 +31,8 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
+/// Approximate memory of a setting in an answer, without its synonyms and documentation.
+pub(super) const CONFIG_BYTES: usize = 224;
 /// Operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -55,10 +59,19 @@ struct ConfigEntry {
     synonyms: Vec<NamedValue>,
 }
 
-pub(crate) async fn describe_configs(call: &KafkaCall, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(crate) async fn describe_configs(
+    call: &KafkaCall,
+    request: DescribeConfigsRequest,
+) -> Result<DescribeConfigsResponse, NoMemory> {
     let state = call.view();
     let access = Access::new(call, &state);
     let (synonyms, docs) = (request.include_synonyms, request.include_documentation);
+    let key_bytes = CONFIG_BYTES * (1 + usize::from(synonyms) + usize::from(docs));
+    let resources = request.resources.iter();
+    let bytes = resources
+        .map(|resource| answer_bytes(&access, resource, key_bytes))
+        .sum();
+    call.answer.reserve(bytes).await?;
     let results = request.resources.into_iter().map(|resource| {
         // An empty list means all keys, like null.
         let requested = resource.configuration_keys.filter(|keys| !keys.is_empty());
@@ -78,7 +91,20 @@ pub(crate) async fn describe_configs(call: &KafkaCall, request: DescribeConfigsR
             }
         }
     });
-    DescribeConfigsResponse::default().with_results(results.collect())
+    Ok(DescribeConfigsResponse::default().with_results(results.collect()))
+}
+
+/// Approximate memory of a resource's part of the answer. A value that a client has set is in it up to four times.
+fn answer_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_bytes: usize) -> usize {
+    let topic = access.names.topic(access.state(), &resource.resource_name).ok();
+    let values = topic.iter().flat_map(|topic| topic.kafka_configs.values());
+    let keys = TOPIC_KEYS.len()
+        + if resource.resource_type == BROKER {
+            BROKER_KEYS.len()
+        } else {
+            0
+        };
+    keys * key_bytes + 4 * values.map(String::len).sum::<usize>()
 }
 
 /// The configuration of a resource.
@@ -86,7 +112,7 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
     let (state, config) = (access.state(), &call.shared.config);
     match kind {
         TOPIC => {
-            let settings = effective_settings(state, access.topic(Action::Describe, name)?);
+            let settings = effective_settings(state, access.topic(Action::DescribeConfigs, name)?);
             let entries = TOPIC_KEYS.iter().map(|key| {
                 let (value, source) = topic_value(&settings, config, key);
                 let own = (source == ConfigSource::Topic).then(|| (key.name, (value.clone(), source)));
@@ -101,7 +127,7 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
             Ok(entries.collect())
         }
         BROKER => {
-            access.cluster(Action::Describe)?;
+            access.cluster(Action::DescribeConfigs)?;
             if name.is_empty() {
                 // The configuration of all brokers is empty, as nothing can be set at run time.
                 return Ok(Vec::new());
@@ -218,16 +244,36 @@ async fn alter_all(
     for resource in resources {
         let repeated = counts[&id(&resource)] > 1;
         let outcome = match check_names(&resource, repeated).and_then(|()| alter_command(call, &resource, replace)) {
-            Ok(Some(command)) if !validate_only => {
-                let declared = call.broker().declarations.declare(command).await;
-                declared.map(drop).map_err(AdminError::from)
-            }
+            Ok(Some(command)) if !validate_only => call
+                .audited(audit_line(call, &resource), call.broker().declarations.declare(command))
+                .await
+                .map(drop),
             checked => checked.map(drop),
         };
         let (kind, name) = id(&resource);
         outcomes.push((kind, name, AdminError::fields(outcome)));
     }
     outcomes
+}
+
+/// A change of a topic or a group, for the audit log. Values are cut short, so that none can hide the others.
+fn audit_line(call: &KafkaCall, resource: &AlterConfigsResource) -> String {
+    let (state, name) = (call.view(), &resource.resource_name);
+    let object = match Access::new(call, &state).names.parse(&state, name) {
+        Ok(path) if resource.resource_type == TOPIC => format!("topic {path}"),
+        _ => format!("group {name}"),
+    };
+    let is_known = |config: &&AlterableConfig| resource.resource_type != TOPIC || find(&config.name).is_ok();
+    let mut changes = resource.configs.iter().filter(is_known).map(|config| {
+        let (name, value) = (&config.name, config.value.as_deref().unwrap_or_default().trim());
+        match config.config_operation {
+            SET => format!("{name}={value:.60}"),
+            APPEND => format!("{name}+={value:.60}"),
+            SUBTRACT => format!("{name}-={value:.60}"),
+            _ => format!("{name} removed"),
+        }
+    });
+    format!("{object}: {}", changes.join(", "))
 }
 
 fn check_names(resource: &AlterConfigsResource, repeated: bool) -> Result<(), AdminError> {
@@ -250,7 +296,7 @@ fn alter_command(
     match resource.resource_type {
         TOPIC => {}
         BROKER => {
-            access.cluster(Action::Administer)?;
+            access.store(Action::Administer)?;
             check_broker(call, &state, &resource.resource_name, &[])?;
             let why = "a broker's configuration can't be changed at run time";
             return Err(invalid_request(why.to_owned()));
@@ -258,7 +304,7 @@ fn alter_command(
         GROUP => return Ok(Some(groups::alter(call, &access, resource, replace)?.on_behalf_of(by))),
         kind => return Err(unknown_kind(kind)),
     }
-    let topic = access.topic(Action::Declare, &resource.resource_name)?;
+    let topic = access.topic(Action::AlterConfigs, &resource.resource_name)?;
     let before = settings(topic);
     let mut after = if replace { TopicSpec::default() } else { before.clone() };
     for config in &resource.configs {

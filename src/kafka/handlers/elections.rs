@@ -8,6 +8,7 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::partitions;
 use auth::Action;
+use connections::NoMemory;
 use futures::future::join_all;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -24,14 +25,22 @@ const UNCLEAN: i8 = 1;
 /// A topic, and the range of each requested partition.
 type ResolvedTopic = (TopicName, Vec<(i32, Result<RangeId, ResponseError>)>);
 
-pub(crate) async fn elect_leaders(call: &KafkaCall, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub(crate) async fn elect_leaders(
+    call: &KafkaCall,
+    request: ElectLeadersRequest,
+) -> Result<ElectLeadersResponse, NoMemory> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let allowed = access.cluster(Action::Administer).and(match request.election_type {
+    let allowed = access.store(Action::Administer).and(match request.election_type {
         PREFERRED | UNCLEAN => Ok(()),
         _ => Err(ResponseError::InvalidRequest),
     });
     let is_for_all = request.topic_partitions.is_none();
+    if is_for_all && allowed.is_ok() {
+        call.answer
+            .reserve(partitions::listing_bytes(access.named_topics()))
+            .await?;
+    }
     let topics: Vec<ResolvedTopic> = match request.topic_partitions {
         Some(named) => named
             .into_iter()
@@ -64,9 +73,9 @@ pub(crate) async fn elect_leaders(call: &KafkaCall, request: ElectLeadersRequest
     });
     // Version 0 has no error for the whole request.
     let error = allowed.err().filter(|_| call.version >= 1);
-    ElectLeadersResponse::default()
+    Ok(ElectLeadersResponse::default()
         .with_error_code(error.map_or(0, |error| error.code()))
-        .with_replica_election_results(results.collect())
+        .with_replica_election_results(results.collect()))
 }
 
 fn resolve(access: &Access<'_>, allowed: Result<(), ResponseError>, named: TopicPartitions) -> ResolvedTopic {

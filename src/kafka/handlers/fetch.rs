@@ -28,6 +28,7 @@ use kafka_protocol::messages::FetchRequest;
 use partition_log::{Piece, ReadError};
 use racks::ClientRack;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::time::Instant;
@@ -109,7 +110,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         request.forgotten_topics_data,
     );
     let FetchContext {
-        wants,
+        mut wants,
         session,
         changed_only,
     } = match context {
@@ -119,6 +120,11 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
+    // A client without a session rotates its partitions itself, but it can't know which fetches its quota leaves empty.
+    let takes_turns = session.is_none() && allowed_bytes != Some(usize::MAX);
+    if takes_turns {
+        wants.sort(call.peer.fetch_turn.load(Relaxed));
+    }
     // Never wait for more than fits into the response. Kafka waits if the partition limits are the reason.
     let fits: usize = wants.partitions.iter().map(|wanted| wanted.from.max_bytes).sum();
     bounds.min_bytes = bounds.min_bytes.min(bounds.max_bytes).min(fits);
@@ -143,8 +149,12 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             call.broker().local.count_sent(id, answer.bytes);
         }
     }
+    let next_turn = next_turn(&fetcher.wants, &answers);
     if session.is_some() {
         record_sent(&mut fetcher.wants, &mut answers, changed_only);
+        fetcher.wants.next_to_serve = next_turn;
+    } else if takes_turns {
+        call.peer.fetch_turn.store(next_turn, Relaxed);
     }
     let endpoints = if call.version >= 12 && pass.needs_reaction {
         name_leaders(&mut fetcher, &mut answers)
@@ -332,13 +342,29 @@ fn failed(topic: &Topic, index: u32, error: &AccessError) -> ResponseError {
     errors::access(error)
 }
 
-/// Records what the client of a session receives. Only changed partitions are returned, and the next
-/// fetch begins after the last partition served.
+/// Where the next fetch begins: at the first partition whose records did not fit, or else after the last one served.
+fn next_turn(wants: &RequestedPartitions, answers: &[PartitionAnswer]) -> usize {
+    let Some(first) = answers.iter().position(|answer| answer.bytes > 0) else {
+        return wants.next_to_serve;
+    };
+    let is_left_out = |(wanted, answer): (&RequestedPartition, &PartitionAnswer)| {
+        answer.bytes == 0 && answer.high_watermark > wanted.from.offset.0
+    };
+    let left_out = in_turn(wants)
+        .zip(answers)
+        .skip(first)
+        .position(is_left_out)
+        .map(|later| first + later);
+    let last = answers.iter().rposition(|answer| answer.bytes > 0).unwrap_or(first);
+    (wants.next_to_serve.min(answers.len()) + left_out.unwrap_or(last + 1)) % answers.len()
+}
+
+/// Records what the client of a session receives. Only changed partitions are returned.
 fn record_sent(wants: &mut RequestedPartitions, answers: &mut Vec<PartitionAnswer>, changed_only: bool) {
     let count = wants.partitions.len();
     let first = wants.next_to_serve.min(count);
     let mut place = first;
-    let mut last_served = None;
+
     answers.retain(|answer| {
         let at = place % count;
         place += 1;
@@ -347,17 +373,12 @@ fn record_sent(wants: &mut RequestedPartitions, answers: &mut Vec<PartitionAnswe
             || answer.needs_reaction()
             || answer.high_watermark != wanted.sent_high_watermark
             || answer.log_start != wanted.sent_log_start;
-        if answer.bytes > 0 {
-            last_served = Some(at);
-        }
+
         // Recorded as -1, so that the end of the error counts as a change.
         wanted.sent_high_watermark = answer.high_watermark;
         wanted.sent_log_start = answer.log_start;
         changed || !changed_only
     });
-    if let Some(at) = last_served {
-        wants.next_to_serve = (at + 1) % count;
-    }
 }
 
 /// KIP-951: adds the current leader to partitions that another member leads, and from version 16 on its address.

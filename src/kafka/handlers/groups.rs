@@ -5,18 +5,22 @@ mod admin;
 mod consumer;
 mod offsets;
 
-pub(crate) use admin::{coordinated, delete_groups, describe_groups, list_groups, offset_delete};
+pub(crate) use admin::{delete_groups, describe_groups, list_groups, offset_delete};
 pub(crate) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(crate) use offsets::{offset_commit, offset_fetch};
 
 use crate::access::Access;
 use crate::call::KafkaCall;
+use crate::errors;
 use auth::{AccessTarget, Action};
 use bytes::Bytes;
+use cluster::catalog::Scope;
+use connections::NoMemory;
 use consumer_groups::{
     AssignmentProtocol, GroupAddress, GroupError, JoinAnswer, JoinRequest, LeavingMember, MemberClaim, SyncAnswer,
     SyncRequest, consumer_protocol,
 };
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -24,7 +28,7 @@ use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
 
 pub(crate) fn error(refusal: GroupError) -> ResponseError {
     match refusal {
@@ -57,7 +61,7 @@ pub(super) fn code<T>(result: &Result<T, GroupError>) -> i16 {
 }
 
 /// Finds the group of a request and checks the right to `action`. `topics` are the topics in the request. Those that
-/// the caller may not read have no influence on the group's namespace.
+/// the caller may not read have no influence on the group's database.
 pub(crate) fn address<'a>(
     call: &KafkaCall,
     access: &Access<'_>,
@@ -65,38 +69,105 @@ pub(crate) fn address<'a>(
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
 ) -> Result<GroupAddress, ResponseError> {
+    let is_of_tool = action != Action::Read && call.api.key != ApiKey::FindCoordinator;
+    find_address(call, access, action, group, topics, is_of_tool)
+}
+
+/// The same for a commit. One without a member may be a tool's reset.
+pub(crate) fn commit_address(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    request: &OffsetCommitRequest,
+) -> Result<GroupAddress, ResponseError> {
+    let topics = request.topics.iter().map(|topic| topic.name.as_str());
+    find_address(
+        call,
+        access,
+        Action::Read,
+        &request.group_id,
+        topics,
+        request.generation_id_or_member_epoch < 0,
+    )
+}
+
+fn find_address<'a>(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    action: Action,
+    group: &str,
+    topics: impl IntoIterator<Item = &'a str>,
+    is_of_tool: bool,
+) -> Result<GroupAddress, ResponseError> {
     if let Some(refusal) = call.refused {
         return Err(error(refusal));
     }
-    let (state, names) = (access.state(), &call.shared.names);
-    let scope = scope(call, access);
-    let recorded = || state.group_namespace(group);
-    let known = scope
-        .or_else(recorded)
-        .filter(|id| state.namespace_by_id(*id).is_some());
-    let touched = match known {
-        Some(_) => None,
-        None => topics
-            .into_iter()
-            .filter_map(|name| names.topic(state, name).ok())
-            .find(|topic| access.may(Action::Read, AccessTarget::Topic(topic)))
-            .map(|topic| topic.namespace),
+    let state = access.state();
+    let mut topics = topics
+        .into_iter()
+        .filter_map(|name| access.names.topic(state, name).ok());
+    let topic_action = if action == Action::Describe {
+        action
+    } else {
+        Action::Read
     };
-    access.group(action, group, known.or(touched))?;
-    Ok(GroupAddress {
-        group: Arc::from(group),
-        scope,
-        topic_namespace: touched,
-        user: call.subject.user_id(),
-    })
+    let first = topics.find(|topic| access.may(topic_action, AccessTarget::Topic(topic)));
+    let mut address = GroupAddress {
+        topic_database: first.map(|topic| topic.database),
+        ..own_address(access, group)
+    };
+    if is_of_tool && let Some(database) = only_other_database(access, action, &address) {
+        address.scope = Scope::Database(database);
+    }
+    if !access.may_group(action, address.home_with_topics(state), group) {
+        return Err(access.refused(action, group, ResponseError::GroupAuthorizationFailed));
+    }
+    Ok(address)
 }
 
-/// The namespace of the caller's groups: that of its user, or the one in which topic names without a prefix are
-/// resolved.
-pub(crate) fn scope(call: &KafkaCall, access: &Access<'_>) -> Option<NamespaceId> {
-    access
-        .scope()
-        .or_else(|| Some(call.shared.names.bare(access.state())?.0.id))
+/// The group that the caller means by an id, whatever its rights.
+fn own_address(access: &Access<'_>, group: &str) -> GroupAddress {
+    let (state, scope) = (access.state(), access.scope());
+    let default_database = access
+        .names
+        .default_database(state)
+        .filter(|id| state.is_within(Scope::Database(*id), scope));
+    GroupAddress {
+        default_database,
+        account: access.account(),
+        ..GroupAddress::new(group, scope)
+    }
+}
+
+/// If the caller has no such group, its tools reach the only one of that id which other users have within its scope.
+/// Only editors and owners can change it that way: a grant is for the groups of its own user.
+fn only_other_database(access: &Access<'_>, action: Action, address: &GroupAddress) -> Option<DatabaseId> {
+    let state = access.state();
+    let only_looks = matches!(action, Action::Describe | Action::DescribeConfigs) && address.default_database.is_none();
+    let has_own = state.group_database(address.scope, &address.group).is_some();
+    if access.names.plain_database().is_some() || has_own || !(only_looks || access.may_somewhere(Action::Declare)) {
+        return None;
+    }
+    let is_meant = |id: &DatabaseId| {
+        state.is_within(Scope::Database(*id), address.scope)
+            && address.topic_database.is_none_or(|of_topic| of_topic == *id)
+    };
+    state
+        .records_of_group(&address.group)
+        .map(|record| record.database)
+        .filter(is_meant)
+        .all_equal_value()
+        .ok()
+}
+
+/// Reserves the memory for a copy of a group's state and its encoding. Groups that make the answer too large get an
+/// error, and clients ask for them again.
+async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), ResponseError> {
+    const MAX_LIST_BYTES: usize = 64 << 20;
+    let reserved = match call.answer.bytes() {
+        ..MAX_LIST_BYTES => call.answer.reserve(2 * stored_bytes).await,
+        _ => Err(NoMemory::TooLarge),
+    };
+    reserved.map_err(errors::no_memory)
 }
 
 /// The group of a member's own request, which names these topics.
@@ -155,7 +226,7 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
             TRANSACTION => return Err(ResponseError::TransactionalIdAuthorizationFailed),
             _ => return Err(ResponseError::InvalidRequest),
         }
-        let address = address(call, &access, Action::Read, key, [])?;
+        let address = address(call, &access, Action::Describe, key, [])?;
         let (coordinator_range, node) = call.shared.groups.placement.coordinator_of(&address).map_err(error)?;
         brokers
             .shown(node, coordinator_range)

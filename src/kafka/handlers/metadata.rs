@@ -3,9 +3,11 @@
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::new_topics::{INTERNAL_TOPICS, NotCreated, create_missing};
+use crate::partitions::listing_bytes;
 use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
 use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
+use connections::NoMemory;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -14,10 +16,11 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use std::sync::Arc;
 
-pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> MetadataResponse {
+pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Result<MetadataResponse, NoMemory> {
     if let Some(refused) = refused_whole(call, &request) {
-        return refused;
+        return Ok(refused);
     }
     let named = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
     let not_created = if request.allow_auto_topic_creation {
@@ -26,10 +29,20 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
         NotCreated::new()
     };
     let state = call.view();
+    let access = Access::new(call, &state);
+    let needs_aliases = call
+        .peer
+        .library
+        .get()
+        .is_some_and(|library| library.needs_aliases(&request));
+    // Version 0 has no null: an empty list means all topics.
+    let requested = request
+        .topics
+        .filter(|topics| !topics.is_empty() || call.version > 0)
+        .map(distinct);
+    call.answer.reserve(answer_bytes(&access, requested.as_deref())).await?;
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
-    let library = call.peer.library.get();
-    let needs_aliases = library.is_some_and(|library| library.needs_aliases(&request));
     let aliases = leaders.brokers().aliases().iter().filter(|_| needs_aliases);
     let brokers = leaders
         .brokers()
@@ -44,17 +57,16 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
                 .with_port(i32::from(e.port))
         })
         .collect();
-    let access = Access::new(call, &state);
+
     let mut topics = Topics {
         access: &access,
         leaders,
         not_created,
         operations: request.include_topic_authorized_operations,
     };
-    let topics = match request.topics {
-        // Version 0 has no null: an empty list means all topics.
-        Some(requested) if !(requested.is_empty() && call.version == 0) => topics.requested(requested),
-        _ => topics.all(),
+    let topics = match requested {
+        Some(requested) => requested.into_iter().map(|topic| topics.one(topic)).collect(),
+        None => topics.all(),
     };
     // A request without topics is for the controller. An unknown topic may have been declared elsewhere.
     let is_served =
@@ -70,7 +82,26 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Meta
     if (8..=10).contains(&call.version) && request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = access.cluster_operations();
     }
-    response
+    Ok(response)
+}
+
+/// Approximate memory of the existing topics in the answer. `None`: all topics are requested.
+fn answer_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]>) -> usize {
+    let is_visible = |topic: &&Arc<Topic>| access.may(Action::Describe, AccessTarget::Topic(topic));
+    let find = |topic: &MetadataRequestTopic| match &topic.name {
+        Some(name) if topic.topic_id.is_nil() => access.names.topic(access.state(), name).ok(),
+        _ => access.state().topic_by_uuid(topic.topic_id),
+    };
+    match requested {
+        Some(requested) => listing_bytes(requested.iter().filter_map(find).filter(is_visible)),
+        None => listing_bytes(access.named_topics().filter(is_visible)),
+    }
+}
+
+/// Each requested topic once. An id takes precedence over a name.
+fn distinct(requested: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+    let key = |topic: &MetadataRequestTopic| (topic.name.clone().filter(|_| topic.topic_id.is_nil()), topic.topic_id);
+    requested.into_iter().unique_by(key).collect()
 }
 
 /// Versions 10 and 11 have topic id fields but can't use them (KAFKA-12701).
@@ -100,11 +131,6 @@ impl Topics<'_> {
         topics
             .filter_map(|topic| Some(self.describe(topic, Some(access.listed_name(topic)?))))
             .collect()
-    }
-
-    fn requested(&mut self, requested: Vec<MetadataRequestTopic>) -> Vec<MetadataResponseTopic> {
-        let once = requested.into_iter().unique_by(|t| (t.name.clone(), t.topic_id));
-        once.map(|t| self.one(t)).collect()
     }
 
     fn one(&mut self, requested: MetadataRequestTopic) -> MetadataResponseTopic {

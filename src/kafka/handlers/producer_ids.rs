@@ -27,7 +27,7 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
     // As in Kafka, the caller needs the right to write to any topic.
     let state = call.view();
     let access = Access::new(call, &state);
-    if !access.may_somewhere(Action::Write, None) {
+    if !access.may_somewhere(Action::Write) {
         return failed(access.refused(
             Action::Write,
             "a producer id",

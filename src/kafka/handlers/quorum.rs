@@ -20,7 +20,7 @@ const UNKNOWN: i64 = -1;
 pub(crate) async fn describe_quorum(call: &KafkaCall, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let state = call.view();
     let response = DescribeQuorumResponse::default();
-    if let Err(error) = Access::new(call, &state).cluster(Action::Describe) {
+    if let Err(error) = Access::new(call, &state).store(Action::Describe) {
         return response.with_error_code(error.code());
     }
     let [topic] = &request.topics[..] else {

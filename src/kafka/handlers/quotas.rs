@@ -4,8 +4,9 @@ use super::configs::invalid_request;
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
-use auth::{Action, Caller};
+use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogError, QuotaEntity, QuotaKind, QuotaName, QuotaRates};
+use connections::NoMemory;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
@@ -25,6 +26,8 @@ const KEYS: [(QuotaKind, &str); 2] = [
     (QuotaKind::Read, "consumer_byte_rate"),
 ];
 
+/// Approximate memory of an entity in an answer.
+const ENTITY_BYTES: usize = 1024;
 /// How a component of a filter matches the name of an entity.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
@@ -39,18 +42,21 @@ fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName
 pub(crate) async fn describe_client_quotas(
     call: &KafkaCall,
     request: DescribeClientQuotasRequest,
-) -> DescribeClientQuotasResponse {
+) -> Result<DescribeClientQuotasResponse, NoMemory> {
     let state = call.view();
-    let allowed = Access::new(call, &state).cluster(Action::Describe);
+    let allowed = Access::new(call, &state).store(Action::DescribeConfigs);
     let checked = allowed.map_err(AdminError::from).and_then(|()| check_filter(&request));
+    if checked.is_ok() {
+        call.answer.reserve(state.quotas().count() * ENTITY_BYTES).await?;
+    }
     let found = state.quotas().filter(|(entity, _)| matches(&request, entity));
     let entries = checked.is_ok().then(|| found.map(describe).collect());
     let (code, message) = AdminError::fields(checked);
-    DescribeClientQuotasResponse::default()
+    Ok(DescribeClientQuotasResponse::default()
         .with_error_code(code)
         // Kafka's is empty without an error, not null.
         .with_error_message(Some(message.unwrap_or_default()))
-        .with_entries(entries)
+        .with_entries(entries))
 }
 
 fn check_filter(request: &DescribeClientQuotasRequest) -> Result<(), AdminError> {
@@ -124,17 +130,16 @@ pub(crate) async fn alter_client_quotas(
 async fn alter(call: &KafkaCall, entry: &requested::EntryData, validate_only: bool) -> Result<(), AdminError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    access.cluster(Action::Administer)?;
+    access.store(Action::Administer)?;
     let (entity, changes) = (entity(&entry.entity)?, changes(&entry.ops)?);
-    let audit_line = format!("AlterClientQuotas: {entity:?} {changes:?}");
+    let audit_line = format!("{entity:?} {changes:?}");
     let command = CatalogCommand::AlterQuota { entity, changes };
     let invalid = |error: CatalogError| invalid_request(error.to_string());
     (*state).clone().apply(command.clone()).map_err(invalid)?;
     if !validate_only {
         let command = command.on_behalf_of(Some(access.requester()));
-        call.broker().declarations.declare(command).await?;
-        let caller = Caller::new(call.subject.clone(), call.peer.origin());
-        call.shared.auth.audit().changed(&caller, "done", &audit_line);
+        call.audited(audit_line, call.broker().declarations.declare(command))
+            .await?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ pub(crate) async fn describe_credentials(
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let response = DescribeUserScramCredentialsResponse::default().with_error_message(None);
-    if let Err(error) = Access::new(call, &call.view()).cluster(Action::Describe) {
+    if let Err(error) = Access::new(call, &call.view()).store(Action::Describe) {
         return response.with_error_code(error.code());
     }
     let names = request.users.iter().flatten().counts_by(|user| &user.name);

@@ -110,7 +110,7 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
             if let Some(index) = partition {
                 names.push(("partition", index.to_string().into()));
             }
-            // Another namespace may have a group of the same name.
+            // Another database may have a group of the same name.
             metrics.group_lag_records.get_or_create(&names).inc_by(lag);
         }
     }
@@ -121,12 +121,12 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
 fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
     let (mut groups, mut left_out, mut series, mut count) = (Vec::new(), 0, 0, 0);
     let catalog = broker.catalog().view();
-    for (namespace, reader) in broker.positions.led_readers() {
+    for (database, reader) in broker.positions.led_readers() {
         let Some(group) = group_of_reader(&reader) else {
             continue;
         };
         let commits: HashMap<PartitionId, Offset> =
-            broker.positions.led_offsets(namespace, &reader).into_iter().collect();
+            broker.positions.led_offsets(database, &reader).into_iter().collect();
         let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
         let size = |topic| catalog.topic_by_id(topic).map_or(0, |topic| topic.partitions.len());
         let partitions: usize = topics.iter().copied().map(size).sum();
@@ -210,22 +210,17 @@ mod tests {
         let changes = vec![commit(indexes[0], 1), commit(indexes[1], 1)];
         broker
             .positions
-            .change(topic.namespace, "kafka:billing", changes)
+            .change(topic.database, "kafka:billing", changes)
             .await
             .unwrap();
         let other = vec![commit(indexes[0], 0)];
         broker
             .positions
-            .change(topic.namespace, "no group", other)
+            .change(topic.database, "no group", other)
             .await
             .unwrap();
 
-        let coordinator = broker
-            .catalog()
-            .view()
-            .namespace_by_id(topic.namespace)
-            .unwrap()
-            .coordinator;
+        let coordinator = broker.catalog().view().coordinator_range(topic.database).unwrap();
         for id in [1, 2, 3] {
             let broker = &cluster.get(id).broker;
             let labels = r#"group="billing",topic="shop.orders.paid""#;
@@ -244,7 +239,7 @@ mod tests {
             }
             broker
                 .positions
-                .change(topic.namespace, "kafka:billing", vec![ReaderChange::DeleteAll])
+                .change(topic.database, "kafka:billing", vec![ReaderChange::DeleteAll])
                 .await
                 .unwrap();
             assert_eq!(lags(broker, false).await, [""; 0]);
@@ -260,7 +255,7 @@ mod tests {
             index: 0,
         };
         let change = vec![ReaderChange::Set(partition, Position::default())];
-        let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
+        let changed = store.broker.positions.change(topic.database, "kafka:billing", change);
         changed.await.unwrap();
         let monitor = LagMonitor::start(store.broker.clone(), false);
         let names: Names = vec![("group", "billing".into()), ("topic", "shop.orders.paid".into())];

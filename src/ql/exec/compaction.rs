@@ -104,7 +104,7 @@ pub(super) async fn check_stored_keys(
     else {
         return Ok(());
     };
-    let topic = rights.topic(name, Action::Declare)?;
+    let topic = rights.topic(name, Action::AlterConfigs)?;
     // A topic that was declared since BEGIN has no partitions to read yet.
     if topic.cleanup.policy.compacts() || broker.catalog().view().topic_by_id(topic.id).is_none() {
         return Ok(());

@@ -4,13 +4,18 @@ use super::super::ast::{Administration, AlterUserClause, Credential, Declaration
 use super::super::error::ErrorKind;
 use super::check_writable;
 use super::compaction::topic_changes;
+use super::grants;
 use super::rights::Rights;
+use super::rights::path;
+use crate::ast::Statement;
+use crate::ast::{Read, ResetGroup};
 use auth::Auth;
 use auth::topic_names::is_part;
 use auth::{AccessTarget, Action, parse_hash};
 use broker::Broker;
+use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, User, UserRef,
+    self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, UserRef,
 };
 use std::sync::Arc;
 use storage::clock::own_ms;
@@ -41,16 +46,13 @@ impl DeclarationGroup {
     }
 
     /// Adds a declaration after validating it.
-    pub(super) fn add(&mut self, mut command: CatalogCommand, audit_line: Option<String>) -> Result<(), ErrorKind> {
+    pub(super) fn add(&mut self, mut command: CatalogCommand, audit_line: String) -> Result<(), ErrorKind> {
         // A topic gets its id when the group is applied.
-        if let CatalogCommand::AlterTopic { topic, .. }
-        | CatalogCommand::DropTopic { topic }
-        | CatalogCommand::Grant { topic, .. }
-        | CatalogCommand::Revoke { topic, .. } = &command
+        if let CatalogCommand::AlterTopic { topic, .. } | CatalogCommand::DropTopic { topic } = &command
             && self.before.topic_by_id(*topic).is_none()
         {
             return Err(ErrorKind::InvalidGroup(
-                "a topic declared since BEGIN cannot be altered, dropped or granted before COMMIT",
+                "a topic declared since BEGIN cannot be altered or dropped before COMMIT",
             ));
         }
         // So does a user, but users can be referred to by name: the name can't be taken in between.
@@ -64,7 +66,7 @@ impl DeclarationGroup {
         }
         self.pending.apply(command.clone())?;
         self.commands.push(command);
-        self.audit_lines.extend(audit_line);
+        self.audit_lines.push(audit_line);
         Ok(())
     }
 }
@@ -126,7 +128,7 @@ impl Rights<'_> {
                 spec,
             } => {
                 let (namespace, database) = self.database_of(&name)?;
-                self.may(Action::Declare, AccessTarget::Database(database), &name.plain())?;
+                self.may(Action::Create, path(namespace, database, &name), &name.plain())?;
                 // No Kafka client could reach it. It is probably a full name in one pair of backticks.
                 if self.names.plain_database().is_none() && !is_part(&name.name) {
                     return Err(ErrorKind::InvalidValue(format!(
@@ -146,7 +148,11 @@ impl Rights<'_> {
                 }
             }
             Declaration::AlterTopic { name, change } => {
-                let topic = self.topic(&name, Action::Declare)?;
+                let action = match change {
+                    catalog::TopicChange::Partitions(_) => Action::Alter,
+                    _ => Action::AlterConfigs,
+                };
+                let topic = self.topic(&name, action)?;
                 let default_ms = self
                     .state
                     .retain_ms_for(&topic.namespace_name, &catalog::TopicSpec::default());
@@ -156,7 +162,7 @@ impl Rights<'_> {
                 }
             }
             Declaration::DropTopic(name) => CatalogCommand::DropTopic {
-                topic: self.topic(&name, Action::Declare)?.id,
+                topic: self.topic(&name, Action::Delete)?.id,
             },
         })
     }
@@ -208,40 +214,66 @@ impl Rights<'_> {
             }
             Administration::AlterUser { name, change } => match change {
                 AlterUserClause::Role(role) => CatalogCommand::AlterUser {
-                    user: reference(self.user(&name)?),
+                    user: UserRef::from(self.user(&name)?),
                     change: catalog::UserChange::Role(role),
                 },
                 AlterUserClause::Password(password) => CatalogCommand::AlterUser {
-                    user: reference(self.own_user(&name)?),
+                    user: UserRef::from(self.own_user(&name)?),
                     change: catalog::UserChange::Password(hash(broker, auth, &password).await?),
+                },
+                AlterUserClause::AddPassword(password) => CatalogCommand::AlterUser {
+                    user: UserRef::from(self.own_user(&name)?),
+                    change: catalog::UserChange::AddPassword(hash(broker, auth, &password).await?),
+                },
+                AlterUserClause::DiscardOldPassword => CatalogCommand::AlterUser {
+                    user: UserRef::from(self.own_user(&name)?),
+                    change: catalog::UserChange::DiscardOldPassword,
                 },
             },
             Administration::DropUser(name) => CatalogCommand::DropUser {
-                user: reference(self.user(&name)?),
+                user: UserRef::from(self.user(&name)?),
             },
             Administration::AlterQuota { entity, changes } => {
                 self.may(Action::Administer, AccessTarget::Store, "the store")?;
                 CatalogCommand::AlterQuota { entity, changes }
             }
             Administration::Grant(grant) => CatalogCommand::Grant {
-                topic: self.topic(&grant.topic, Action::Administer)?.id,
-                user: reference(self.user(&grant.user)?),
-                privileges: grant.privileges,
+                grants: self.grants(&grant)?,
+                user: UserRef::from(self.user(&grant.user)?),
             },
             Administration::Revoke(grant) => CatalogCommand::Revoke {
-                topic: self.topic(&grant.topic, Action::Administer)?.id,
-                user: reference(self.user(&grant.user)?),
-                privileges: grant.privileges,
+                grants: self
+                    .grants(&grant)?
+                    .into_iter()
+                    .flat_map(grants::revoked_with)
+                    .collect(),
+                user: UserRef::from(self.user(&grant.user)?),
             },
         })
     }
 
     /// A change as written to the audit log: without secrets, and with full topic names.
-    pub(super) fn audit_line(&self, mut change: Administration) -> String {
-        if let Administration::Grant(grant) | Administration::Revoke(grant) = &mut change
-            && let Ok((namespace, database)) = self.database_of(&grant.topic)
-        {
-            grant.topic.database = Some((namespace.name.clone(), database.name.clone()));
+    pub(super) fn audit_line(&self, mut change: Statement) -> String {
+        use Declaration::{AlterTopic, DefineDatabase, DefineTopic, DropDatabase, DropTopic};
+        match &mut change {
+            Statement::Administer(Administration::Grant(grant) | Administration::Revoke(grant)) => {
+                if let Ok(resource) = self.resource(grant) {
+                    grant.on = grants::target(resource);
+                }
+            }
+            Statement::Declare(DefineTopic { name, .. } | AlterTopic { name, .. } | DropTopic(name))
+            | Statement::Reset(ResetGroup { topic: name, .. })
+            | Statement::Read(Read { topic: name, .. }) => {
+                if let Ok((namespace, database)) = self.database_of(name) {
+                    name.database = Some((namespace.name.clone(), database.name.clone()));
+                }
+            }
+            Statement::Declare(DefineDatabase { .. } | DropDatabase(_)) => {
+                if let Ok(namespace) = self.selected_namespace() {
+                    return format!("USE NAMESPACE {}; {change}", Identifier(&namespace.name));
+                }
+            }
+            _ => {}
         }
         change.to_string()
     }
@@ -256,11 +288,4 @@ impl Rights<'_> {
 async fn hash(broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
     check_writable(broker)?;
     Ok(auth.hash(password.expose().as_bytes()).await?)
-}
-
-fn reference(user: &User) -> UserRef {
-    UserRef {
-        name: user.name.clone(),
-        id: Some(user.id),
-    }
 }

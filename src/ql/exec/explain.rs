@@ -37,6 +37,7 @@ impl ScriptRun<'_> {
             state: self.group.as_ref().map_or(&*view, |group| &group.pending),
             session: &self.session,
             names: &self.engine.settings.kafka_names,
+            memory: &self.caller.answer,
         };
         let (name, names) = match kind {
             ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &rights)),

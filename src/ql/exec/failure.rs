@@ -5,6 +5,7 @@ use auth::{HashError, NotAuthenticated};
 use broker::{AccessError, AppendError, PositionError};
 use cluster::catalog::{CatalogError, CatalogFailure};
 use cluster::raft::ProposeError;
+use connections::NoMemory;
 
 impl From<CatalogError> for ErrorKind {
     fn from(error: CatalogError) -> Self {
@@ -22,7 +23,7 @@ impl From<CatalogError> for ErrorKind {
                 let why = format!("the {kind} {name} still holds {count} {inside}{s}, first {first}");
                 Self::NotEmpty(why)
             }
-            CatalogError::LastGrant { name } => Self::LastGrant(name),
+            CatalogError::NoRoom => Self::NoRoom(error.to_string()),
             CatalogError::LastOwner { name } => Self::LastOwner(name),
             CatalogError::OutsideScope { name } => Self::OutsideScope(name),
             CatalogError::BadName { .. }
@@ -74,7 +75,7 @@ impl From<PositionError> for ErrorKind {
         match error {
             PositionError::Propose(error) => error.into(),
             PositionError::NoRoom => Self::InvalidPosition(error.to_string()),
-            PositionError::Moved | PositionError::NoNamespace => Self::Retry(error.to_string()),
+            PositionError::Moved | PositionError::NoDatabase => Self::Retry(error.to_string()),
         }
     }
 }
@@ -101,6 +102,15 @@ impl From<HashError> for ErrorKind {
             HashError::Busy => Self::Unavailable(error.to_string()),
             HashError::TooLong | HashError::Nul => Self::InvalidValue(error.to_string()),
             HashError::Failed => Self::Internal(error.to_string()),
+        }
+    }
+}
+
+impl From<NoMemory> for ErrorKind {
+    fn from(error: NoMemory) -> Self {
+        match error {
+            NoMemory::TooLarge => Self::InvalidValue(error.to_string()),
+            NoMemory::Busy => Self::Unavailable(error.to_string()),
         }
     }
 }

@@ -4,26 +4,36 @@ use super::super::error::ErrorKind;
 use super::super::nearest::MAX_CANDIDATES;
 use super::super::value::Value;
 use super::ANSWER_BYTES;
+use super::OBJECT_BYTES;
 use super::leader_retry::retry_without_leader;
+use super::readers::{is_recorded, kafka_scope};
 use super::rights::Rights;
 use crate::MessagePosition;
+use auth::topic_names::NameError;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
+use cluster::catalog::CatalogError;
+use cluster::catalog::Scope;
 use cluster::catalog::{Namespace, Topic};
 use consumer_groups::{
     Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, GroupType,
     consumer_protocol, group_of_reader, reader_name,
 };
+use consumer_groups::{GroupPages, home_of};
 use partition_log::Offset;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::DatabaseId;
 use storage::ids::{NamespaceId, TopicId};
 
 /// The least size of a group in the answer of INFO FOR GROUPS, without its topics.
 const MIN_GROUP_BYTES: usize = 64;
 /// Once their groups have this many partitions, they are measured together.
 const MEASURED_PARTITIONS: usize = 20_000;
+/// Approximate memory of a partition while it is measured.
+const BACKLOG_BYTES: usize = 256;
 
 /// A group in a list.
 #[derive(Clone, Debug, Default)]
@@ -70,17 +80,17 @@ fn list_error(why: GroupError) -> ErrorKind {
 pub(super) struct GroupDirectory {
     broker: Arc<Broker>,
     pub(super) coordinator: Arc<Coordinator>,
-    kafka_names: TopicNames,
+
     /// Limit on the size of a list, in bytes.
     pub(super) max_list_bytes: usize,
 }
 
 impl GroupDirectory {
-    pub(super) fn new(broker: Arc<Broker>, coordinator: Arc<Coordinator>, kafka_names: TopicNames) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, coordinator: Arc<Coordinator>) -> Self {
         Self {
             broker,
             coordinator,
-            kafka_names,
+
             max_list_bytes: ANSWER_BYTES,
         }
     }
@@ -88,10 +98,13 @@ impl GroupDirectory {
     /// Describes a group. The one in the selected namespace is preferred.
     pub(super) async fn info_group(&self, name: &str, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
         let found = retry_without_leader(&self.broker, || self.find_group(name, None, rights)).await?;
-        let namespace = found.namespace.map(NamespaceId);
-        let described = self.describe(&found.group, namespace).await?;
+
+        let described = self.describe(&found.group, home_of(&found)).await?;
         let described = described.ok_or_else(|| ErrorKind::NoSuchGroup(name.to_owned()))?;
-        let mut backlogs = self.backlogs(&found, rights);
+        let mut backlogs = backlogs(&found, rights);
+        rights
+            .memory
+            .try_reserve(backlogs.len() * OBJECT_BYTES + described.members.iter().map(member_bytes).sum::<usize>())?;
         self.measure(backlogs.iter_mut().collect()).await;
         let topics = backlogs.chunk_by(|a, b| a.topic.id == b.topic.id).map(|parts| {
             let topic = parts[0].topic;
@@ -144,12 +157,16 @@ impl GroupDirectory {
     /// The groups that the caller may know, in the selected namespace or in all.
     pub(super) async fn group_rows(&self, rights: &Rights<'_>) -> Result<Vec<GroupRow>, ErrorKind> {
         let selected = selected_namespace(rights);
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        let mut pages = self.coordinator.pages(None).map_err(list_error)?;
-        while let Some(mut groups) = pages.next().await.map_err(list_error)? {
+        let (mut rows, mut bytes, reserved) = (Vec::new(), 0, rights.memory.bytes());
+        let mut pages = self
+            .coordinator
+            .pages(rights.access.scope(), None)
+            .map_err(list_error)?;
+        while let Some(mut groups) = next_page(&mut pages, rights).await? {
             groups.retain(|group| {
-                let is_selected = selected.is_none_or(|selected| group.namespace == Some(selected.0));
-                is_selected && self.is_visible(group, rights)
+                let is_selected =
+                    selected.is_none_or(|selected| rights.state.namespace_of(home_of(group)) == Some(selected));
+                is_selected && is_visible(group, rights)
             });
             let mut rest = &groups[..];
             while !rest.is_empty() {
@@ -157,14 +174,16 @@ impl GroupDirectory {
                 while partitions < MEASURED_PARTITIONS
                     && let Some(group) = rest.get(backlogs.len())
                 {
-                    let parts = self.backlogs(group, rights);
+                    let parts = self::backlogs(group, rights);
                     partitions += parts.len();
                     backlogs.push(parts);
                 }
+                rights.memory.try_reserve(partitions * BACKLOG_BYTES)?;
                 self.measure(backlogs.iter_mut().flatten().collect()).await;
+                rights.memory.release(partitions * BACKLOG_BYTES);
                 for (group, parts) in rest.iter().zip(&backlogs) {
                     let row = row(group, parts, rights);
-                    bytes += MIN_GROUP_BYTES + row.topics.iter().map(String::len).sum::<usize>();
+                    bytes += MIN_GROUP_BYTES + row.name.len() + row.topics.iter().map(String::len).sum::<usize>();
                     rows.push(row);
                 }
                 if bytes > self.max_list_bytes {
@@ -172,6 +191,9 @@ impl GroupDirectory {
                 }
                 rest = &rest[backlogs.len()..];
             }
+            rights
+                .memory
+                .try_resize(reserved + rows.len() * OBJECT_BYTES + 4 * bytes)?;
         }
         Ok(rows)
     }
@@ -179,20 +201,20 @@ impl GroupDirectory {
     /// The names of the groups that the caller may know, as far as their coordinators answer.
     pub(super) async fn group_names(&self, rights: &Rights<'_>) -> Vec<String> {
         let mut names = Vec::new();
-        let Ok(mut pages) = self.coordinator.pages(None) else {
+        let Ok(mut pages) = self.coordinator.pages(rights.access.scope(), None) else {
             return names;
         };
         while names.len() < MAX_CANDIDATES
             && let Ok(Some(groups)) = pages.next().await
         {
-            let seen = groups.into_iter().filter(|group| self.is_visible(group, rights));
+            let seen = groups.into_iter().filter(|group| is_visible(group, rights));
             names.extend(seen.map(|group| group.group));
         }
         names
     }
 
-    /// The group of this name that the caller may know. If several namespaces have one, it is the one that reads
-    /// `topic`, else the one of the topic's namespace, of the selected namespace, or of the namespace in the catalog.
+    /// The group of this name that the caller may know. If several databases have one, it is the one that reads
+    /// `topic`, else the one of the topic's database, of the selection, or of the caller's Kafka clients.
     pub(super) async fn find_group(
         &self,
         name: &str,
@@ -201,19 +223,32 @@ impl GroupDirectory {
     ) -> Result<GroupSummary, ErrorKind> {
         let group = group_name(name);
         let mut found = Vec::new();
-        let mut pages = self.coordinator.pages(Some(group)).map_err(list_error)?;
-        while let Some(groups) = pages.next().await.map_err(list_error)? {
+        let mut pages = self
+            .coordinator
+            .pages(rights.access.scope(), Some(group))
+            .map_err(list_error)?;
+        while let Some(groups) = next_page(&mut pages, rights).await? {
             found.extend(groups.into_iter().filter(|group| is_listed(group, rights)));
         }
         let is_hidden = !found.is_empty();
-        found.retain(|group| self.may_know(group, rights));
-        let recorded = rights.state.group_namespace(group);
+        found.retain(|group| may_know(group, rights));
+        let near = [
+            topic.map(|topic| Scope::Database(topic.database)),
+            rights
+                .selected_database()
+                .ok()
+                .map(|(_, database)| Scope::Database(database.id)),
+            selected_namespace(rights).map(Scope::Namespace),
+            rights
+                .state
+                .group_database(rights.access.scope(), group)
+                .map(Scope::Database),
+        ];
         let preference = |group: &GroupSummary| {
             let reads = topic.is_some_and(|topic| group.positions.iter().any(|at| at.topic == topic.id.0));
-            let near = [topic.map(|topic| topic.namespace), selected_namespace(rights), recorded];
             (
                 reads,
-                near.map(|near| near.is_some_and(|near| group.namespace == Some(near.0))),
+                near.map(|near| near.is_some_and(|near| rights.state.is_within(home_of(group), near))),
             )
         };
         match found.into_iter().max_by_key(preference) {
@@ -223,22 +258,38 @@ impl GroupDirectory {
         }
     }
 
+    /// Lets Kafka clients find the positions that a statement sets for a group.
+    pub(super) async fn record(&self, group: &str, database: DatabaseId, rights: &Rights<'_>) -> Result<(), ErrorKind> {
+        if is_recorded(rights, group, database) {
+            return Ok(());
+        }
+        let address = GroupAddress {
+            topic_database: Some(database),
+            account: rights.access.account(),
+            ..GroupAddress::new(group, kafka_scope(rights, database))
+        };
+        match self.coordinator.placement.record_home(&address).await {
+            Ok(_) => Ok(()),
+            Err(GroupError::NoRoomForOffsets) => Err(CatalogError::NoRoom.into()),
+            Err(error) => Err(list_error(error)),
+        }
+    }
+
     /// Refuses to move the position of a group with members, as Kafka does: they would continue
     /// from their own position and then commit it.
-    pub(super) async fn check_movable(&self, reader: &str, namespace: NamespaceId) -> Result<(), ErrorKind> {
+    pub(super) async fn check_movable(&self, reader: &str, database: DatabaseId) -> Result<(), ErrorKind> {
         let Some(group) = group_of_reader(reader) else {
             return Ok(());
         };
-        match self.describe(group, Some(namespace)).await? {
+        match self.describe(group, Scope::Database(database)).await? {
             Some(described) if !described.members.is_empty() => Err(ErrorKind::GroupHasMembers(reader.to_owned())),
             _ => Ok(()),
         }
     }
 
-    /// Asks the group's coordinator; `None` if the group does not exist. Without `scope`, uses the group's own
-    /// namespace.
-    async fn describe(&self, group: &str, scope: Option<NamespaceId>) -> Result<Option<GroupDescription>, ErrorKind> {
-        let address = GroupAddress::new(group, scope);
+    /// Asks the group's coordinator; `None` if the group does not exist.
+    async fn describe(&self, group: &str, home: Scope) -> Result<Option<GroupDescription>, ErrorKind> {
+        let address = GroupAddress::new(group, home);
         retry_without_leader(&self.broker, || async {
             match self.coordinator.describe_anywhere(&address).await {
                 Err(GroupError::InvalidGroupId) => Ok(None),
@@ -248,35 +299,6 @@ impl GroupDirectory {
             }
         })
         .await
-    }
-
-    /// All partitions of the topics in which the group committed or to which it subscribes, as far as the caller may
-    /// see them: messages in partitions without a commit count as lag, too.
-    fn backlogs<'s>(&self, group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
-        let state = rights.state;
-        let positions = group
-            .positions
-            .iter()
-            .map(|at| ((at.topic, at.index), Offset(at.offset)));
-        let positions: BTreeMap<(u64, u32), Offset> = positions.collect();
-        let committed = positions
-            .keys()
-            .filter_map(|(topic, _)| state.topic_by_id(TopicId(*topic)));
-        let names = group.topics.iter();
-        let named = names.filter_map(|name| self.kafka_names.topic(state, name).ok());
-        let topics: BTreeMap<TopicId, &Arc<Topic>> = committed.chain(named).map(|topic| (topic.id, topic)).collect();
-        let seen = topics
-            .into_values()
-            .filter(|topic| rights.sees(AccessTarget::Topic(topic)));
-        let partitions = seen.flat_map(|topic| (0..topic.partitions.len() as u32).map(move |index| (topic, index)));
-        let backlog = |(topic, partition): (&'s Arc<Topic>, u32)| Backlog {
-            topic,
-            partition,
-            position: positions.get(&(topic.id.0, partition)).copied(),
-            lag: None,
-            behind_since: None,
-        };
-        partitions.map(backlog).collect()
     }
 
     /// Fills in what is unread, with one query to each leader.
@@ -299,33 +321,53 @@ impl GroupDirectory {
             }
         }
     }
+}
 
-    fn is_visible(&self, group: &GroupSummary, rights: &Rights<'_>) -> bool {
-        is_listed(group, rights) && self.may_know(group, rights)
-    }
+/// The next groups, with their memory reserved.
+async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Option<Vec<GroupSummary>>, ErrorKind> {
+    let page = pages.next().await.map_err(list_error)?;
+    let bytes = |group: &GroupSummary| {
+        let topics: usize = group.topics.iter().map(|name| size_of_val(name) + name.len()).sum();
+        size_of_val(group) + group.group.len() + size_of_val(&group.positions[..]) + topics
+    };
+    rights.memory.try_reserve(page.iter().flatten().map(bytes).sum())?;
+    Ok(page)
+}
 
-    /// True if the caller may describe all existing topics that the members read. Otherwise the group is hidden, as
-    /// over Kafka. A name without a database refers to a database that the node's configuration selects. Only callers
-    /// that see the whole namespace of the group may learn which one.
-    fn may_know(&self, group: &GroupSummary, rights: &Rights<'_>) -> bool {
-        // A group that has not used any topic yet has no namespace.
-        let on = namespace_of(group, rights).map_or(AccessTarget::Store, AccessTarget::Namespace);
-        group.topics.iter().all(|name| {
-            if name.contains('.') {
-                let topic = self.kafka_names.topic(rights.state, name).ok();
-                topic.is_none_or(|topic| rights.sees(AccessTarget::Topic(topic)))
-            } else {
-                rights.sees_all(on)
-            }
-        })
-    }
+/// All partitions of the topics in which the group committed or to which it subscribes, as far as the caller may
+/// see them: messages in partitions without a commit count as lag, too.
+fn backlogs<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Vec<Backlog<'s>> {
+    let state = rights.state;
+    let positions = group
+        .positions
+        .iter()
+        .map(|at| ((at.topic, at.index), Offset(at.offset)));
+    let positions: BTreeMap<(u64, u32), Offset> = positions.collect();
+    let committed = positions
+        .keys()
+        .filter_map(|(topic, _)| state.topic_by_id(TopicId(*topic)));
+    let names = member_names(group, rights);
+    let named = group.topics.iter().filter_map(|name| names.topic(state, name).ok());
+    let topics: BTreeMap<TopicId, &Arc<Topic>> = committed.chain(named).map(|topic| (topic.id, topic)).collect();
+    let seen = topics
+        .into_values()
+        .filter(|topic| rights.sees(AccessTarget::Topic(topic)));
+    let partitions = seen.flat_map(|topic| (0..topic.partitions.len() as u32).map(move |index| (topic, index)));
+    let backlog = |(topic, partition): (&'s Arc<Topic>, u32)| Backlog {
+        topic,
+        partition,
+        position: positions.get(&(topic.id.0, partition)).copied(),
+        lag: None,
+        behind_since: None,
+    };
+    partitions.map(backlog).collect()
 }
 
 fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> GroupRow {
     let topics = parts.chunk_by(|a, b| a.topic.id == b.topic.id);
     let name = |topic| {
         rights
-            .names
+            .own_names()
             .listed_name(topic)
             .unwrap_or_else(|| Topic::full_name(topic))
     };
@@ -349,14 +391,42 @@ fn selected_namespace(rights: &Rights<'_>) -> Option<NamespaceId> {
 }
 
 fn namespace_of<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Option<&'s Namespace> {
-    let namespace = rights.state.namespace_by_id(NamespaceId(group.namespace?));
+    let namespace = rights.state.namespace_by_id(rights.state.namespace_of(home_of(group))?);
     namespace.map(|namespace| &**namespace)
 }
 
-/// Whether Kafka's tools list the group for the caller: the right to read anything in its namespace is enough.
+/// Whether Kafka's tools list the group for the caller.
 fn is_listed(group: &GroupSummary, rights: &Rights<'_>) -> bool {
-    let on = namespace_of(group, rights).map_or(AccessTarget::Store, AccessTarget::Namespace);
-    rights.access.may_within(Action::Read, on)
+    rights.may_group(Action::Describe, home_of(group), &group.group)
+}
+
+fn is_visible(group: &GroupSummary, rights: &Rights<'_>) -> bool {
+    is_listed(group, rights) && may_know(group, rights)
+}
+
+/// True if the caller may describe all existing topics that the members read. Otherwise the group is hidden, as over
+/// Kafka. Another member may have other flags, so a name that is invalid here needs the right to see the whole home.
+fn may_know(group: &GroupSummary, rights: &Rights<'_>) -> bool {
+    let home = AccessTarget::of_scope(rights.state, home_of(group)).unwrap_or(AccessTarget::Store);
+    let names = member_names(group, rights);
+    group.topics.iter().all(|name| match names.topic(rights.state, name) {
+        Ok(topic) => rights.sees(AccessTarget::Topic(topic)),
+        Err(NameError::Unknown) => true,
+        Err(NameError::Invalid) => rights.sees_all(home),
+    })
+}
+
+/// How the members of a group name topics.
+fn member_names<'s>(group: &GroupSummary, rights: &Rights<'s>) -> Cow<'s, TopicNames> {
+    rights.names.for_scope(rights.state, home_of(group))
+}
+
+/// Approximate memory of [`member`] and of its argument.
+fn member_bytes(member: &DescribedMember) -> usize {
+    let assigned = consumer_protocol::assigned(&member.assignment).unwrap_or_default();
+    let partitions: usize = assigned.iter().map(|(_, partitions)| partitions.len()).sum();
+    let texts = member.id.len() + member.client_id.len() + member.instance().len() + member.assignment.len();
+    (1 + assigned.len()) * OBJECT_BYTES + partitions * size_of::<Value>() + 2 * texts + member.metadata.len()
 }
 
 fn member(member: &DescribedMember) -> Value {

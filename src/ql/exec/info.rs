@@ -1,15 +1,17 @@
 //! The INFO FOR statements.
 
-use super::super::ast::{Info, TopicName};
+use super::super::ast::Info;
 use super::super::error::ErrorKind;
-use super::super::print_statement::privilege_names;
 use super::super::value::Value;
+use super::OBJECT_BYTES;
+use super::grants::describe_grants;
 use super::health::info_health;
 use super::quotas::info_quotas;
 use super::rights::Rights;
 use super::topics::{info_topic, info_topics};
 use super::{Engine, ScriptSession};
 use auth::{AccessTarget, Action};
+use cluster::catalog::ResourceKind;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{Acknowledge, CatalogState, User};
 use std::time::Duration;
@@ -23,6 +25,41 @@ pub(super) fn duration(ms: Option<u64>) -> Value {
     ms.map(|ms| Value::Duration(Duration::from_millis(ms))).into()
 }
 
+/// About how many objects the answer takes from the catalog. Groups and readers are reserved when they are found.
+fn declared_objects(info: &Info, rights: &Rights<'_>) -> usize {
+    // Partitions are counted in lists of topics, not shown.
+    const PARTITIONS_PER_OBJECT: usize = 4;
+    let state = rights.state;
+    let topics = || {
+        state
+            .topics()
+            .filter(|topic| rights.is_selected(topic) && rights.sees(AccessTarget::Topic(topic)))
+    };
+    let of_user = |user: &User| 1 + user.grants.iter().count() / 2;
+    match info {
+        Info::Store => state.namespaces().count() / 2,
+        Info::Namespace => rights
+            .selected_namespace()
+            .map_or(0, |namespace| state.databases(namespace.id).count()),
+        Info::Database => topics().count() / 2,
+        Info::Topics => topics()
+            .map(|topic| 1 + topic.partitions.len() / PARTITIONS_PER_OBJECT)
+            .sum(),
+        Info::Topic(name) => rights
+            .topic(name, Action::Describe)
+            .map_or(0, |topic| topic.partitions.len()),
+        Info::Node | Info::Health => state.members().count(),
+        Info::Quotas => state.quotas().count(),
+        Info::Users => state
+            .users()
+            .filter(|user| rights.administers(user))
+            .map(|user| of_user(user))
+            .sum(),
+        Info::User(name) => rights.own_user(name).map_or(0, of_user),
+        Info::Groups | Info::Group(_) => 0,
+    }
+}
+
 /// What the caller may know about an object.
 pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Result<Value, ErrorKind> {
     let Engine {
@@ -32,9 +69,13 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
         members,
         ..
     } = engine;
+    rights
+        .memory
+        .reserve(OBJECT_BYTES * declared_objects(&info, rights))
+        .await?;
     Ok(match info {
         Info::Store => {
-            let plain = rights.names.plain_database();
+            let plain = rights.own_names().plain_database().cloned();
             let plain = plain.map(|(namespace, database)| format!("{namespace}.{database}"));
             let namespaces = rights.state.namespaces();
             let seen = namespaces.filter(|one| rights.sees(AccessTarget::Namespace(one)));
@@ -104,17 +145,11 @@ fn describe_user(user: &User, view: &CatalogState) -> Value {
         Some(database) => format!("{}.{}", Identifier(&namespace), Identifier(&database)),
         None => Identifier(&namespace).to_string(),
     });
-    let grants = user.grants.iter().filter_map(|(id, privileges)| {
-        let topic = view.topic_by_id(*id)?;
-        let name = TopicName {
-            database: Some((topic.namespace_name.clone(), topic.database_name.clone())),
-            name: topic.name.clone(),
-        };
-        let privileges = privilege_names(*privileges).map(Value::from);
-        Some((name.to_string(), Value::Array(privileges.collect())))
-    });
     Value::object([
-        ("grants", user.granted.then(|| Value::object(grants)).into()),
+        ("grants", describe_grants(user, ResourceKind::Topic)),
+        ("group_grants", describe_grants(user, ResourceKind::Group)),
+        ("store_grants", describe_grants(user, ResourceKind::Store)),
+        ("old_password", user.old_hash.as_ref().map(|_| Value::Bool(true)).into()),
         ("name", user.name.as_str().into()),
         ("on", on.into()),
         ("role", <&str>::from(user.role).into()),

@@ -3,6 +3,7 @@
 use super::super::ast::Filter;
 use super::super::json::{Document, TYPES_HEADER};
 use super::super::value::Value;
+use super::OBJECT_BYTES;
 use cluster::catalog::Topic;
 use record::{BatchHeader, RecordView};
 
@@ -16,6 +17,26 @@ pub(super) fn size(record: &RecordView<'_>) -> usize {
         .headers
         .map(|header| OVERHEAD_BYTES + header.key.len() + len(header.value));
     OVERHEAD_BYTES + len(record.key) + len(record.value) + headers.sum::<usize>()
+}
+
+/// Approximate memory of a record's value and of its text in the answer, known before it is decoded.
+pub(super) fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
+    let (mut bytes, mut in_string) = (OBJECT_BYTES + 4 * size(record), false);
+    let mut json = record
+        .value
+        .filter(|_| header.is_documents())
+        .unwrap_or_default()
+        .iter();
+    while let Some(byte) = json.next() {
+        match byte {
+            b'\\' => drop(json.next()),
+            b'"' => in_string = !in_string,
+            b'{' if !in_string => bytes += OBJECT_BYTES,
+            b'[' | b',' if !in_string => bytes += 2 * size_of::<Value>(),
+            _ => {}
+        }
+    }
+    bytes
 }
 
 /// The TessariQL value of a record: the original value, or an object with the parts of a Kafka client's record.

@@ -10,21 +10,22 @@ use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
-use super::readers::{position_at, position_namespace, visible_namespaces};
+use super::readers::{position_at, position_database};
 use super::rights::Rights;
 use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
-use auth::{AccessTarget, Action};
-use broker::{Account, Broker, PositionError, ReaderChange};
+use auth::Action;
+use broker::{Broker, PositionError, ReaderChange};
+use cluster::catalog::Scope;
 use cluster::catalog::Topic;
 use consumer_groups::{MAX_READER_NAME, group_of_reader};
 use partition_log::Offset;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::clock::own_ms;
-use storage::ids::{NamespaceId, PartitionId};
+use storage::ids::{DatabaseId, PartitionId};
 
 const DEFAULT_LIMIT: u64 = 100;
 /// How often a reader retries when another one of the same name moves the position.
@@ -40,10 +41,7 @@ struct TopicRead<'r> {
     /// The partitions to read.
     partitions: Range<u32>,
     budget: ResultBudget,
-    /// Who is charged for a new reader.
-    account: Account,
-    /// Further namespaces that may store the reader's positions.
-    other_namespaces: BTreeSet<NamespaceId>,
+    rights: &'r Rights<'r>,
 }
 
 impl Read {
@@ -78,10 +76,6 @@ impl MessageReader {
     ) -> Result<Outcome, ErrorKind> {
         let topic = rights.topic(&read.topic, Action::Read)?;
         if let Some(consumer) = &read.consumer {
-            // The group's members continue from the new position, so this needs the same right as altering the topic.
-            if group_of_reader(consumer).is_some() && !rights.access.may(Action::Declare, AccessTarget::Topic(topic)) {
-                return Err(ErrorKind::MovesGroup(consumer.clone()));
-            }
             if consumer.is_empty() || consumer.len() > MAX_READER_NAME {
                 let message = format!("a reader's name has 1 to {MAX_READER_NAME} bytes");
                 return Err(ErrorKind::InvalidValue(message));
@@ -89,8 +83,7 @@ impl MessageReader {
             check_writable(&self.broker)?;
         }
         let work = TopicRead {
-            account: Account::for_readers(rights.access.user().map(|user| user.id)),
-            other_namespaces: visible_namespaces(rights, topic),
+            rights,
             read,
             topic,
             partitions: partitions(topic, read.partition)?,
@@ -113,10 +106,14 @@ impl MessageReader {
             let scan = self.scanner.scan(work.scan(start)).await?;
             return Ok(work.answer(scan, Vec::new()));
         };
-        let namespace = position_namespace(&self.broker, consumer, topic, &work.other_namespaces).await?;
-        self.groups.check_movable(consumer, namespace).await?;
+        let database = position_database(&self.broker, consumer, topic, work.rights).await?;
+        if let Some(group) = group_of_reader(consumer) {
+            work.rights.may_move(Scope::Database(database), group, consumer)?;
+            self.groups.record(group, database, work.rights).await?;
+        }
+        self.groups.check_movable(consumer, database).await?;
         for _ in 0..MAX_MOVE_RETRIES {
-            if let Some(answer) = self.advance(work, start.as_deref(), namespace, consumer).await? {
+            if let Some(answer) = self.advance(work, start.as_deref(), database, consumer).await? {
                 return Ok(answer);
             }
         }
@@ -131,10 +128,10 @@ impl MessageReader {
         &self,
         work: &TopicRead<'_>,
         start: Option<&[Offset]>,
-        namespace: NamespaceId,
+        database: DatabaseId,
         consumer: &str,
     ) -> Result<Option<Answer>, ErrorKind> {
-        let positions = self.broker.positions.of_reader(namespace, consumer).await?;
+        let positions = self.broker.positions.of_reader(database, consumer).await?;
         let positions = positions.into_iter().filter(|(id, _)| id.topic == work.topic.id);
         let seen: BTreeMap<u32, Offset> = positions
             .map(|(id, position)| (id.index, Offset(position.offset)))
@@ -184,8 +181,10 @@ impl MessageReader {
                 changes.push(ReaderChange::SetIf(id, was, position));
             }
         }
-        changes.extend((!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.account)));
-        match with_commit_timeout(self.broker.positions.change(namespace, consumer, changes)).await? {
+        changes.extend(
+            (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.rights.access.account().for_readers())),
+        );
+        match with_commit_timeout(self.broker.positions.change(database, consumer, changes)).await? {
             Ok(()) => Ok(Some(work.answer(scan, notes))),
             Err(PositionError::Moved) => Ok(None),
             Err(error) => Err(error.into()),
@@ -200,6 +199,7 @@ impl TopicRead<'_> {
         let filter = self.read.filter.as_ref();
         let mut scan = Scan::new(self.topic.clone(), self.partitions.clone().zip(start), self.budget);
         scan.filter = filter.map(|filter| MessageFilter::new(filter, self.topic));
+        scan.memory = self.rights.memory.clone();
         scan.newest = self.read.last.is_some();
         scan.limit = usize::try_from(limit).unwrap_or(usize::MAX);
         scan

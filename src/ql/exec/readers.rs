@@ -1,19 +1,20 @@
-//! Finds the readers of a topic and the namespace that stores their positions.
+//! Finds the readers of a topic and the database that stores their positions.
 //!
-//! Usually that is the topic's namespace. The positions of a Kafka group (`kafka:..`) are stored in the
-//! group's own namespace: that of its user, or of the database that the node selects for topic names without
-//! one. The group may read topics of other namespaces.
+//! Usually that is the topic's database. A Kafka group (`kafka:..`) has its own, and may read topics of others.
 
 use super::super::error::ErrorKind;
 use super::leader_retry::retry_without_leader;
 use super::rights::Rights;
-use auth::{AccessTarget, Action};
+use auth::Action;
+use broker::StoredPosition;
 use broker::{Broker, Position};
+use cluster::catalog::Scope;
 use cluster::catalog::Topic;
+use connections::NoMemory;
 use consumer_groups::group_of_reader;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::NamespaceId;
+use storage::ids::DatabaseId;
 
 /// Positions by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
@@ -28,20 +29,32 @@ pub(super) fn position_at(next: Offset, commit_ms: i64) -> Position {
     }
 }
 
-/// The other namespaces whose readers the caller may see and move: those in which it may read something, as over Kafka.
-pub(super) fn visible_namespaces(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<NamespaceId> {
-    let others = rights.state.namespaces().filter(|row| row.id != topic.namespace);
-    let may_read = |on| rights.access.may_within(Action::Read, on);
-    let seen = others.filter(|row| may_read(AccessTarget::Namespace(row)));
-    seen.map(|row| row.id).collect()
+/// The other databases whose groups the caller may be allowed to know.
+fn other_databases(rights: &Rights<'_>, topic: &Topic) -> BTreeSet<DatabaseId> {
+    let others = rights.state.group_databases().filter(|id| *id != topic.database);
+    others
+        .filter(|id| rights.state.is_within(Scope::Database(*id), rights.access.scope()))
+        .collect()
 }
 
-/// The readers of a topic; `None` if its namespace has no leader. If several namespaces know a name, the topic's
+fn may_know(rights: &Rights<'_>, database: DatabaseId, reader: &str) -> bool {
+    group_of_reader(reader).is_none_or(|group| rights.may_group(Action::Describe, Scope::Database(database), group))
+}
+
+/// Reserves the memory of positions that have arrived.
+fn reserve<'p>(rights: &Rights<'_>, rows: impl Iterator<Item = (&'p String, &'p Position)>) -> Result<(), NoMemory> {
+    rights.memory.try_reserve(
+        rows.map(|(reader, position)| size_of::<StoredPosition>() + reader.len() + position.metadata.len())
+            .sum(),
+    )
+}
+
+/// The readers of a topic; `None` if its database has no leader. If several databases know a name, the topic's
 /// own takes precedence.
 pub(super) async fn readers_of(
     broker: &Broker,
     topic: &Topic,
-    others: &BTreeSet<NamespaceId>,
+    rights: &Rights<'_>,
 ) -> Result<Option<Readers>, ErrorKind> {
     let own = || async { Ok(broker.positions.in_topic(topic).await?) };
     let own = match retry_without_leader(broker, own).await {
@@ -49,18 +62,28 @@ pub(super) async fn readers_of(
             tracing::debug!(why, "the information about a topic is incomplete");
             return Ok(None);
         }
-        own => own?.into_iter(),
+        own => own?,
     };
-    let (mut in_others, missed) = broker.positions.in_namespaces(others, topic.id).await;
+    reserve(rights, own.iter().map(|(reader, _, position)| (reader, position)))?;
+    let (mut in_others, missed) = broker
+        .positions
+        .in_databases(&other_databases(rights, topic), topic.id, None)
+        .await;
+    reserve(
+        rights,
+        in_others.iter().map(|(_, reader, _, position)| (reader, position)),
+    )?;
     if let Some(why) = missed {
         tracing::debug!(%why, "the information about a topic is incomplete");
     }
-    in_others.sort_by_key(|(namespace, ..)| *namespace);
-    let own = own.map(|(reader, partition, position)| (topic.namespace, reader, partition, position));
+    in_others.sort_by_key(|(database, ..)| *database);
+    let own = own
+        .into_iter()
+        .map(|(reader, partition, position)| (topic.database, reader, partition, position));
     let mut readers = Readers::new();
-    let mut namespace_of = BTreeMap::new();
-    for (namespace, reader, partition, position) in own.chain(in_others) {
-        if *namespace_of.entry(reader.clone()).or_insert(namespace) == namespace {
+    let mut database_of = BTreeMap::new();
+    for (database, reader, partition, position) in own.chain(in_others) {
+        if may_know(rights, database, &reader) && *database_of.entry(reader.clone()).or_insert(database) == database {
             readers
                 .entry(reader)
                 .or_default()
@@ -70,32 +93,57 @@ pub(super) async fn readers_of(
     Ok(Some(readers))
 }
 
-/// The namespace that stores the reader's positions in the topic, or will store them.
-pub(super) async fn position_namespace(
+/// The database that stores the reader's positions in the topic, or will store them.
+pub(super) async fn position_database(
     broker: &Broker,
     reader: &str,
     topic: &Topic,
-    others: &BTreeSet<NamespaceId>,
-) -> Result<NamespaceId, ErrorKind> {
-    let own = topic.namespace;
+    rights: &Rights<'_>,
+) -> Result<DatabaseId, ErrorKind> {
+    let (own, others) = (topic.database, other_databases(rights, topic));
     let Some(group) = group_of_reader(reader).filter(|_| !others.is_empty()) else {
         return Ok(own);
     };
-    let here = broker.positions.of_reader(own, reader).await?;
-    if here.iter().any(|(partition, _)| partition.topic == topic.id) {
+    if broker
+        .positions
+        .of_reader(own, reader)
+        .await?
+        .iter()
+        .any(|(partition, _)| partition.topic == topic.id)
+    {
         return Ok(own);
     }
-    let (in_others, missed) = broker.positions.in_namespaces(others, topic.id).await;
-    let kept = in_others.into_iter().filter(|(_, name, ..)| name == reader);
-    match (kept.map(|(namespace, ..)| namespace).min(), missed) {
-        (Some(namespace), _) => Ok(namespace),
-        // An unreachable namespace may have the position. Starting at the oldest message would be wrong.
+    let (in_others, missed) = broker.positions.in_databases(&others, topic.id, Some(reader)).await;
+    let kept = in_others
+        .into_iter()
+        .filter(|(database, ..)| may_know(rights, *database, reader));
+    match (kept.map(|(database, ..)| database).min(), missed) {
+        (Some(database), _) => Ok(database),
+        // An unreachable database may have the position. Starting at the oldest message would be wrong.
         (None, Some(error)) => Err(error.into()),
-        (None, None) => {
-            let namespace_id = broker.catalog().view().group_namespace(group);
-            Ok(namespace_id
-                .filter(|namespace_id| others.contains(namespace_id))
-                .unwrap_or(own))
-        }
+        (None, None) if is_recorded(rights, group, own) => Ok(own),
+        (None, None) => Ok(rights
+            .state
+            .group_database(kafka_scope(rights, own), group)
+            .unwrap_or(own)),
+    }
+}
+
+/// Whether Kafka clients can find the group in this database.
+pub(super) fn is_recorded(rights: &Rights<'_>, group: &str, database: DatabaseId) -> bool {
+    rights
+        .state
+        .records_of_group(group)
+        .any(|record| record.database == database)
+}
+
+/// The scope whose groups the caller means in a database: its own, unless plain names hide that database from its Kafka clients.
+pub(super) fn kafka_scope(rights: &Rights<'_>, database: DatabaseId) -> Scope {
+    let is_hidden =
+        rights.names.plain_database().is_some() && rights.names.default_database(rights.state) != Some(database);
+    if is_hidden {
+        Scope::Database(database)
+    } else {
+        rights.access.scope()
     }
 }

@@ -3,6 +3,7 @@
 use super::super::ast::{ResetGroup, ResetTarget};
 use super::super::error::ErrorKind;
 use super::super::value::Value;
+use super::OBJECT_BYTES;
 use super::check_writable;
 use super::groups::GroupDirectory;
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
@@ -10,14 +11,16 @@ use super::readers::position_at;
 use super::rights::Rights;
 use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
-use auth::{AccessTarget, Action};
-use broker::{Account, Broker, OffsetQuery, PartitionQuery, ReaderChange};
+use auth::Action;
+use broker::{Broker, OffsetQuery, PartitionQuery, ReaderChange};
+use cluster::catalog::Scope;
 use cluster::catalog::Topic;
+use consumer_groups::home_of;
 use consumer_groups::reader_name;
 use partition_log::Offset;
 use std::sync::Arc;
 use storage::clock::own_ms;
-use storage::ids::{NamespaceId, PartitionId};
+use storage::ids::PartitionId;
 
 /// Returns the old and the new position of each partition, and the messages that are then unread.
 pub(super) async fn reset(
@@ -28,10 +31,6 @@ pub(super) async fn reset(
 ) -> Result<Value, ErrorKind> {
     let topic = rights.topic(&reset.topic, Action::Read)?;
     if !reset.preview {
-        // As for READ .. FOR CONSUMER.
-        if !rights.access.may(Action::Declare, AccessTarget::Topic(topic)) {
-            return Err(ErrorKind::MovesGroup(reset.group.clone()));
-        }
         check_writable(broker)?;
     }
     retry_without_leader(broker, || reset_once(broker, groups, reset, topic, rights)).await
@@ -45,10 +44,17 @@ async fn reset_once(
     rights: &Rights<'_>,
 ) -> Result<Value, ErrorKind> {
     let group = groups.find_group(&reset.group, Some(topic), rights).await?;
+    // A group without a database gets that of its first topic.
+    let database = home_of(&group).database().unwrap_or(topic.database);
+    if !reset.preview {
+        rights.may_move(Scope::Database(database), &group.group, &reset.group)?;
+        groups.record(&group.group, database, rights).await?;
+    }
     if !reset.preview && group.members > 0 {
         return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
     }
     let partitions = partitions(topic, reset.partition)?;
+    rights.memory.try_reserve(partitions.len() * OBJECT_BYTES)?;
     wait_for_leaders(broker, topic, partitions.clone()).await?;
     let targets = match reset.to {
         ResetTarget::Earliest => vec![Offset(0); partitions.len()],
@@ -78,10 +84,11 @@ async fn reset_once(
         }
         // Consumers take a position before the oldest message for an error.
         let to = target.max(offsets.log_start).min(end);
-        let mut positions = group.positions.iter();
-        let from = positions.find(|at| (at.topic, at.index) == (topic.id.0, index));
+        let from = group
+            .positions
+            .binary_search_by_key(&(topic.id.0, index), |at| (at.topic, at.index));
         rows.push(Value::object([
-            ("from", from.map(|at| at.offset).into()),
+            ("from", from.ok().map(|at| group.positions[at].offset).into()),
             ("lag", offsets.unread(Some(to)).into()),
             ("partition", index.into()),
             ("to", MessagePosition::before(to).into()),
@@ -90,12 +97,9 @@ async fn reset_once(
         changes.push(ReaderChange::Set(id, position_at(to, commit_ms)));
     }
     if !reset.preview {
-        // A group without a namespace gets that of its first topic.
-        let namespace = group.namespace.map_or(topic.namespace, NamespaceId);
-        let user = rights.access.user().map(|user| user.id);
-        changes.push(ReaderChange::ChargeTo(Account::for_groups(user)));
+        changes.push(ReaderChange::ChargeTo(rights.access.account()));
         let reader = reader_name(&group.group);
-        with_commit_timeout(broker.positions.change(namespace, &reader, changes)).await??;
+        with_commit_timeout(broker.positions.change(database, &reader, changes)).await??;
     }
     Ok(Value::Array(rows))
 }

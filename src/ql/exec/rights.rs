@@ -8,8 +8,12 @@ use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
 use super::ScriptSession;
 use auth::topic_names::TopicNames;
+use auth::topic_names::TopicPath;
 use auth::{AccessRights, AccessTarget, Action};
 use cluster::catalog::{CatalogState, Database, Namespace, ObjectKind, ScopeName, Topic, User};
+use cluster::catalog::{Role, Scope};
+use connections::AnswerMemory;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(super) struct Rights<'v> {
@@ -20,6 +24,8 @@ pub(super) struct Rights<'v> {
     pub(super) session: &'v ScriptSession,
     /// With plain names, their database stands in for a missing selection. Lists still cover the whole store.
     pub(super) names: &'v TopicNames,
+    /// The memory of the script's answer.
+    pub(super) memory: &'v Arc<AnswerMemory>,
 }
 
 impl<'v> Rights<'v> {
@@ -42,7 +48,7 @@ impl<'v> Rights<'v> {
     /// The error for a denied action on an object in the user's scope.
     fn refusal_in_scope(&self, action: Action, what: &str) -> ErrorKind {
         match self.access.user() {
-            Some(user) if !user.granted => ErrorKind::RoleForbids { role: user.role.into() },
+            Some(user) if self.access.role() > Role::None => ErrorKind::RoleForbids { role: user.role.into() },
             _ => self.refusal(action, what),
         }
     }
@@ -51,14 +57,9 @@ impl<'v> Rights<'v> {
     pub(super) fn refusal(&self, action: Action, what: &str) -> ErrorKind {
         match self.access.user() {
             None => ErrorKind::Internal("a caller without restrictions was refused".to_owned()),
-            Some(user) if user.granted => ErrorKind::NotGranted {
+            Some(user) if self.access.role() == Role::None => ErrorKind::NotGranted {
                 user: user.name.clone(),
-                action: match action {
-                    Action::Describe | Action::Read => "read",
-                    Action::Write => "write",
-                    Action::Declare => "declaring",
-                    Action::Administer => "administering",
-                },
+                action,
                 table: what.to_owned(),
             },
             Some(user) => ErrorKind::OutsideScope(user.name.clone()),
@@ -67,7 +68,7 @@ impl<'v> Rights<'v> {
 
     /// True if the user sees everything in `on`, so that a missing object may be reported as such.
     pub(super) fn sees_all(&self, on: AccessTarget<'_>) -> bool {
-        self.access.covers(on) && self.access.user().is_none_or(|user| !user.granted)
+        self.access.covers(on) && self.access.role() > Role::None
     }
 
     /// The error for a missing object in `on`.
@@ -98,11 +99,30 @@ impl<'v> Rights<'v> {
     pub(super) fn topic(&self, topic: &TopicName, action: Action) -> Result<&'v Arc<Topic>, ErrorKind> {
         let (namespace, database) = self.database_of(topic)?;
         let name = topic.plain();
-        let missing = || self.missing(ObjectKind::Topic, &name, AccessTarget::Database(database), action);
-        let topic = self.state.topic(&namespace.name, &database.name, &topic.name);
-        let topic = topic.ok_or_else(missing)?;
-        self.may(action, AccessTarget::Topic(topic), &name)?;
-        Ok(topic)
+        self.may(action, path(namespace, database, topic), &name)?;
+        let found = self.state.topic(&namespace.name, &database.name, &topic.name);
+        found.ok_or_else(|| unknown(ObjectKind::Topic, &name))
+    }
+
+    /// Whether the caller may do this with the group of this id in `home`.
+    pub(super) fn may_group(&self, action: Action, home: Scope, group: &str) -> bool {
+        self.access.may_group(action, home, group, self.names)
+    }
+
+    /// Checks that the caller may move a group's positions in a topic that it reads. The group's members continue from there,
+    /// so it is not enough that the group is open. `name` stands for the group in the error.
+    pub(super) fn may_move(&self, home: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
+        let is_trusted =
+            self.access.role() >= Role::Editor || self.access.user().is_some_and(|user| user.has_group_grants);
+        if !is_trusted || !self.may_group(Action::Read, home, group) {
+            return Err(ErrorKind::MovesGroup(name.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// How the caller's Kafka clients name topics.
+    pub(super) fn own_names(&self) -> Cow<'v, TopicNames> {
+        self.names.for_scope(self.state, self.access.scope())
     }
 
     /// The namespace and database in a topic's name, or the selected ones.
@@ -119,7 +139,7 @@ impl<'v> Rights<'v> {
             .namespace(namespace)
             .and_then(|namespace| Ok((namespace, self.database(namespace, database)?)));
         let is_plain_name = || {
-            let dotted = self.names.topic(self.state, &topic.plain());
+            let dotted = self.own_names().topic(self.state, &topic.plain());
             dotted.is_ok_and(|dotted| self.sees(AccessTarget::Topic(dotted)))
         };
         match found {
@@ -198,7 +218,7 @@ impl<'v> Rights<'v> {
 
     /// Checks that the caller may administer any users at all.
     pub(super) fn administers_users(&self, what: &str) -> Result<(), ErrorKind> {
-        if !self.access.may_within(Action::Administer, AccessTarget::Store) {
+        if !self.access.may_within(Action::Administer, Scope::Store) {
             return Err(self.refusal_in_scope(Action::Administer, what));
         }
         Ok(())
@@ -223,6 +243,15 @@ impl<'v> Rights<'v> {
         let scope = AccessTarget::of_scope(self.state, user.scope);
         scope.is_some_and(|on| self.access.may(Action::Administer, on))
     }
+}
+
+/// A topic in a database, whether or not it exists.
+pub(super) fn path<'a>(namespace: &'a Namespace, database: &'a Database, topic: &'a TopicName) -> AccessTarget<'a> {
+    AccessTarget::Path(TopicPath {
+        namespace: &namespace.name,
+        database: &database.name,
+        topic: &topic.name,
+    })
 }
 
 fn unknown(kind: ObjectKind, name: &str) -> ErrorKind {

@@ -12,9 +12,11 @@
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::ResultBudget;
+use super::message::memory;
 use super::message::{MessageFilter, record_value, size};
 use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery, Queries};
 use cluster::catalog::Topic;
+use connections::AnswerMemory;
 use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::collections::BTreeMap;
@@ -30,6 +32,8 @@ const ROUND_BYTES: usize = 4 << 20;
 /// Maximum number of partitions of a round.
 const ROUND_PARTITIONS: usize = 64;
 
+/// Approximate memory of a partition during a scan.
+const PARTITION_BYTES: usize = 256;
 /// Maximum size of the batches that a search looks at.
 const SEARCH_BYTES: usize = 64 * 1024 * 1024;
 
@@ -52,6 +56,8 @@ pub(super) struct Scan {
     /// Maximum number of messages.
     pub(super) limit: usize,
     pub(super) budget: ResultBudget,
+    /// Holds the memory of the batches that were read, and of the messages found.
+    pub(super) memory: Arc<AnswerMemory>,
     /// The partitions to read.
     pub(super) partitions: Vec<PartitionScan>,
     found: BTreeMap<Rank, FoundMessage>,
@@ -93,6 +99,7 @@ pub(super) struct FoundMessage {
     pub(super) appended_ms: i64,
     pub(super) value: Value,
     size: usize,
+    memory: usize,
     /// The index of its partition.
     place: usize,
 }
@@ -111,6 +118,7 @@ impl Scan {
             newest: false,
             limit: usize::MAX,
             budget,
+            memory: Arc::default(),
             partitions: starts.map(partition).collect(),
             found: BTreeMap::new(),
             bytes: 0,
@@ -275,7 +283,10 @@ impl Scan {
                 .as_ref()
                 .is_none_or(|filter| filter.matches(&record, &header))
             {
+                let memory = memory(&record, &header);
+                self.memory.try_reserve(memory)?;
                 let message = FoundMessage {
+                    memory,
                     partition,
                     offset: record.offset,
                     appended_ms: append_ms,
@@ -309,6 +320,7 @@ impl Scan {
                 return;
             };
             self.bytes -= message.size;
+            self.memory.release(message.memory);
             self.cut = Some(rank);
             let part = &mut self.partitions[message.place];
             part.dropped = Some(part.dropped.map_or(message.offset, |first| first.min(message.offset)));
@@ -337,6 +349,8 @@ impl Scanner {
 
     /// Runs a scan.
     pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
+        let partition_memory = scan.partitions.len() * PARTITION_BYTES;
+        scan.memory.reserve(partition_memory).await?;
         scan.until = scan.filter.as_ref().map(|_| Instant::now() + self.search_time);
         let edge = |part: &PartitionScan| {
             let offset = if scan.newest { Offset::MAX } else { part.start };
@@ -356,6 +370,8 @@ impl Scanner {
                 scan.is_unfinished = true;
                 break;
             }
+            let reserved = scan.memory.bytes();
+            scan.memory.reserve(ROUND_BYTES.min(wanted.len() * part_bytes)).await?;
             // The semaphore is never closed.
             let _turn = match scan.filter {
                 Some(_) => self.searches.acquire().await.ok(),
@@ -371,7 +387,9 @@ impl Scanner {
             let queries = wanted.iter().map(query).collect();
             let runs = self.queries.read_batch_runs(queries).await;
             let batches = runs.iter().flatten().flat_map(|run| &run.batches);
-            bytes += batches.map(|(_, batch)| batch.len()).sum::<usize>();
+            let read: usize = batches.map(|(_, batch)| batch.len()).sum();
+            scan.memory.try_resize(reserved + read)?;
+            bytes += read;
             part_bytes = ROUND_BYTES.min(part_bytes * 4);
             // Decompressing and decoding take long.
             let work = move || {
@@ -385,7 +403,9 @@ impl Scanner {
             };
             let done = storage::threads::blocking(work).await;
             scan = done.map_err(|error| ErrorKind::Internal(format!("the read failed: {error}")))??;
+            scan.memory.release(read);
         }
+        scan.memory.release(partition_memory);
         if scan.found.is_empty() && scan.cut.is_some() {
             return Err(ErrorKind::AnswerTooLarge(scan.budget.size));
         }

@@ -2,10 +2,11 @@
 
 use super::super::error::ErrorKind;
 use super::super::value::Value;
+use super::OBJECT_BYTES;
 use super::compaction::{describe, retention};
 use super::info::duration;
 use super::leader_retry::wait_for_leaders;
-use super::readers::{readers_of, visible_namespaces};
+use super::readers::{Readers, readers_of};
 use super::rights::Rights;
 use crate::MessagePosition;
 use auth::AccessTarget;
@@ -102,7 +103,11 @@ pub(super) async fn info_topic(
     if let Err(error) = wait_for_leaders(broker, topic, 0..count).await {
         tracing::debug!(%error, "the information about a topic is incomplete");
     }
-    let readers = readers_of(broker, topic, &visible_namespaces(rights, topic)).await?;
+    let mut readers = readers_of(broker, topic, rights).await?;
+    let (left_out, reader_bytes) = readers
+        .as_mut()
+        .map_or((0, 0), |readers| limit_readers(readers, count as usize));
+    rights.memory.try_reserve(reader_bytes)?;
     let cluster = rights.state.members().nth(1).is_some();
     let routes = broker.routes().table();
     let results = broker.queries.query_offsets(queries(topic).collect()).await;
@@ -156,6 +161,7 @@ pub(super) async fn info_topic(
     Ok(Value::object([
         ("by", topic.by.as_deref().into()),
         ("compact", describe(&topic.cleanup)),
+        ("consumers_left_out", (left_out > 0).then_some(left_out as u64).into()),
         ("each", Value::Array(each)),
         ("max_bytes", (max_bytes as u64).into()),
         ("name", topic.name.as_str().into()),
@@ -163,6 +169,24 @@ pub(super) async fn info_topic(
         ("retain", duration(retention(topic).0)),
         ("retain_bytes", retention(topic).1.into()),
     ]))
+}
+
+/// Each reader is shown in each partition. Keeps as many as fit, so that no reader can make a topic impossible to show.
+/// Returns how many were removed, and the memory of the others.
+fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
+    const MAX_BYTES: usize = 96 << 20;
+    // Names count more than their memory, because the text of the answer has a far lower limit.
+    const NAME_WEIGHT: usize = 16;
+    let (all, mut bytes) = (readers.len(), 0);
+    readers.retain(|name, _| {
+        let more = partitions * (OBJECT_BYTES + NAME_WEIGHT * name.len());
+        let fits = bytes + more <= MAX_BYTES;
+        if fits {
+            bytes += more;
+        }
+        fits
+    });
+    (all - readers.len(), bytes)
 }
 
 /// Queries for the offsets and sizes of a topic's partitions.

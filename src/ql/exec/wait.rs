@@ -37,6 +37,7 @@ impl ScriptRun<'_> {
                 state: &view,
                 session: &self.session,
                 names: &self.engine.settings.kafka_names,
+                memory: &self.caller.answer,
             };
             if read.wait.is_none() {
                 return engine.reader.read(&read, &rights, &mut self.answer).await;

@@ -40,6 +40,11 @@ impl ScriptSize {
         held
     }
 
+    /// About the bytes that the values take in memory, and once more as text.
+    pub(super) fn memory(self) -> usize {
+        2 * size_of::<Value>() * self.values + 2 * self.copied
+    }
+
     fn add(&mut self, more: Self) {
         self.values = self.values.saturating_add(more.values);
         self.copied = self.copied.saturating_add(more.copied);

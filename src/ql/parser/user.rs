@@ -3,7 +3,23 @@
 use super::super::ast::{Administration, AlterUserClause, Credential, Grant, SecretText};
 use super::super::error::{Error, ErrorKind};
 use super::Parser;
-use cluster::catalog::{ObjectKind, Privileges, Role, ScopeName};
+use crate::ast::{GrantTarget, TopicName};
+use crate::lexer::Token;
+use cluster::catalog::{ObjectKind, Operation, Role, ScopeName};
+use std::collections::BTreeSet;
+
+const OPERATIONS: [&str; 10] = [
+    "READ",
+    "WRITE",
+    "CREATE",
+    "DELETE",
+    "ALTER",
+    "DESCRIBE",
+    "DESCRIBE_CONFIGS",
+    "ALTER_CONFIGS",
+    "IDEMPOTENT_WRITE",
+    "ALL",
+];
 
 impl Parser<'_> {
     pub(super) fn define_user(&mut self) -> Result<Administration, Error> {
@@ -40,7 +56,8 @@ impl Parser<'_> {
     }
 
     fn user_role(&mut self) -> Result<Role, Error> {
-        Ok(match self.role(&["viewer", "editor", "owner"])? {
+        Ok(match self.role(&["none", "viewer", "editor", "owner"])? {
+            "none" => Role::None,
             "viewer" => Role::Viewer,
             "editor" => Role::Editor,
             _ => Role::Owner,
@@ -63,32 +80,74 @@ impl Parser<'_> {
 
     pub(super) fn alter_user(&mut self) -> Result<Administration, Error> {
         let name = self.name(ObjectKind::User)?;
-        self.expect("SET")?;
-        let change = match self.one_of(&["ROLE", "PASSWORD"])? {
-            "ROLE" => AlterUserClause::Role(self.user_role()?),
-            _ => AlterUserClause::Password(self.password()?),
+        let change = match self.one_of(&["SET", "DISCARD"])? {
+            "DISCARD" => {
+                self.expect("OLD")?;
+                self.expect("PASSWORD")?;
+                AlterUserClause::DiscardOldPassword
+            }
+            _ if self.one_of(&["ROLE", "PASSWORD"])? == "ROLE" => AlterUserClause::Role(self.user_role()?),
+            _ => self.new_password()?,
         };
         Ok(Administration::AlterUser { name, change })
     }
 
+    fn new_password(&mut self) -> Result<AlterUserClause, Error> {
+        let password = self.password()?;
+        if !self.eat("RETAIN")? {
+            return Ok(AlterUserClause::Password(password));
+        }
+        self.expect("CURRENT")?;
+        self.expect("PASSWORD")?;
+        Ok(AlterUserClause::AddPassword(password))
+    }
+
     /// GRANT and REVOKE. `link` stands before the user.
     pub(super) fn grant(&mut self, link: &'static str) -> Result<Grant, Error> {
-        let mut privileges = Privileges::default();
+        let mut operations = BTreeSet::new();
         self.list(|parser| {
-            match parser.one_of(&["READ", "WRITE"])? {
-                "READ" => privileges.read = true,
-                _ => privileges.write = true,
-            }
+            operations.extend(parser.one_of(&OPERATIONS)?.parse::<Operation>());
             Ok(())
         })?;
         self.expect("ON")?;
-        let topic = self.topic()?;
+        let on = self.grant_target(link)?;
         self.expect(link)?;
         let user = self.name(ObjectKind::User)?;
-        Ok(Grant {
-            privileges,
-            topic,
-            user,
-        })
+        Ok(Grant { operations, on, user })
+    }
+
+    fn grant_target(&mut self, link: &str) -> Result<GrantTarget, Error> {
+        if self.eat("STORE")? {
+            return Ok(GrantTarget::Store);
+        }
+        // GROUP and PREFIX are not reserved. They are the name of a topic unless more follows.
+        let topic = self.topic()?;
+        let is_last = matches!(self.peek()?.0, Token::Word(word) if word.eq_ignore_ascii_case(link));
+        let is_keyword = |keyword| !is_last && topic.plain().eq_ignore_ascii_case(keyword);
+        if is_keyword("GROUP") {
+            let target = if self.eat("PREFIX")? {
+                GrantTarget::GroupPrefix
+            } else {
+                GrantTarget::Group
+            };
+            self.string().map(target)
+        } else if is_keyword("PREFIX") {
+            self.topic_prefix()
+        } else {
+            Ok(GrantTarget::Topic(topic))
+        }
+    }
+
+    fn topic_prefix(&mut self) -> Result<GrantTarget, Error> {
+        let (name, mut database) = (self.string()?, None);
+        if self.eat("IN")? {
+            if self.eat("STORE")? {
+                return Ok(GrantTarget::FullPrefix(name));
+            }
+            let namespace = self.name(ObjectKind::Namespace)?;
+            self.expect_mark('.')?;
+            database = Some((namespace, self.name(ObjectKind::Database)?));
+        }
+        Ok(GrantTarget::TopicPrefix(TopicName { database, name }))
     }
 }

@@ -7,7 +7,7 @@ use super::super::*;
 use crate::MessagePosition;
 use cluster::catalog::{
     Acknowledge, Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, MAX_REPLICAS, MemberChange, MemberSpec,
-    Privileges, Role, Roles, ScopeName, TopicChange, TopicSpec,
+    Operation, Role, Roles, ScopeName, TopicChange, TopicSpec,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option::of;
@@ -289,18 +289,42 @@ fn administration() -> impl Strategy<Value = Statement> {
         roles().prop_map(MemberChange::Roles),
         of(any::<u32>()).prop_map(MemberChange::Leads),
     ];
-    let role = prop_oneof![Just(Role::Viewer), Just(Role::Editor), Just(Role::Owner)];
+    let role = prop_oneof![
+        Just(Role::None),
+        Just(Role::Viewer),
+        Just(Role::Editor),
+        Just(Role::Owner)
+    ];
     let scope = prop_oneof![
         Just(ScopeName::Store),
         name().prop_map(ScopeName::Namespace),
         (name(), name()).prop_map(|(namespace, name)| ScopeName::Database { namespace, name }),
     ];
     let credential = prop_oneof![Just(Credential::Password(secret())), Just(Credential::Hash(secret()))];
-    let privileges = prop_oneof![Just((true, false)), Just((false, true)), Just((true, true))];
-    let grant = (privileges, topic(), user())
-        .prop_map(|((read, write), topic, user)| Grant {
-            privileges: Privileges { read, write },
-            topic,
+    let operations = vec(
+        proptest::sample::select(Vec::from_iter((0..20).filter_map(Operation::from_repr))),
+        1..4,
+    );
+    let keyword = |name: &str| {
+        GrantTarget::Topic(TopicName {
+            database: None,
+            name: name.into(),
+        })
+    };
+    let target = prop_oneof![
+        topic().prop_map(GrantTarget::Topic),
+        topic().prop_map(GrantTarget::TopicPrefix),
+        text().prop_map(GrantTarget::FullPrefix),
+        text().prop_map(GrantTarget::Group),
+        text().prop_map(GrantTarget::GroupPrefix),
+        Just(GrantTarget::Store),
+        Just(keyword("group")),
+        Just(keyword("prefix"))
+    ];
+    let grant = (operations, target, user())
+        .prop_map(|(operations, on, user)| Grant {
+            operations: operations.into_iter().collect(),
+            on,
             user,
         })
         .boxed();

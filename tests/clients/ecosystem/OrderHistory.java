@@ -26,7 +26,7 @@ public class OrderHistory {
         byCustomer.windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofDays(100_000)))
                 .reduce(OrderHistory::add, Materialized.as("windowed"))
                 .toStream((window, orders) -> window.key())
-                .to("windowed-history");
+                .to(settings.getProperty("windowed.output", "windowed-history"));
         new KafkaStreams(builder.build(), settings).start();
     }
 

@@ -159,7 +159,6 @@ const NOT_SERVED: &str = "\
 | requests that are not served | instead |
 |---|---|
 | AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit, DescribeTransactions, ListTransactions, DescribeProducers | idempotent producers |
-| CreateAcls, DeleteAcls | `GRANT` and `REVOKE` |
 | AlterUserScramCredentials; CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken | `DEFINE USER` |
 | AlterPartitionReassignments, AlterReplicaLogDirs | the store places its copies |
 | AddRaftVoter, RemoveRaftVoter, UnregisterBroker | `DEFINE REPLICA` and `DROP REPLICA` |

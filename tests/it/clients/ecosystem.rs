@@ -16,7 +16,7 @@ mod schema_registry;
 mod store;
 mod topics;
 mod with_kafka;
-mod worker;
+pub(crate) mod worker;
 
 use std::fmt::Debug;
 use std::sync::{Mutex, PoisonError};

@@ -68,7 +68,7 @@ fn check_names_the_commands_that_grant_what_is_missing() {
         assert!(output.out.contains(line), "{line}: {}", output.out);
     }
     let grants = grants(&output.out);
-    assert_eq!(grants.len(), 2, "{}", output.out);
+    assert_eq!(grants.len(), 3, "{}", output.out);
     grants.iter().for_each(|grant| own(&node, grant));
     let output = connector.run("check", &[], "");
     assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);

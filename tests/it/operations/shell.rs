@@ -55,6 +55,23 @@ fn tab_completes_keywords_and_names() {
 }
 
 #[test]
+fn the_shell_asks_before_it_drops_records() {
+    let node = node();
+    node.script("DEFINE TOPIC shop.orders.unused");
+    let mut shell = shell(&node);
+    shell.enter("DROP TOPIC shop.orders.unused;");
+    shell.see("done");
+    for (answer, result, status) in [("", "Nothing was run.", 200), ("y", "done", 400)] {
+        shell.see("\n> ");
+        shell.enter("USE NAMESPACE shop DATABASE orders; DROP TOPIC payments;");
+        shell.see("Drop payments and its 1 message? [y/N] ");
+        shell.enter(answer);
+        shell.see(result);
+        assert_eq!(node.try_script("INFO FOR TOPIC shop.orders.payments").0, status);
+    }
+}
+
+#[test]
 fn a_statement_may_span_lines_and_ctrl_c_drops_it() {
     let node = node();
     let mut shell = shell(&node);

@@ -187,8 +187,8 @@ fn wrong_passwords_make_a_name_wait_on_every_port_and_strangers_have_little_room
     let node = closed(&[]);
     let mut wire = Wire::connect(node.resp);
     let mut answer = String::new();
-    for _ in 0..TIMEOUT.as_secs() {
-        answer = wire.ask(&["AUTH", "guest", WRONG]);
+    for guess in 0..TIMEOUT.as_secs() {
+        answer = wire.ask(&["AUTH", "guest", &guess.to_string()]);
         if answer.starts_with("-TRYAGAIN too many wrong passwords") {
             break;
         }

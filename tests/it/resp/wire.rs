@@ -20,7 +20,7 @@ impl Wire<TcpStream> {
 
 impl<S: Read + Write> Wire<S> {
     /// Sends a command. An error means that the node closed the connection.
-    pub(super) fn send(&mut self, arguments: &[&str]) -> std::io::Result<()> {
+    pub(crate) fn send(&mut self, arguments: &[&str]) -> std::io::Result<()> {
         let mut out = format!("*{}\r\n", arguments.len());
         for argument in arguments {
             out += &format!("${}\r\n{argument}\r\n", argument.len());
@@ -29,7 +29,7 @@ impl<S: Read + Write> Wire<S> {
         self.stream.flush()
     }
 
-    pub(super) fn line(&mut self) -> Option<String> {
+    pub(crate) fn line(&mut self) -> Option<String> {
         let mut line = Vec::new();
         loop {
             let mut byte = [0];

@@ -1,16 +1,20 @@
 //! Authorization on the Kafka port: every supported request kind, sent by every kind of user.
 
-mod calls;
+mod acls;
+pub(super) mod calls;
 mod changes;
 mod matrix;
 mod sight;
+mod with_kafka;
 
 use bytes::Bytes;
 use calls::*;
+use cluster::catalog::{Operation, ResourceKind};
 use harness::process::Process;
 use harness::wire::Wire;
 use kafka::TABLE;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig as WholeConfig};
+use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};

@@ -143,7 +143,7 @@ fn unknown_users_and_wrong_passwords_get_the_same_answer() {
     let node = node(&[]);
     let refuse = |user: &str| {
         let mut wire = Wire::connect(node.kafka);
-        let answer = wire.sign_in(user, "wrong");
+        let answer = wire.sign_in(user, &uuid::Uuid::new_v4().to_string());
         assert!(wire.is_closed());
         (answer.error_code, answer.error_message.expect("a sentence").to_string())
     };

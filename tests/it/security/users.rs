@@ -144,19 +144,20 @@ fn open_connections_need_a_sign_in_after_the_first_user() {
 
 #[test]
 fn wrong_passwords_make_a_name_wait_also_after_a_crash() {
+    let guess = || uuid::Uuid::new_v4().to_string();
     let mut node = Process::start_in(&[], &FIRST);
     // Enough wrong passwords for a delay that outlasts the restart, however slow that is.
     for _ in 0..3 {
         assert_eq!(
-            refused(&node, "ada", WRONG, "INFO FOR STORE;"),
+            refused(&node, "ada", &guess(), "INFO FOR STORE;"),
             "the name or the password is wrong"
         );
     }
     let waits = |node: &Process| {
-        let mut answer = refused(node, "ada", WRONG, "INFO FOR STORE;");
+        let mut answer = refused(node, "ada", &guess(), "INFO FOR STORE;");
         // If the delay is already over, the next one is longer.
         while answer == "the name or the password is wrong" {
-            answer = refused(node, "ada", WRONG, "INFO FOR STORE;");
+            answer = refused(node, "ada", &guess(), "INFO FOR STORE;");
         }
         assert!(
             answer.starts_with("too many wrong passwords; try again in "),
@@ -166,10 +167,10 @@ fn wrong_passwords_make_a_name_wait_also_after_a_crash() {
     waits(&node);
     node.kill();
     node.restart();
-    let fresh = refused(&node, "bob", WRONG, "INFO FOR STORE;");
+    let fresh = refused(&node, "bob", &guess(), "INFO FOR STORE;");
     assert_eq!(fresh, "the name or the password is wrong", "each name by itself");
     // At most a fourth attempt is checked, if the delay was over. A name without history would have three.
-    let answers = [(); 2].map(|()| refused(&node, "ada", WRONG, "INFO FOR STORE;"));
+    let answers = [(); 2].map(|()| refused(&node, "ada", &guess(), "INFO FOR STORE;"));
     assert!(
         answers
             .iter()

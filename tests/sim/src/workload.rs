@@ -2,6 +2,7 @@
 //! node, and try again as Kafka's clients do.
 
 mod declare;
+mod dropped_databases;
 mod groups;
 mod members;
 mod producer;
@@ -95,6 +96,9 @@ impl Clients {
                     .push(tokio::spawn(members::run(self.clone(), group_type, number)));
             }
         }
+        working
+            .producers
+            .push(tokio::spawn(dropped_databases::run(self.clone())));
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
         working.producers.push(tokio::spawn(table::run(self.clone())));
         working

@@ -110,7 +110,10 @@ impl CatalogState {
                 self.members.remove(&member.broker);
             }
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
-            MemberCommand::MarkLost { range } => self.change_range(range, |row| row.lost = true),
+            MemberCommand::MarkLost { range } => {
+                self.change_range(range, |row| row.lost = true);
+                self.end_lost_groups();
+            }
             MemberCommand::RemoveRange { range } => self.remove_range(range)?,
             MemberCommand::RetireRange { range, term } => {
                 self.remove_range(range)?;

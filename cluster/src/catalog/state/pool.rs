@@ -41,6 +41,9 @@ impl CatalogState {
             namespaces.insert(namespace.id, replicas);
             want(namespace.coordinator, replicas);
         }
+        for dropped in self.dropped_databases.values() {
+            want(dropped.coordinator, self.replicas(dropped.replication));
+        }
         for topic in self.topics() {
             let replicas = namespaces.get(&topic.namespace).copied().unwrap_or(1);
             topic.partitions.iter().for_each(|range| want(*range, replicas));

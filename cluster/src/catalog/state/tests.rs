@@ -1,7 +1,7 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
-use super::groups::MAX_GROUPS;
 use super::*;
+use crate::catalog::Account;
 use proptest::prelude::*;
 
 fn started() -> CatalogState {
@@ -187,46 +187,126 @@ fn partitions_only_grow() {
     assert_eq!(s.topic_by_id(id).unwrap().partitions.len(), 5);
 }
 
-#[test]
-fn a_group_keeps_the_namespace_recorded_first() {
-    let mut s = with_database();
-    s.apply(namespace("other")).unwrap();
-    let (shop, other) = (s.namespace("shop").unwrap().id, s.namespace("other").unwrap().id);
-    let record = |namespace| CatalogCommand::RecordGroup {
-        group: "g".into(),
-        namespace,
-    };
-    assert_eq!(s.apply(record(shop)), Ok(CatalogReply::Namespace(shop)));
-    assert_eq!(s.apply(record(other)), Ok(CatalogReply::Namespace(shop)));
+fn record(group: &str, scope: Scope, database: DatabaseId) -> CatalogCommand {
+    CatalogCommand::RecordGroup(GroupRecord {
+        group: group.into(),
+        scope,
+        database,
+        account: Account::default(),
+    })
+}
+
+fn forget(group: &str, database: DatabaseId) -> CatalogCommand {
+    CatalogCommand::ForgetGroups {
+        database,
+        groups: vec![group.into()],
+    }
+}
+
+fn stored(state: &CatalogState) -> CatalogState {
+    let text = serde_json::to_vec(&Rows::from(state)).unwrap();
+    serde_json::from_slice::<Rows>(&text).unwrap().into()
 }
 
 #[test]
-fn deleted_groups_make_room_for_new_ones() {
+fn a_group_keeps_the_database_recorded_first() {
     let mut s = with_database();
-    s.apply(namespace("other")).unwrap();
-    let (shop, other) = (s.namespace("shop").unwrap().id, s.namespace("other").unwrap().id);
-    let group = |n: usize| format!("g{n}");
-    let record = |n, namespace| CatalogCommand::RecordGroup {
-        group: group(n),
-        namespace,
-    };
-    let forget = |n, namespace| CatalogCommand::ForgetGroup {
-        group: group(n),
-        namespace,
-    };
-    s.groups = (0..MAX_GROUPS).map(|n| (group(n), shop)).collect();
-    let full = s.apply(record(MAX_GROUPS, shop));
-    assert!(matches!(full, Err(CatalogError::InvalidValue(_))), "{full:?}");
+    s.apply(database("shop", "other")).unwrap();
+    let [orders, other] = ["orders", "other"].map(|name| s.database("shop", name).unwrap().id);
     assert_eq!(
-        s.apply(record(0, other)),
-        Ok(CatalogReply::Namespace(shop)),
-        "one that is there"
+        s.apply(record("g", Scope::Store, orders)),
+        Ok(CatalogReply::Database(orders))
     );
-    s.apply(forget(0, other)).unwrap();
-    assert_eq!(s.group_namespace("g0"), Some(shop), "it is another's by now");
-    s.apply(forget(0, shop)).unwrap();
-    assert_eq!(s.group_namespace("g0"), None);
-    assert_eq!(s.apply(record(MAX_GROUPS, other)), Ok(CatalogReply::Namespace(other)));
+    assert_eq!(
+        s.apply(record("g", Scope::Store, other)),
+        Ok(CatalogReply::Database(orders))
+    );
+    assert_eq!(
+        s.apply(record("g", Scope::Database(other), other)),
+        Ok(CatalogReply::Database(other))
+    );
+    s.apply(forget("g", other)).unwrap();
+    assert_eq!(s.group_database(Scope::Store, "g"), Some(orders));
+    s.apply(forget("g", orders)).unwrap();
+    assert_eq!(s.groups, GroupRecords::default());
+}
+
+#[test]
+fn a_setting_from_before_a_group_had_a_database_can_be_deleted() {
+    let mut s = with_database();
+    let orders = s.database("shop", "orders").unwrap().id;
+    let alter = |scope, value| CatalogCommand::AlterGroup {
+        scope,
+        group: "g".into(),
+        changes: vec![(GroupSetting::SessionTimeout, value)],
+    };
+    s.apply(alter(Scope::Store, Some(50_000))).unwrap();
+    s.apply(record("g", Scope::Store, orders)).unwrap();
+    assert_eq!(s.group_settings(Scope::Database(orders), "g").len(), 1);
+    s.apply(alter(Scope::Database(orders), None)).unwrap();
+    assert!(s.group_settings(Scope::Database(orders), "g").is_empty());
+}
+
+#[test]
+fn a_dropped_database_keeps_its_coordinator_until_its_last_group_ends() {
+    let mut s = with_database();
+    let orders = s.database("shop", "orders").unwrap().id;
+    let (own, range) = (Scope::Database(orders), s.coordinator_range(orders).unwrap());
+    let changes = vec![(GroupSetting::SessionTimeout, Some(50_000))];
+    let commands = vec![
+        record("wide", Scope::Store, orders),
+        record("own", own, orders),
+        CatalogCommand::AlterGroup {
+            scope: own,
+            group: "own".into(),
+            changes,
+        },
+        CatalogCommand::DropDatabase {
+            namespace: "shop".into(),
+            name: "orders".into(),
+        },
+        CatalogCommand::DropNamespace { name: "shop".into() },
+    ];
+    s.apply(CatalogCommand::Batch(commands)).unwrap();
+    assert_eq!(
+        (s.coordinator_range(orders), s.group_records().count()),
+        (Some(range), 1)
+    );
+    assert!(!s.spare_ranges().contains(&range));
+    assert_eq!((stored(&s), s.charges.total()), (s.clone(), 0));
+    for end in [
+        forget("wide", orders),
+        CatalogCommand::Member(crate::catalog::MemberCommand::MarkLost { range }),
+    ] {
+        let mut s = s.clone();
+        s.apply(end).unwrap();
+        assert!(s.has_ended(orders) && s.range(range).unwrap().is_empty());
+    }
+}
+
+#[test]
+fn a_full_database_can_change_its_retention_and_leaves_room_for_others() {
+    let mut s = with_database();
+    s.apply(topic("first", MAX_PARTITIONS)).unwrap();
+    assert_eq!(s.apply(topic("second", MAX_PARTITIONS)), Err(CatalogError::NoRoom));
+    s.apply(topic("small", 1)).unwrap();
+    let small = s.topic("shop", "orders", "small").unwrap().clone();
+    let (account, _) = s.topic_charge(&small);
+    s.charges.add((account, s.charges.room(account, MAX_DECLARED_BYTES)));
+    let mut alter = |change| {
+        s.apply(CatalogCommand::AlterTopic {
+            topic: small.id,
+            changes: vec![change],
+        })
+        .map(drop)
+    };
+    assert_eq!(alter(TopicChange::Partitions(2)), Err(CatalogError::NoRoom));
+    assert_eq!(
+        alter(TopicChange::KafkaConfig("retention.ms".into(), Some("0".repeat(100)))),
+        Err(CatalogError::NoRoom)
+    );
+    assert_eq!(alter(TopicChange::RetainMs(Some(86_400_000))), Ok(()));
+    s.apply(database("shop", "other")).unwrap();
 }
 
 #[test]
@@ -262,9 +342,7 @@ proptest! {
         for (i, n) in counts.iter().enumerate() {
             s.apply(topic(&format!("t{i}"), *n)).unwrap();
         }
-        let text = serde_json::to_vec(&Rows::from(&s)).unwrap();
-        let back = CatalogState::from(serde_json::from_slice::<Rows>(&text).unwrap());
-        prop_assert_eq!(back, s);
+        prop_assert_eq!(stored(&s), s);
     }
 }
 
@@ -297,10 +375,8 @@ fn every_command_reads_as_it_was_written() {
             changes,
         },
         CatalogCommand::DropTopic { topic: TopicId(1) },
-        CatalogCommand::ForgetGroup {
-            group: "g".into(),
-            namespace: NamespaceId(1),
-        },
+        record("g", Scope::Store, DatabaseId(1)),
+        forget("g", DatabaseId(1)),
         CatalogCommand::AllocateProducerIds { count: 3 },
         CatalogCommand::Batch(vec![namespace("shop"), CatalogCommand::Batch(vec![topic("a", 1)])]),
     ];

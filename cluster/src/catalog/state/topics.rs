@@ -1,18 +1,36 @@
 //! Topics in the catalog's state.
 
-use super::super::command::{CatalogReply, TopicChange, TopicSpec};
+use super::super::command::{CatalogCommand, CatalogReply, TopicChange, TopicSpec};
 use super::super::error::{CatalogError, ObjectKind};
 use super::super::model::{PreviousTopic, Topic};
 use super::super::names::check_name;
 use super::{CatalogState, MAX_PARTITIONS, name_taken};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::TopicId;
 use uuid::Uuid;
 
 impl CatalogState {
-    /// The number of topics in all databases.
-    pub fn topic_count(&self) -> usize {
-        self.topics.len()
+    /// Applies a command, unless it adds a topic to a database that then has more than `max`.
+    pub(super) fn apply_with_topic_limit(
+        &mut self,
+        max: u32,
+        command: CatalogCommand,
+    ) -> Result<CatalogReply, CatalogError> {
+        let first_new = TopicId(self.next.topic);
+        let reply = self.apply_command(command)?;
+        let grown: BTreeSet<_> = self
+            .topics_by_id
+            .range(first_new..)
+            .map(|(_, topic)| topic.database)
+            .collect();
+        if grown
+            .into_iter()
+            .any(|database| self.topics_in(database).count() > max as usize)
+        {
+            return Err(CatalogError::TooManyTopics { max });
+        }
+        Ok(reply)
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -66,13 +84,17 @@ impl CatalogState {
             });
         }
         self.place_partitions(&mut topic, spec.partitions);
+        self.check_room_for(&topic)?;
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
 
     pub(super) fn put_topic(&mut self, topic: Topic) -> Arc<Topic> {
         let topic = Arc::new(topic);
         self.topics.insert((topic.database, topic.name.clone()), topic.clone());
-        self.topics_by_id.insert(topic.id, topic.clone());
+        if let Some(before) = self.topics_by_id.insert(topic.id, topic.clone()) {
+            self.charges.remove(self.topic_charge(&before));
+        }
+        self.charges.add(self.topic_charge(&topic));
         self.topics_by_uuid.insert(topic.uuid, topic.clone());
         topic
     }
@@ -86,6 +108,7 @@ impl CatalogState {
             }
         }
         topic.cleanup.check()?;
+        let needs_room = !changes.iter().all(is_of_retention);
         for change in changes {
             match change {
                 TopicChange::Partitions(count) => {
@@ -104,6 +127,9 @@ impl CatalogState {
                 TopicChange::Cleanup(_) => {}
             }
         }
+        if needs_room {
+            self.check_room_for(&topic)?;
+        }
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
 
@@ -112,12 +138,24 @@ impl CatalogState {
         self.topics_by_id.remove(&id);
         self.topics_by_uuid.remove(&topic.uuid);
         self.topics.remove(&(topic.database, topic.name.clone()));
-        self.drop_grants(topic.id);
+        self.charges.remove(self.topic_charge(&topic));
         for range in &topic.partitions {
             self.change_range(*range, |r| r.partitions = r.partitions.saturating_sub(1));
         }
         self.dropped.remember(&topic);
         Ok(CatalogReply::Topic(topic))
+    }
+}
+
+/// A tenant without room in the catalog must still be able to free its disk space. These changes add a few bytes.
+fn is_of_retention(change: &TopicChange) -> bool {
+    const MAX_DIGITS: usize = 20;
+    match change {
+        TopicChange::KafkaConfig(name, Some(value)) => name.starts_with("retention.") && value.len() <= MAX_DIGITS,
+        other => matches!(
+            other,
+            TopicChange::RetainMs(_) | TopicChange::RetainBytes(_) | TopicChange::KafkaConfig(_, None)
+        ),
     }
 }
 

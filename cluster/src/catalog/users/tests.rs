@@ -1,20 +1,11 @@
 use super::*;
-use crate::catalog::{Acknowledge, CatalogCommand, Requester, TopicSpec};
+use crate::catalog::{Acknowledge, CatalogCommand, Guess, Operation, Requester, TopicSpec};
 use storage::ids::NodeId;
 use uuid::Uuid;
 
-const READ: Privileges = Privileges {
-    read: true,
-    write: false,
-};
-const WRITE: Privileges = Privileges {
-    read: false,
-    write: true,
-};
-const BOTH: Privileges = Privileges {
-    read: true,
-    write: true,
-};
+const READ: &[Operation] = &[Operation::Read];
+const WRITE: &[Operation] = &[Operation::Write];
+const BOTH: &[Operation] = &[Operation::Read, Operation::Write];
 
 /// A state with `shop.orders` and its topics `a` and `b`, and `shop.other` with a topic `c`.
 fn with_topics() -> CatalogState {
@@ -85,23 +76,25 @@ fn role(name: &str, role: Role) -> CatalogCommand {
     }
 }
 
-fn topic(s: &CatalogState, name: &str) -> TopicId {
-    s.topics().find(|topic| topic.name == name).unwrap().id
+fn grants(s: &CatalogState, name: &str, operations: &[Operation]) -> Vec<Grant> {
+    let topic = s.topics().find(|topic| topic.name == name).unwrap();
+    operations
+        .iter()
+        .map(|operation| Grant::new(*operation, Resource::named(ResourceKind::Topic, topic.full_name())))
+        .collect()
 }
 
-fn grant(s: &CatalogState, name: &str, on: &str, privileges: Privileges) -> CatalogCommand {
+fn grant(s: &CatalogState, name: &str, on: &str, operations: &[Operation]) -> CatalogCommand {
     CatalogCommand::Grant {
         user: user(name),
-        topic: topic(s, on),
-        privileges,
+        grants: grants(s, on, operations),
     }
 }
 
-fn revoke(s: &CatalogState, name: &str, on: &str, privileges: Privileges) -> CatalogCommand {
+fn revoke(s: &CatalogState, name: &str, on: &str, operations: &[Operation]) -> CatalogCommand {
     CatalogCommand::Revoke {
         user: user(name),
-        topic: topic(s, on),
-        privileges,
+        grants: grants(s, on, operations),
     }
 }
 
@@ -137,8 +130,7 @@ fn identities_of_users_are_never_given_twice() {
         },
         CatalogCommand::Grant {
             user: of_before,
-            topic: topic(&s, "a"),
-            privileges: READ,
+            grants: grants(&s, "a", READ),
         },
     ] {
         assert_eq!(s.apply(command), Err(unknown(ObjectKind::User, "ada")));
@@ -151,6 +143,7 @@ fn each_password_has_a_number_of_its_own() {
     s.apply(define("ada", ScopeName::Store, Role::Owner)).unwrap();
     let change = UserChange::Password(PasswordHash::new("other"));
     s.apply(CatalogCommand::CountWrongPassword {
+        guess: Guess(1),
         name: "ada".into(),
         now_ms: 5,
     })
@@ -194,27 +187,24 @@ fn the_first_user_is_declared_first_only() {
 }
 
 #[test]
-fn grants_add_up_and_the_last_one_stays() {
+fn grants_add_up_and_the_last_one_leaves_no_rights() {
     let mut s = with_topics();
     s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();
     s.apply(define("ada", orders(), Role::Owner)).unwrap();
-    let held = |s: &CatalogState, on| s.user("ada").unwrap().grants.get(&topic(s, on)).copied();
-    s.apply(grant(&s, "ada", "a", Privileges::default())).unwrap();
-    assert!(!s.user("ada").unwrap().granted, "nothing was granted");
-    s.apply(grant(&s, "ada", "a", READ)).unwrap();
-    assert_eq!(held(&s, "a"), Some(READ));
-    s.apply(grant(&s, "ada", "a", WRITE)).unwrap();
-    assert_eq!(held(&s, "a"), Some(BOTH));
-    let last = CatalogError::LastGrant { name: "ada".into() };
-    assert_eq!(s.apply(revoke(&s, "ada", "a", BOTH)), Err(last.clone()));
-    assert_eq!(held(&s, "a"), Some(BOTH), "refused, nothing changed");
+    let before = s.charges.clone();
+    let held = |s: &CatalogState| Vec::from(s.user("ada").unwrap().grants.clone());
+    for operations in [READ, WRITE, READ] {
+        s.apply(grant(&s, "ada", "a", operations)).unwrap();
+    }
+    assert_eq!(held(&s), grants(&s, "a", BOTH));
     s.apply(revoke(&s, "ada", "a", READ)).unwrap();
-    assert_eq!(s.apply(revoke(&s, "ada", "a", WRITE)), Err(last.clone()));
-    s.apply(revoke(&s, "ada", "a", READ)).unwrap();
-    s.apply(revoke(&s, "ada", "b", READ)).unwrap();
-    s.apply(grant(&s, "ada", "b", READ)).unwrap();
-    s.apply(revoke(&s, "ada", "a", WRITE)).unwrap();
-    assert_eq!((held(&s, "a"), held(&s, "b")), (None, Some(READ)));
+    assert_eq!(held(&s), grants(&s, "a", WRITE));
+    s.apply(revoke(&s, "ada", "a", BOTH)).unwrap();
+    assert_eq!(
+        (held(&s), s.user("ada").unwrap().effective_role()),
+        (Vec::new(), Role::None)
+    );
+    assert_eq!(s.charges, before);
     assert_eq!(
         s.apply(grant(&s, "ada", "c", READ)),
         Err(CatalogError::OutsideScope { name: "ada".into() })
@@ -222,20 +212,28 @@ fn grants_add_up_and_the_last_one_stays() {
 }
 
 #[test]
-fn dropping_a_topic_removes_its_grants_only() {
+fn a_group_is_closed_until_the_last_user_with_a_grant_on_it_is_gone() {
     let mut s = with_topics();
-    s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();
-    s.apply(define("ada", ScopeName::Namespace("shop".into()), Role::Owner))
+    let before = s.charges.clone();
+    let grants = vec![Grant::new(
+        Operation::Read,
+        Resource::prefixed(ResourceKind::Group, "app-"),
+    )];
+    for name in ["ada", "bob"] {
+        s.apply(define(name, ScopeName::Store, Role::None)).unwrap();
+        s.apply(CatalogCommand::Grant {
+            user: user(name),
+            grants: grants.clone(),
+        })
         .unwrap();
-    s.apply(grant(&s, "ada", "a", READ)).unwrap();
-    s.apply(grant(&s, "ada", "c", WRITE)).unwrap();
-    for name in ["a", "c"] {
-        let topic = topic(&s, name);
-        s.apply(CatalogCommand::DropTopic { topic }).unwrap();
-        assert!(!s.user("ada").unwrap().grants.contains_key(&topic));
     }
-    let ada = s.user("ada").unwrap();
-    assert!(ada.grants.is_empty() && ada.granted && !ada.owns_store());
+    assert_eq!(CatalogState::from(crate::catalog::state::Rows::from(&s)), s);
+    for name in ["ada", "bob"] {
+        assert!(s.is_group_granted(Scope::Store, "app-1") && !s.is_group_granted(Scope::Store, "app"));
+        s.apply(CatalogCommand::DropUser { user: user(name) }).unwrap();
+    }
+    assert!(s.closed_groups.is_empty());
+    assert_eq!(s.charges, before);
 }
 
 #[test]
@@ -278,7 +276,7 @@ fn a_scope_with_users_cannot_be_dropped() {
     s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();
     s.apply(define("ada", orders(), Role::Viewer)).unwrap();
     for name in ["a", "b"] {
-        let topic = topic(&s, name);
+        let topic = s.topic("shop", "orders", name).unwrap().id;
         s.apply(CatalogCommand::DropTopic { topic }).unwrap();
     }
     let drop_orders = CatalogCommand::DropDatabase {
@@ -305,6 +303,7 @@ fn users_and_wrong_passwords_are_stored() {
     s.apply(grant(&s, "ada", "a", READ)).unwrap();
     s.apply(grant(&s, "ada", "b", BOTH)).unwrap();
     s.apply(CatalogCommand::CountWrongPassword {
+        guess: Guess(1),
         name: "nobody".into(),
         now_ms: 5,
     })
@@ -332,6 +331,7 @@ fn commands_about_users_read_as_they_were_written() {
         grant(&s, "ada", "a", READ),
         revoke(&s, "ada", "a", BOTH),
         CatalogCommand::CountWrongPassword {
+            guess: Guess(1),
             name: "\u{e4}\n".into(),
             now_ms: 7,
         },

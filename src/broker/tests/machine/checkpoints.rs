@@ -29,7 +29,7 @@ fn a_checkpoint_waits_while_the_disk_is_full_unless_the_node_stops() {
         stored(node.append(1, vec![(id, batch(Some((9, 0, 0)), 3))])[0]),
         (0, true)
     );
-    assert_eq!(node.machine.view().positions.lock().of(NAMESPACE, "r")[0].1.offset, 2);
+    assert_eq!(node.machine.view().positions.lock().of(DATABASE, "r")[0].1.offset, 2);
 }
 
 /// Regression: a snapshot kept the rows of readers that were deleted since the last checkpoint. They reappeared after a
@@ -44,7 +44,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     let forget = || RangeCommand::ChangePositions {
         term: None,
         max_bytes: u64::MAX,
-        namespace: NAMESPACE,
+        database: DATABASE,
         reader: "r".into(),
         changes: vec![ReaderChange::DeleteAll],
     };
@@ -57,7 +57,7 @@ fn a_snapshot_removes_readers_deleted_since_the_last_checkpoint() {
     leader.run(&RangeCommand::DropTopic(id.topic));
     node.install_from(&mut leader, b"3").unwrap();
     let node = node.crash();
-    assert_eq!(node.machine.view().positions.lock().of(NAMESPACE, "r"), []);
+    assert_eq!(node.machine.view().positions.lock().of(DATABASE, "r"), []);
     assert!(node.logs.get(id).is_none(), "the partition's row is gone, too");
 }
 
@@ -111,7 +111,7 @@ fn with_member() -> Vec<ReaderChange> {
 fn change_group(term: Option<u64>, changes: Vec<ReaderChange>) -> RangeCommand {
     RangeCommand::ChangePositions {
         max_bytes: u64::MAX,
-        namespace: NAMESPACE,
+        database: DATABASE,
         reader: "kafka:g".into(),
         changes,
         term,
@@ -123,7 +123,7 @@ fn stored_group(node: &Node) -> Option<crate::StoredReader> {
         .view()
         .positions
         .lock()
-        .reader(NAMESPACE, "kafka:g")
+        .reader(DATABASE, "kafka:g")
         .cloned()
 }
 

@@ -216,7 +216,7 @@ impl Pair {
                 assert_eq!(node.content(id), self.steady.content(id), "{id}");
             }
         }
-        let positions = |n: &Node| n.machine.view().positions.lock().of(NAMESPACE, "r");
+        let positions = |n: &Node| n.machine.view().positions.lock().of(DATABASE, "r");
         assert_eq!(positions(node), positions(&self.steady));
     }
 }

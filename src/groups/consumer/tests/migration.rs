@@ -39,6 +39,11 @@ impl Rig {
     /// A classic group whose member `old` has this assignment in generation 1.
     fn classic(protocol: &str, assignment: Bytes) -> Self {
         let mut rig = Self::new();
+        let limits = GroupLimits {
+            max_bytes: LIMITS.max_bytes + assignment.len(),
+            ..LIMITS
+        };
+        rig.group = rig.stored.restore(limits, 0);
         rig.join(classic_join("", "old", protocol, &[]));
         rig.sync(1, assignment);
         rig

@@ -32,14 +32,14 @@ async fn reach(groups: &Coordinator, address: &GroupAddress, member: &mut Consum
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pattern_decides_the_namespace_before_any_partition_is_assigned() {
+async fn a_pattern_decides_the_database_before_any_partition_is_assigned() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(2)).await;
     store.topic("others", partitions(1)).await;
     let groups = Coordinator::new(store.broker.clone(), quick());
     let (address, mut member) = (at("g", None), joining("m", Some(r".*\.ord.rs")));
     reach(&groups, &address, &mut member, 2).await;
-    assert_eq!(groups.placement.namespace(&address), Some(topic.namespace));
+    assert_eq!(groups.placement.home(&address), Scope::Database(topic.database));
     groups.close();
 
     let store = store.crash().await;
@@ -64,9 +64,14 @@ async fn members_expire_after_a_takeover_without_any_request() {
 
     let store = store.crash().await;
     let _groups = Coordinator::new(store.broker.clone(), quick());
-    let stored = || store.broker.positions.local_group(topic.namespace, "kafka:g");
+    let stored = || {
+        store
+            .broker
+            .positions
+            .local_reader(topic.database, "kafka:g", |reader| reader.members.clone())
+    };
     until("the member is removed", || {
-        stored().is_some_and(|(_, members)| members.is_empty())
+        stored().is_some_and(|members| members.is_empty())
     })
     .await;
 }
@@ -82,7 +87,11 @@ async fn no_assignment_is_sent_before_it_is_stored() {
             .consumer_heartbeat(&address, &joining(&format!("m{n}"), None))
             .await
             .unwrap();
-        let (_, members) = store.broker.positions.local_group(topic.namespace, "kafka:g").unwrap();
+        let members = store
+            .broker
+            .positions
+            .local_reader(topic.database, "kafka:g", |reader| reader.members.clone())
+            .unwrap();
         assert_eq!(members.len(), n + 1);
     }
     assert_eq!(groups.delete(&address).await, Err(GroupError::NonEmptyGroup));

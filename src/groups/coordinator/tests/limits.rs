@@ -1,14 +1,15 @@
 //! Limits, and the expiry of offsets.
 
 use super::*;
+use cluster::catalog::{GroupRecord, MAX_GROUP_RECORD_BYTES};
+use storage::ids::UserId;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_on_groups_and_members_are_enforced() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(1)).await;
     let config = GroupConfig {
-        max_groups: 2,
-        max_bytes: 10_000,
+        max_bytes: 14_000,
         ..GroupConfig::default()
     };
     let groups = Coordinator::new(store.broker.clone(), config);
@@ -40,7 +41,7 @@ async fn limits_on_groups_and_members_are_enforced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_offsets_have_a_memory_limit() {
     let config = broker::BrokerConfig {
-        max_position_bytes: 1800,
+        max_position_bytes: 5500,
         ..Default::default()
     };
     let store = Store::open(storage::fs::MemoryFs::new(1), config).await;
@@ -59,7 +60,9 @@ async fn committed_offsets_have_a_memory_limit() {
     assert!((1..10).contains(&taken.len()), "{} groups", taken.len());
     let first = &taken[0];
     groups.commit(first, &no_member, commit(&topic, 0, 77)).await.unwrap();
-    let more = groups.commit(first, &no_member, commit(&topic, 1, 1)).await;
+    let mut larger = commit(&topic, 1, 1);
+    larger[0].metadata = "x".repeat(1000);
+    let more = groups.commit(first, &no_member, larger).await;
     assert_eq!(more, Err(GroupError::NoRoomForOffsets));
     groups.delete(first).await.unwrap();
     let late = at("late", Some(&topic));
@@ -77,7 +80,11 @@ async fn long_group_ids_are_refused() {
         let committed = groups.commit(&address, &no_member, commit(&topic, 0, 1)).await;
         assert_eq!(committed.err(), refused, "{length}");
         assert_eq!(soon(groups.join(&address, join(""))).await.error, refused, "{length}");
-        let recorded = store.broker.catalog().view().group_namespace(&address.group);
+        let recorded = store
+            .broker
+            .catalog()
+            .view()
+            .group_database(Scope::Store, &address.group);
         assert_eq!(recorded.is_some(), refused.is_none(), "{length}");
     }
 }
@@ -98,24 +105,24 @@ async fn offsets_of_groups_without_members_expire() {
     let me = claim(&member, generation);
     soon(groups.commit(&busy, &me, commit(&topic, 0, 7))).await.unwrap();
 
-    let term = groups.placement.term(Some(topic.namespace)).unwrap();
+    let retention = groups.config.offsets_retention.unwrap().as_millis() as i64;
     let later = || store.broker.now_ms() + 1;
     let kept = async |address: &GroupAddress| groups.offsets(address).await.unwrap().len();
-    groups.expire(topic.namespace, term, later() - 60_000).await;
+    groups.expire(retention + later() - 60_000).await;
     assert_eq!((kept(&idle).await, kept(&busy).await), (2, 1), "all are newer");
-    groups.expire(topic.namespace, term, later()).await;
+    groups.expire(retention + later()).await;
     assert_eq!((kept(&idle).await, kept(&busy).await), (0, 1), "one has a member");
-    let recorded = |group: &str| store.broker.catalog().view().group_namespace(group);
-    assert_eq!((recorded("idle"), recorded("busy")), (None, Some(topic.namespace)));
+    let recorded = |group: &str| store.broker.catalog().view().group_database(Scope::Store, group);
+    assert_eq!((recorded("idle"), recorded("busy")), (None, Some(topic.database)));
 
     // When its last member leaves, the offsets are kept from that time on, although the last commit is old.
     tokio::time::sleep(Duration::from_millis(5)).await;
     let left = store.broker.now_ms();
     leave(&groups, &busy, member).await;
     drop(std::mem::take(&mut *groups.groups.lock()));
-    groups.expire(topic.namespace, term, left).await;
+    groups.expire(retention + left).await;
     assert_eq!(kept(&busy).await, 1);
-    groups.expire(topic.namespace, term, later()).await;
+    groups.expire(retention + later()).await;
     assert_eq!(kept(&busy).await, 0);
 }
 
@@ -124,14 +131,31 @@ async fn offsets_of_groups_without_members_expire() {
 async fn a_new_group_can_read_when_the_catalog_is_full_of_groups() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(1)).await;
-    let record = |n| CatalogCommand::RecordGroup {
-        group: format!("run {n}"),
-        namespace: topic.namespace,
+    let account = Account {
+        namespace: Some(topic.namespace),
+        database: Some(topic.database),
+        user: Some(UserId(1)),
+        is_for_readers: false,
     };
-    let all = CatalogCommand::Batch((0..100_000).map(record).collect());
-    store.broker.catalog().propose(all).await.unwrap();
+    // One record stands for many. It takes the user's share, but for less than another one needs.
+    let group = "g".repeat(MAX_GROUP_RECORD_BYTES as usize / 8 - 250).into();
+    let record = GroupRecord {
+        group,
+        scope: Scope::Store,
+        database: topic.database,
+        account,
+    };
+    store
+        .broker
+        .catalog()
+        .propose(CatalogCommand::RecordGroup(record))
+        .await
+        .unwrap();
     let groups = Coordinator::new(store.broker.clone(), quick());
-    let address = at("new", Some(&topic));
+    let address = GroupAddress {
+        account,
+        ..at("new", Some(&topic))
+    };
     let (member, generation) = settle(&groups, &address).await;
     let me = claim(&member, generation);
     assert_eq!(groups.heartbeat(&address, &me).await, Ok(()));
@@ -139,11 +163,15 @@ async fn a_new_group_can_read_when_the_catalog_is_full_of_groups() {
     let refused = groups.commit(&address, &me, commit(&topic, 0, 5)).await;
     assert_eq!(refused, Err(GroupError::NoRoomForOffsets));
 
-    let forget = CatalogCommand::ForgetGroup {
-        group: "run 5".into(),
-        namespace: topic.namespace,
-    };
-    store.broker.catalog().propose(forget).await.unwrap();
+    soon(groups.commit(
+        &at("of another user", Some(&topic)),
+        &claim("", -1),
+        commit(&topic, 0, 5),
+    ))
+    .await
+    .unwrap();
+    // The record has no group, so the next check removes it.
+    groups.expire(0).await;
     soon(groups.commit(&address, &me, commit(&topic, 0, 5))).await.unwrap();
     assert_eq!(groups.offsets(&address).await.unwrap().len(), 1);
 }
@@ -169,7 +197,11 @@ async fn other_readers_leave_room_for_new_groups() {
         outcome = store
             .broker
             .positions
-            .change(topic.namespace, &format!("reader {n}"), vec![set.clone()])
+            .change(
+                topic.database,
+                &format!("reader {n}"),
+                vec![set.clone(), ReaderChange::ChargeTo(Account::default().for_readers())],
+            )
             .await;
     }
     assert_eq!(outcome, Err(broker::PositionError::NoRoom));
@@ -178,4 +210,39 @@ async fn other_readers_leave_room_for_new_groups() {
         .commit(&at("new", Some(&topic)), &claim("", -1), commit(&topic, 0, 1))
         .await
         .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_of_groups_end_with_their_last_topic() {
+    let store = Store::new().await;
+    let (dropped, kept) = (
+        store.topic("dropped", partitions(1)).await,
+        store.topic("kept", partitions(1)).await,
+    );
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    for (group, topic) in [("ends", &dropped), ("stays", &dropped), ("stays", &kept)] {
+        groups
+            .commit(&at(group, Some(topic)), &claim("", -1), commit(topic, 0, 1))
+            .await
+            .unwrap();
+    }
+    store.broker.deleter.drop_topic(dropped, None).await.unwrap();
+    let is_recorded = |group| {
+        store
+            .broker
+            .catalog()
+            .view()
+            .group_database(Scope::Store, group)
+            .is_some()
+    };
+    until("the record is removed", || !is_recorded("ends")).await;
+    assert!(is_recorded("stays"));
+}
+
+#[test]
+fn all_that_the_limits_admit_fits_into_a_snapshot() {
+    let of_range = GroupConfig::default().max_bytes as u64 + broker::BrokerConfig::default().max_position_bytes;
+    let of_catalog = cluster::catalog::MAX_DECLARED_BYTES + MAX_GROUP_RECORD_BYTES;
+    // The other half is for the rows of partitions and producers.
+    assert!(of_range.max(of_catalog) <= cluster::raft::MAX_SNAPSHOT as u64 / 2);
 }

@@ -2,19 +2,19 @@
 
 use super::*;
 
-/// The coordinators of the three members, once all know that the second one coordinates the namespace.
-async fn coordinated_by_second(many: &ReplicatedCluster, namespace: NamespaceId) -> [Arc<Coordinator>; 3] {
+/// The coordinators of the three members, once all know that the second one coordinates the database.
+async fn coordinated_by_second(many: &ReplicatedCluster, database: DatabaseId) -> [Arc<Coordinator>; 3] {
     let coordinator_range = {
         let view = many.member(1).broker.catalog().view();
-        view.namespace_by_id(namespace).unwrap().coordinator
+        view.coordinator_range(database).unwrap()
     };
     many.give(coordinator_range, 2).await;
     let groups = [1, 2, 3].map(|id| Coordinator::new(many.member(id).broker.clone(), quick()));
     until("everybody knows the coordinator", || {
         let knows = |groups: &Arc<Coordinator>| {
-            groups.placement.coordinator(Some(namespace)) == Ok((coordinator_range, NodeId(2)))
+            groups.placement.coordinator(Scope::Database(database)) == Ok((coordinator_range, NodeId(2)))
         };
-        groups.iter().all(knows) && groups[1].placement.term(Some(namespace)).is_ok()
+        groups.iter().all(knows) && groups[1].placement.term(Scope::Database(database)).is_ok()
     })
     .await;
     groups
@@ -24,9 +24,9 @@ async fn coordinated_by_second(many: &ReplicatedCluster, namespace: NamespaceId)
 async fn every_member_describes_a_group_the_same_way() {
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "orders", partitions(1)).await;
-    let groups = coordinated_by_second(&many, topic.namespace).await;
+    let groups = coordinated_by_second(&many, topic.database).await;
     let address = GroupAddress {
-        scope: Some(topic.namespace),
+        scope: Scope::Database(topic.database),
         ..at("billing", None)
     };
     settle(&groups[1], &address).await;
@@ -47,7 +47,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
     const GROUPS: usize = 1005;
     let many = ReplicatedCluster::new().await;
     let topic = many.topic(1, "orders", partitions(2)).await;
-    let groups = coordinated_by_second(&many, topic.namespace).await;
+    let groups = coordinated_by_second(&many, topic.database).await;
     // More than a page.
     let (broker, topic) = (&many.member(2).broker, &topic);
     let commits = (0..GROUPS).map(|n| async move {
@@ -62,20 +62,20 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
         let change = vec![ReaderChange::Set(id, position)];
         broker
             .positions
-            .change(topic.namespace, &reader_name(&format!("g{n}")), change)
+            .change(topic.database, &reader_name(&format!("g{n}")), change)
             .await
     });
     for committed in futures::future::join_all(commits).await {
         committed.unwrap();
     }
     let live = GroupAddress {
-        scope: Some(topic.namespace),
+        scope: Scope::Database(topic.database),
         ..at("live", None)
     };
     settle(&groups[1], &live).await;
     for requested in &groups {
         let mut all = BTreeMap::new();
-        let mut pages = requested.pages(None).unwrap();
+        let mut pages = requested.pages(Scope::Store, None).unwrap();
         while let Some(page) = pages.next().await.unwrap() {
             all.extend(page.into_iter().map(|group| (group.group.clone(), group)));
         }
@@ -87,7 +87,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
             ("Empty", 0, &[(1, 700)][..])
         );
         assert_eq!((&*all["live"].state, all["live"].members), ("Stable", 1));
-        let mut pages = requested.pages(Some("g7")).unwrap();
+        let mut pages = requested.pages(Scope::Store, Some("g7")).unwrap();
         let named = pages.next().await.unwrap().unwrap();
         assert_eq!((named.len(), &*named[0].group), (1, "g7"));
         assert_eq!(pages.next().await.unwrap(), None);

@@ -4,11 +4,12 @@ use super::{APPEND, ConfigEntry, DELETE, SET, SUBTRACT, invalid_request};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
-use crate::handlers::groups::{address, coordinated};
+use crate::handlers::groups::address;
 use crate::topic_configs::{ConfigKey, ConfigSource, GROUP_KEYS};
 use auth::Action;
+use cluster::catalog::MAX_GROUP_ID;
 use cluster::catalog::{CatalogCommand, GroupSetting};
-use consumer_groups::{GroupAddress, MAX_GROUP_ID};
+use consumer_groups::GroupAddress;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 
@@ -21,10 +22,8 @@ fn group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str) -> R
 }
 
 pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Result<Vec<ConfigEntry>, AdminError> {
-    let address = group(call, access, Action::Read, name)?;
-    let settings = access
-        .state()
-        .group_settings(coordinated(access.state(), &address), name);
+    let address = group(call, access, Action::DescribeConfigs, name)?;
+    let settings = access.state().group_settings(address.home(access.state()), name);
     let entry = |(setting, key): &'static (GroupSetting, ConfigKey)| {
         let own = settings.get(setting);
         let own = own.map(|value| (key.name, (value.to_string(), ConfigSource::Group)));
@@ -46,14 +45,14 @@ pub(super) fn alter(
     resource: &AlterConfigsResource,
     replace: bool,
 ) -> Result<CatalogCommand, AdminError> {
-    let address = group(call, access, Action::Declare, &resource.resource_name)?;
+    let address = group(call, access, Action::AlterConfigs, &resource.resource_name)?;
     let removed = GROUP_KEYS
         .iter()
         .filter(|_| replace)
         .map(|(setting, _)| Ok((*setting, None)));
     let changes = removed.chain(resource.configs.iter().map(change));
     Ok(CatalogCommand::AlterGroup {
-        scope: address.scope,
+        scope: address.home(access.state()),
         group: address.group.to_string(),
         changes: changes.collect::<Result<_, _>>()?,
     })

@@ -1,12 +1,16 @@
 //! Consumer groups: administrative requests.
 
+use super::offsets::topic_list;
 use super::offsets::{exists, partition};
-use super::{address, error, scope, string};
+use super::{address, error, string};
+use super::{own_address, reserve_for_group};
 use crate::access::Access;
 use crate::call::KafkaCall;
+use crate::errors;
 use auth::{AccessTarget, Action};
-use cluster::catalog::CatalogState;
+use cluster::catalog::{Scope, Topic};
 use consumer_groups::{GroupAddress, GroupType};
+use futures::TryFutureExt;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -16,18 +20,18 @@ use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponseParti
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeSet, HashSet};
-use storage::ids::{NamespaceId, TopicId};
+use storage::ids::TopicId;
 
 pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
-    for id in request.groups {
+    for id in request.groups.into_iter().unique() {
         let state = call.view();
         let access = Access::new(call, &state);
-        let group = match address(call, &access, Action::Read, &id, []) {
+        let group = match to_describe(call, &access, &id).await {
             Ok(address) => {
                 let mut group = describe(call, &access, &address).await;
                 if call.version >= 3 && request.include_authorized_operations && group.error_code == 0 {
-                    group.authorized_operations = access.group_operations(coordinated(&state, &address));
+                    group.authorized_operations = access.group_operations(address.home(&state), &id);
                 }
                 group
             }
@@ -36,6 +40,17 @@ pub(crate) async fn describe_groups(call: &KafkaCall, request: DescribeGroupsReq
         groups.push(group.with_group_id(id));
     }
     DescribeGroupsResponse::default().with_groups(groups)
+}
+
+/// Finds a group that the caller may describe, and reserves the memory for that.
+pub(super) async fn to_describe(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    id: &str,
+) -> Result<GroupAddress, ResponseError> {
+    let address = address(call, access, Action::Describe, id, [])?;
+    reserve_for_group(call, call.shared.groups.description_bytes(&address)).await?;
+    Ok(address)
 }
 
 async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> DescribedGroup {
@@ -87,49 +102,73 @@ async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) 
         // No such group, or its topics are unknown.
         return true;
     };
-    may_describe_all(call, access, &topics)
+    may_describe_all(access, &topics)
 }
 
 /// True if the caller may describe each of the topics that exists.
-pub(super) fn may_describe_all(call: &KafkaCall, access: &Access<'_>, topics: &BTreeSet<String>) -> bool {
-    let names = &call.shared.names;
+pub(super) fn may_describe_all(access: &Access<'_>, topics: &BTreeSet<String>) -> bool {
+    let names = &access.names;
     topics
         .iter()
         .filter_map(|name| names.topic(access.state(), name).ok())
         .all(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
 }
 
-/// The namespace of an existing group.
-pub(crate) fn coordinated(state: &CatalogState, address: &GroupAddress) -> Option<NamespaceId> {
-    let recorded = || state.group_namespace(&address.group);
-    address.scope.or_else(recorded).or(address.topic_namespace)
+pub(crate) async fn list_groups(call: &KafkaCall, request: ListGroupsRequest) -> ListGroupsResponse {
+    match listed_groups(call, &request).await {
+        Ok(groups) => ListGroupsResponse::default().with_groups(groups),
+        Err(error) => ListGroupsResponse::default().with_error_code(error.code()),
+    }
 }
 
-pub(crate) async fn list_groups(call: &KafkaCall, request: ListGroupsRequest) -> ListGroupsResponse {
+async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let scope = scope(call, &access);
-    let listed = match call.shared.groups.list(scope).await {
-        Ok(listed) => listed,
-        Err(refusal) => return ListGroupsResponse::default().with_error_code(error(refusal).code()),
+    let lowercase = |filter: &[StrBytes]| {
+        filter
+            .iter()
+            .map(|name| name.to_ascii_lowercase())
+            .collect::<HashSet<_>>()
     };
-    let wanted = |filter: &[StrBytes], value: &str| {
-        filter.is_empty() || filter.iter().any(|f| f.as_str().eq_ignore_ascii_case(value))
-    };
-    let groups = listed
-        .into_iter()
-        .filter(|g| access.may_somewhere(Action::Read, g.namespace))
-        .filter(|g| {
-            wanted(&request.states_filter, g.state.name()) && wanted(&request.types_filter, g.group_type.name())
-        })
-        .map(|g| {
-            ListedGroup::default()
-                .with_group_id(GroupId(string(&g.group)))
-                .with_protocol_type(string(&g.protocol_type))
-                .with_group_state(StrBytes::from_static_str(g.state.name()))
-                .with_group_type(StrBytes::from_static_str(g.group_type.name()))
-        });
-    ListGroupsResponse::default().with_groups(groups.collect())
+    let (states, types) = (lowercase(&request.states_filter), lowercase(&request.types_filter));
+    let wanted =
+        |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
+    let (mut groups, mut last) = (Vec::new(), None::<consumer_groups::ListedGroup>);
+    loop {
+        let after = last.as_ref().map(|last| (last.home, &*last.group));
+        let mut page = call
+            .shared
+            .groups
+            .list(access.scope(), after, None)
+            .await
+            .map_err(error)?;
+        for group in page
+            .iter()
+            .filter(|g| wanted(&states, g.state.name()) && wanted(&types, g.group_type.name()) && is_listed(&access, g))
+        {
+            let bytes = size_of::<ListedGroup>() + group.group.len() + group.protocol_type.len();
+            call.answer.try_reserve(2 * bytes).map_err(errors::no_memory)?;
+            groups.push(
+                ListedGroup::default()
+                    .with_group_id(GroupId(string(&group.group)))
+                    .with_protocol_type(string(&group.protocol_type))
+                    .with_group_state(StrBytes::from_static_str(group.state.name()))
+                    .with_group_type(StrBytes::from_static_str(group.group_type.name())),
+            );
+        }
+        last = page.pop();
+        if last.is_none() {
+            return Ok(groups);
+        }
+    }
+}
+
+/// With a database for short names, a caller sees only the groups that it reaches by their ids.
+fn is_listed(access: &Access<'_>, group: &consumer_groups::ListedGroup) -> bool {
+    let own = own_address(access, &group.group);
+    let sees_others = own.default_database.is_none() && access.names.plain_database().is_none();
+    (sees_others || own.home(access.state()) == group.home)
+        && access.may_group(Action::Describe, group.home, &group.group)
 }
 
 pub(crate) async fn delete_groups(call: &KafkaCall, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
@@ -144,29 +183,24 @@ pub(crate) async fn delete_groups(call: &KafkaCall, request: DeleteGroupsRequest
 async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let address = address(call, &access, Action::Declare, id, [])?;
+    let address = address(call, &access, Action::Delete, id, [])?;
     may_delete(call, &access, &address).await?;
-    call.shared.groups.delete(&address).await.map_err(error)
+    let deleted = call.shared.groups.delete(&address).map_err(error);
+    call.audited(id.to_owned(), deleted).await.map_err(|error| error.code)
 }
 
-/// Deleting a group deletes its positions, so the caller needs the right to declare where they are.
+/// Deleting a group deletes its offsets, so all their topics must be in the caller's scope, and have names for it.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
-    let Some(namespace) = coordinated(state, address).and_then(|id| state.namespace_by_id(id)) else {
-        return Ok(());
-    };
-    // With plain names, the group may have positions in topics that the caller doesn't see.
-    let names = &call.shared.names;
-    if names.plain_database().is_none() && access.may(Action::Declare, AccessTarget::Namespace(namespace)) {
-        return Ok(());
-    }
+    let is_own =
+        |topic: &Topic| access.names.reaches(topic) && state.is_within(Scope::Database(topic.database), access.scope());
     let positions = call.shared.groups.offsets(address).await.map_err(error)?;
-    let all = positions
+    if !positions
         .keys()
         .filter_map(|partition| state.topic_by_id(partition.topic))
-        .all(|topic| names.reaches(topic) && access.may(Action::Declare, AccessTarget::Topic(topic)));
-    if !all {
-        return Err(access.refused(Action::Declare, &address.group, ResponseError::GroupAuthorizationFailed));
+        .all(|topic| is_own(topic))
+    {
+        return Err(access.refused(Action::Delete, &address.group, ResponseError::GroupAuthorizationFailed));
     }
     Ok(())
 }
@@ -180,14 +214,14 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
     let state = call.view();
     let access = Access::new(call, &state);
     let names = request.topics.iter().map(|t| t.name.as_str());
-    let address = address(call, &access, Action::Declare, &request.group_id, names)?;
+    let address = address(call, &access, Action::Delete, &request.group_id, names)?;
     if request.group_id.is_empty() {
         return Err(ResponseError::InvalidGroupId);
     }
     let groups = &call.shared.groups;
     let subscribed = groups.subscribed(&address).await.map_err(error)?;
     // Members may use another name of the topic.
-    let topic_id = |name: &String| Some(call.shared.names.topic(&state, name).ok()?.id);
+    let topic_id = |name: &String| Some(access.names.topic(&state, name).ok()?.id);
     let read: HashSet<TopicId> = subscribed.iter().flatten().filter_map(topic_id).collect();
     let mut deleted = Vec::new();
     let requested = request
@@ -196,7 +230,7 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
         .filter(|t| !t.partitions.is_empty() || !exists(&access, &t.name));
     let topics = requested.map(|topic| {
         let partitions = topic.partitions.iter().map(|p| {
-            let error = match partition(&access, &topic.name, p.partition_index) {
+            let error = match partition(&access, Action::Read, &topic.name, p.partition_index) {
                 Err(error) => Some(error),
                 Ok(id) if subscribed.is_none() || read.contains(&id.topic) => {
                     Some(ResponseError::GroupSubscribedToTopic)
@@ -215,6 +249,11 @@ async fn delete_offsets(call: &KafkaCall, request: OffsetDeleteRequest) -> Resul
             .with_name(topic.name)
     });
     let topics = topics.collect();
-    groups.delete_offsets(&address, deleted).await.map_err(error)?;
+    if !deleted.is_empty() {
+        let what = format!("{} in {}", address.group, topic_list(&state, deleted.iter().copied()));
+        call.audited(what, groups.delete_offsets(&address, deleted).map_err(error))
+            .await
+            .map_err(|error| error.code)?;
+    }
     Ok(OffsetDeleteResponse::default().with_topics(topics))
 }

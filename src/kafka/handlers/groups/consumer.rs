@@ -1,6 +1,6 @@
 //! ConsumerGroupHeartbeat (68) and ConsumerGroupDescribe (69): the group protocol of KIP-848.
 
-use super::admin::{coordinated, may_describe_all};
+use super::admin::{may_describe_all, to_describe};
 use super::{address, error, instance, string, text};
 use crate::access::Access;
 use crate::call::KafkaCall;
@@ -10,6 +10,7 @@ use cluster::catalog::CatalogState;
 use consumer_groups::{
     Assignor, ConsumerHeartbeat, DescribedConsumer, GroupError, NamedPartitions, STATIC_LEAVE_EPOCH, check_pattern,
 };
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_describe_response::{self as described, DescribedGroup};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
@@ -19,9 +20,6 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::PartitionId;
-
-/// Most bytes of a member id, an instance id or a rack, as in Kafka.
-const MAX_TEXT: usize = i16::MAX as usize;
 
 fn refused(refusal: GroupError) -> AdminError {
     AdminError::new(error(refusal), refusal.to_string())
@@ -84,18 +82,18 @@ async fn heartbeat(
 /// What is wrong with the form of a request, if anything.
 fn malformed(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
     let is_join = request.member_epoch == 0;
-    let is_invalid = |text: &StrBytes| text.trim().is_empty() || text.len() > MAX_TEXT;
+    let is_invalid = |text: &StrBytes| text.trim().is_empty();
     let gets_id = version == 0 && is_join && request.member_id.is_empty();
     let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
     if is_invalid(&request.member_id) && !gets_id {
-        Some("the member id is empty or too long")
+        Some("the member id is empty")
     } else if is_invalid(&request.group_id) {
-        Some("the group id is empty or too long")
+        Some("the group id is empty")
     } else if request.instance_id.as_ref().is_some_and(is_invalid) {
-        Some("the instance id is empty or too long")
+        Some("the instance id is empty")
     } else if request.rack_id.as_ref().is_some_and(is_invalid) {
-        Some("the rack is empty or too long")
+        Some("the rack is empty")
     } else if is_join && request.rebalance_timeout_ms < 0 {
         Some("a join needs a rebalance timeout")
     } else if is_join && !owns_nothing {
@@ -148,7 +146,7 @@ pub(crate) async fn consumer_group_describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());
-    for id in request.group_ids {
+    for id in request.group_ids.into_iter().unique() {
         let group = describe(call, &id, request.include_authorized_operations).await;
         let group = group.unwrap_or_else(|error| {
             let (code, message) = AdminError::fields(Err(error));
@@ -164,7 +162,7 @@ pub(crate) async fn consumer_group_describe(
 async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<DescribedGroup, AdminError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let address = address(call, &access, Action::Read, id, [])?;
+    let address = to_describe(call, &access, id).await?;
     if id.is_empty() {
         return Err(refused(GroupError::InvalidGroupId));
     }
@@ -177,7 +175,7 @@ async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<D
         .iter()
         .flat_map(|member| member.assigned.iter().chain(&member.target));
     let mut assigned = assigned.filter_map(|partitions| state.topic_by_id(partitions.topic));
-    if !may_describe_all(call, &access, &group.subscribed)
+    if !may_describe_all(&access, &group.subscribed)
         || !assigned.all(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
     {
         return Err(access
@@ -191,7 +189,7 @@ async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<D
         .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
         .with_members(group.members.iter().map(|one| member(&access, one)).collect());
     if with_operations {
-        answer.authorized_operations = access.group_operations(coordinated(&state, &address));
+        answer.authorized_operations = access.group_operations(address.home(&state), id);
     }
     Ok(answer)
 }

@@ -1,12 +1,16 @@
 //! Consumer groups: committed offsets.
 
+use super::reserve_for_group;
 use super::{address, claim, error};
 use crate::access::Access;
 use crate::call::KafkaCall;
+use crate::errors;
 use crate::partitions;
 use auth::{AccessTarget, Action};
 use broker::Position;
+use cluster::catalog::CatalogState;
 use consumer_groups::{GroupError, PartitionCommit};
+use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::offset_fetch_response::{
@@ -19,9 +23,14 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use storage::ids::{PartitionId, TopicId};
 
-/// Finds a partition and checks the right to read it. An invalid topic name is treated like an unknown one.
-pub(super) fn partition(access: &Access<'_>, topic: &str, index: i32) -> Result<PartitionId, ResponseError> {
-    let topic = access.topic(Action::Read, topic).map_err(|error| match error {
+/// Finds a partition and checks the right to `action`. An invalid topic name is treated like an unknown one.
+pub(super) fn partition(
+    access: &Access<'_>,
+    action: Action,
+    topic: &str,
+    index: i32,
+) -> Result<PartitionId, ResponseError> {
+    let topic = access.topic(action, topic).map_err(|error| match error {
         ResponseError::InvalidTopicException => ResponseError::UnknownTopicOrPartition,
         error => error,
     })?;
@@ -35,20 +44,27 @@ pub(super) fn exists(access: &Access<'_>, topic: &str) -> bool {
     access.topic(Action::Read, topic).is_ok()
 }
 
+/// The full names of the partitions' topics, for the audit log.
+pub(super) fn topic_list(state: &CatalogState, partitions: impl Iterator<Item = PartitionId>) -> String {
+    let topics = partitions.map(|partition| partition.topic).unique();
+    topics
+        .filter_map(|id| Some(state.topic_by_id(id)?.full_name()))
+        .join(", ")
+}
+
 pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let state = call.view();
     let access = Access::new(call, &state);
-    let names = request.topics.iter().map(|t| t.name.as_str());
-    let address = address(call, &access, Action::Read, &request.group_id, names);
+    let address = super::commit_address(call, &access, &request);
     let longest = call.shared.groups.config().max_offset_metadata;
     let mut commits = Vec::new();
     // The error of each partition; `None`: the coordinator decides.
     let mut verdicts: Vec<Option<ResponseError>> = Vec::new();
     for topic in &request.topics {
-        let has_short_name = call.shared.names.is_short(&topic.name);
+        let has_short_name = access.names.is_short(&topic.name);
         for p in &topic.partitions {
             let metadata = p.committed_metadata.as_deref().unwrap_or_default();
-            verdicts.push(match partition(&access, &topic.name, p.partition_index) {
+            verdicts.push(match partition(&access, Action::Read, &topic.name, p.partition_index) {
                 Err(error) => Some(error),
                 Ok(_) if metadata.encode_utf16().count() > longest => Some(ResponseError::OffsetMetadataTooLarge),
                 Ok(partition) => {
@@ -75,7 +91,17 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         Ok(address) if verdicts.iter().any(is_valid) => {
             let generation = request.generation_id_or_member_epoch;
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
+            // A consumer that assigns its own partitions commits like a tool. Only its first commit is logged.
+            let is_reset = generation < 0
+                && (call.shared.committers.is_new((&address.group, call.peer.remote))
+                    || call.shared.groups.is_reset(address, &commits));
+            let topics = || topic_list(&state, commits.iter().map(|commit| commit.partition));
+            let entry =
+                is_reset.then(|| call.begin_audit(format_args!("{} in {}, without a member", address.group, topics())));
             let outcome = call.shared.groups.commit(address, &claim, commits).await;
+            if let Some(entry) = entry {
+                entry.finish(&outcome, |error| *error == GroupError::CoordinatorNotAvailable);
+            }
             outcome.err().map(|refusal| match refusal {
                 GroupError::UnknownGroup if call.version < 9 => ResponseError::IllegalGeneration,
                 refusal => error(refusal),
@@ -162,14 +188,26 @@ async fn read(
     let state = call.view();
     let access = Access::new(call, &state);
     let names = requested.iter().flatten().map(|(name, _)| name.as_str());
-    let address = address(call, &access, Action::Read, group, names)?;
+    let address = address(call, &access, Action::Describe, group, names)?;
+    reserve_for_group(call, call.shared.groups.offsets_bytes(&address)).await?;
     let positions = call.shared.groups.offsets(&address).await.map_err(error)?;
     let Some(requested) = requested else {
-        return Ok(all_offsets(call, &access, positions));
+        return Ok(all_offsets(&access, positions));
     };
+    // A request can repeat a partition, and so its metadata.
+    let named = requested
+        .iter()
+        .filter_map(|(name, indexes)| Some((access.names.topic(&state, name).ok()?.id, indexes)));
+    let ids = named.flat_map(|(topic, indexes)| {
+        indexes
+            .iter()
+            .map(move |index| PartitionId::new(topic.0, *index as u32))
+    });
+    let metadata: usize = ids.filter_map(|id| Some(positions.get(&id)?.metadata.len())).sum();
+    call.answer.try_reserve(2 * metadata).map_err(errors::no_memory)?;
     let topics = requested.into_iter().map(|(name, indexes)| {
         let partitions = indexes.into_iter().map(|index| {
-            let position = match partition(&access, &name, index) {
+            let position = match partition(&access, Action::Describe, &name, index) {
                 Ok(id) => Ok(positions.get(&id).cloned()),
                 // A missing topic has no offset, which is not an error.
                 Err(ResponseError::UnknownTopicOrPartition) => Ok(None),
@@ -182,22 +220,18 @@ async fn read(
     Ok(topics.collect())
 }
 
-/// The offsets in all topics that the caller may read. Tools match them by name, so each topic has the name of its
+/// The offsets in all topics that the caller may describe. Tools match them by name, so each topic has the name of its
 /// latest commit.
-fn all_offsets(
-    call: &KafkaCall,
-    access: &Access<'_>,
-    positions: BTreeMap<PartitionId, Position>,
-) -> Vec<OffsetFetchResponseTopics> {
+fn all_offsets(access: &Access<'_>, positions: BTreeMap<PartitionId, Position>) -> Vec<OffsetFetchResponseTopics> {
     let mut by_topic: BTreeMap<TopicId, Vec<(i32, Position)>> = BTreeMap::new();
     for (id, position) in positions {
         by_topic.entry(id.topic).or_default().push((id.index as i32, position));
     }
     let topics = by_topic.into_iter().filter_map(|(id, positions)| {
         let topic = access.state().topic_by_id(id);
-        let topic = topic.filter(|topic| access.may(Action::Read, AccessTarget::Topic(topic)))?;
+        let topic = topic.filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))?;
         let is_short = positions.first()?.1.has_short_name == Some(true);
-        let names = &call.shared.names;
+        let names = &access.names;
         let short = names.short_name(topic).filter(|_| is_short);
         let name = short.map(str::to_owned).or_else(|| names.listed_name(topic))?;
         let partitions = positions.into_iter().map(|(index, p)| offset(index, Ok(Some(p))));

@@ -14,6 +14,9 @@ use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use record::RecordBatchError;
 
+/// About the most invalid records that an answer names. Each batch gets an equal part, and at least one.
+const MAX_RECORD_ERRORS: usize = 1000;
+
 /// Why a batch is refused.
 pub(super) struct BatchError {
     code: ResponseError,
@@ -69,6 +72,7 @@ impl From<RecordBatchError> for BatchError {
 }
 
 pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &Target, error: BatchError) {
+    let batches = response.responses.len() * response.responses[target.entry.0].partition_responses.len();
     let answer = target.answer(response);
     answer.error_code = error.code.code();
     if error.is_of_partition()
@@ -82,11 +86,14 @@ pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &
         Some(RecordBatchError::NoKey(indexes)) => indexes,
         _ => Vec::new(),
     };
-    let named = indexes.into_iter().map(|index| {
-        BatchIndexAndErrorMessage::default()
-            .with_batch_index(index)
-            .with_batch_index_error_message(answer.error_message.clone())
-    });
+    let named = indexes
+        .into_iter()
+        .take(MAX_RECORD_ERRORS.div_ceil(batches))
+        .map(|index| {
+            BatchIndexAndErrorMessage::default()
+                .with_batch_index(index)
+                .with_batch_index_error_message(answer.error_message.clone())
+        });
     answer.record_errors = named.collect();
 }
 

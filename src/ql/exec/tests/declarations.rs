@@ -143,7 +143,7 @@ async fn declarations_between_begin_and_commit_are_applied_together() {
         ),
         (
             "BEGIN; DEFINE TOPIC u; ALTER TOPIC u RETAIN 1h; COMMIT",
-            "a topic declared since BEGIN cannot be altered, dropped or granted before COMMIT",
+            "a topic declared since BEGIN cannot be altered or dropped before COMMIT",
         ),
         (
             "BEGIN; DEFINE TOPIC u; READ FROM t; COMMIT",

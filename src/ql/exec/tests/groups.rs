@@ -56,9 +56,8 @@ async fn info_shows_a_groups_members_and_positions() {
     let groups = &store.engine.groups.coordinator;
     let address = GroupAddress {
         group: Arc::from("billing"),
-        scope: None,
-        topic_namespace: Some(topic.namespace),
-        user: None,
+        topic_database: Some(topic.database),
+        ..GroupAddress::default()
     };
     let claim = settle(&store, &address).await;
     let commit = |index, offset| PartitionCommit {
@@ -99,9 +98,8 @@ async fn topics_that_a_group_names_without_their_database_are_shown() {
     let store = Store::with_topic().await;
     let address = GroupAddress {
         group: Arc::from("billing"),
-        scope: None,
-        topic_namespace: Some(store.topic("plain").namespace),
-        user: None,
+        topic_database: Some(store.topic("plain").database),
+        ..GroupAddress::default()
     };
     let request = JoinRequest {
         protocols: vec![AssignmentProtocol::new(
@@ -122,9 +120,8 @@ async fn a_group_that_waits_for_a_missing_topic_is_shown() {
     let store = Store::with_topic().await;
     let address = GroupAddress {
         group: Arc::from("early"),
-        scope: None,
-        topic_namespace: None,
-        user: None,
+        topic_database: None,
+        ..GroupAddress::default()
     };
     let request = JoinRequest {
         protocols: vec![AssignmentProtocol::new(
@@ -147,9 +144,8 @@ async fn groups_that_read_hidden_topics_are_hidden() {
     let store = Store::with_topic().await;
     let address = GroupAddress {
         group: Arc::from("billing"),
-        scope: None,
-        topic_namespace: Some(store.topic("orders").namespace),
-        user: None,
+        topic_database: Some(store.topic("orders").database),
+        ..GroupAddress::default()
     };
     settle(&store, &address).await;
     let users = "USE NAMESPACE shop; DEFINE DATABASE hr; BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long one'; \
@@ -161,7 +157,7 @@ async fn groups_that_read_hidden_topics_are_hidden() {
     assert!(store.run_as(Subject::User(ada), info).await.is_ok());
     let eve = store.auth.sign_in("eve", b"a third one", &ORIGIN).await.unwrap();
     let refused = store.run_as(Subject::User(eve), info).await.unwrap_err();
-    assert_eq!(refused.kind, ErrorKind::OutsideScope("eve".to_owned()));
+    assert_eq!(refused.kind, ErrorKind::NoSuchGroup("kafka:billing".to_owned()));
 }
 
 /// Regression: a consumer that restarted afterwards skipped messages.
@@ -172,9 +168,8 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
     let topic = store.topic("orders");
     let address = GroupAddress {
         group: Arc::from("live"),
-        scope: None,
-        topic_namespace: Some(topic.namespace),
-        user: None,
+        topic_database: Some(topic.database),
+        ..GroupAddress::default()
     };
     let claim = settle(&store, &address).await;
     let commits = vec![PartitionCommit {
@@ -198,7 +193,7 @@ async fn the_position_of_a_kafka_group_with_members_is_not_moved() {
         let positions = store
             .broker
             .positions
-            .of_reader(topic.namespace, "kafka:live")
+            .of_reader(topic.database, "kafka:live")
             .await
             .unwrap();
         let in_topic = positions.into_iter().find(|(id, _)| id.topic == topic.id);

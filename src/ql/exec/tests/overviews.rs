@@ -48,9 +48,8 @@ async fn groups_are_listed_with_what_they_have_not_read() {
     let topic = store.topic("orders");
     let address = GroupAddress {
         group: Arc::from("billing"),
-        scope: None,
-        topic_namespace: Some(topic.namespace),
-        user: None,
+        topic_database: Some(topic.database),
+        ..GroupAddress::default()
     };
     settle(&store, &address).await;
     for (reader, offset) in [("kafka:billing", 1), ("kafka:reports", 3), ("no-group", 0)] {
@@ -63,7 +62,7 @@ async fn groups_are_listed_with_what_they_have_not_read() {
             ..Position::default()
         };
         let change = vec![ReaderChange::Set(id, position)];
-        let changed = store.broker.positions.change(topic.namespace, reader, change);
+        let changed = store.broker.positions.change(topic.database, reader, change);
         changed.await.unwrap();
     }
     let listed = store.text("INFO FOR GROUPS").await;
@@ -147,7 +146,7 @@ async fn errors_suggest_the_nearest_name_that_the_caller_sees() {
         index: 0,
     };
     let change = vec![ReaderChange::Set(id, Position::default())];
-    let changed = store.broker.positions.change(topic.namespace, "kafka:billing", change);
+    let changed = store.broker.positions.change(topic.database, "kafka:billing", change);
     changed.await.unwrap();
     store.define("ada", "", "viewer").await;
     store.as_user("root", "GRANT read ON shop.orders.plain TO ada").await;

@@ -69,7 +69,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
     store
         .broker
         .positions
-        .change(topic.namespace, "kafka:billing", change)
+        .change(topic.database, "kafka:billing", change)
         .await
         .unwrap();
     assert!(
@@ -82,7 +82,7 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
     let positions = store
         .broker
         .positions
-        .of_reader(topic.namespace, "kafka:billing")
+        .of_reader(topic.database, "kafka:billing")
         .await
         .unwrap();
     assert_eq!(
@@ -95,7 +95,13 @@ async fn a_kafka_groups_commit_is_a_readers_position_and_the_reverse() {
 async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
     let store = Store::with_topic().await;
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3)").await;
-    store.done("DEFINE NAMESPACE other; DEFINE NAMESPACE third").await;
+    for name in ["other", "third"] {
+        store
+            .done(&format!(
+                "DEFINE NAMESPACE {name}; USE NAMESPACE {name}; DEFINE DATABASE orders"
+            ))
+            .await;
+    }
     let topic = store.topic("plain");
     let at = |offset| {
         let id = PartitionId {
@@ -111,7 +117,7 @@ async fn groups_of_other_namespaces_appear_in_the_topics_they_read() {
         };
         vec![ReaderChange::Set(id, position)]
     };
-    let id = |name: &str| store.broker.catalog().view().namespace(name).unwrap().id;
+    let id = |name: &str| store.broker.catalog().view().database(name, "orders").unwrap().id;
     let commit = async |namespace: &str, reader: &str, offset| {
         let changed = store.broker.positions.change(id(namespace), reader, at(offset)).await;
         changed.unwrap();
@@ -314,7 +320,7 @@ async fn a_position_beyond_the_end_is_reported_and_reset() {
     store
         .broker
         .positions
-        .change(topic.namespace, "c", change)
+        .change(topic.database, "c", change)
         .await
         .unwrap();
     let read = "READ FROM plain FOR CONSUMER 'c'";

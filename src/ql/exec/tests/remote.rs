@@ -82,7 +82,7 @@ async fn one_member_describes_topics_and_groups_of_all() {
     let broker = &trio.get(1).broker;
     let changed = broker
         .positions
-        .change(topic.namespace, "kafka:billing", change.collect());
+        .change(topic.database, "kafka:billing", change.collect());
     changed.await.unwrap();
     for (engine, read) in engines.iter().zip(1..) {
         let topics = text(engine, "INFO FOR TOPICS").await;

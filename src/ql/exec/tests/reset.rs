@@ -22,17 +22,17 @@ async fn commit(store: &Store, positions: &[(u32, i64)]) {
         ReaderChange::Set(id, position)
     };
     let changes = positions.iter().map(change).collect();
-    let changed = store.broker.positions.change(topic.namespace, "kafka:billing", changes);
+    let changed = store.broker.positions.change(topic.database, "kafka:billing", changes);
     changed.await.unwrap();
 }
 
 /// The positions of the group in `orders`, by partition.
 async fn positions(store: &Store) -> Vec<i64> {
-    let namespace = store.topic("orders").namespace;
+    let database = store.topic("orders").database;
     let positions = store
         .broker
         .positions
-        .of_reader(namespace, "kafka:billing")
+        .of_reader(database, "kafka:billing")
         .await
         .unwrap();
     positions.iter().map(|(_, position)| position.offset).collect()
@@ -106,9 +106,8 @@ async fn a_reset_that_makes_no_sense_is_refused() {
     }
     let address = GroupAddress {
         group: Arc::from("billing"),
-        scope: None,
-        topic_namespace: Some(store.topic("orders").namespace),
-        user: None,
+        topic_database: Some(store.topic("orders").database),
+        ..GroupAddress::default()
     };
     settle(&store, &address).await;
     let refused = store.refusal("RESET GROUP 'billing' ON orders TO LATEST").await;

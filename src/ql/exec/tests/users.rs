@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ErrorKind;
-use crate::exec::audit_outcome;
+use auth::Action;
 use auth::{Principal, SignInError};
 
 /// Argon2id hash of `password`, made by the reference implementation.
@@ -58,7 +58,7 @@ fn outside(name: &str) -> ErrorKind {
     ErrorKind::OutsideScope(name.to_owned())
 }
 
-fn not_granted(action: &'static str, what: &str) -> ErrorKind {
+fn not_granted(action: Action, what: &str) -> ErrorKind {
     ErrorKind::NotGranted {
         user: "ada".to_owned(),
         action,
@@ -194,7 +194,7 @@ async fn a_role_allows_what_it_says_and_no_more() {
     for script in declare {
         // A refusal does not depend on whether the object exists, unless the user may see that it is missing.
         let refused = store.refused("viewer", &format!("{prefix}{script}")).await;
-        let known = !script.starts_with("ALTER") && script != "DROP TOPIC t";
+        let known = !script.starts_with("ALTER NAMESPACE");
         if known {
             assert_eq!(refused, forbids("viewer"), "{script}")
         } else {
@@ -333,25 +333,25 @@ async fn granted_users_see_only_their_topics() {
         )
         .await;
     for (script, refusal) in [
-        ("CREATE plain = {}", not_granted("write", "plain")),
-        ("CREATE orders = {}", not_granted("write", "orders")),
-        ("CREATE nothing = {}", not_granted("write", "nothing")),
-        ("READ FROM orders", not_granted("read", "orders")),
-        ("READ FROM nothing", not_granted("read", "nothing")),
-        ("INFO FOR TOPIC orders", not_granted("read", "orders")),
-        ("DEFINE TOPIC nothing", not_granted("declaring", "nothing")),
-        ("DROP TOPIC plain", not_granted("declaring", "plain")),
-        ("DROP TOPIC nothing", not_granted("declaring", "nothing")),
-        ("USE DATABASE stock", not_granted("read", "stock")),
-        ("USE DATABASE nowhere", not_granted("read", "nowhere")),
-        ("USE NAMESPACE other", not_granted("read", "other")),
-        ("USE NAMESPACE nowhere", not_granted("read", "nowhere")),
-        ("DEFINE NAMESPACE other", not_granted("declaring", "other")),
-        ("GRANT write ON plain TO ada", not_granted("administering", "plain")),
-        ("DROP USER root", not_granted("administering", "root")),
-        ("DROP USER nobody", not_granted("administering", "nobody")),
-        ("INFO FOR USERS", not_granted("administering", "users")),
-        ("INFO FOR NODE", not_granted("read", "the store")),
+        ("CREATE plain = {}", not_granted(Action::Write, "plain")),
+        ("CREATE orders = {}", not_granted(Action::Write, "orders")),
+        ("CREATE nothing = {}", not_granted(Action::Write, "nothing")),
+        ("READ FROM orders", not_granted(Action::Read, "orders")),
+        ("READ FROM nothing", not_granted(Action::Read, "nothing")),
+        ("INFO FOR TOPIC orders", not_granted(Action::Describe, "orders")),
+        ("DEFINE TOPIC nothing", not_granted(Action::Create, "nothing")),
+        ("DROP TOPIC plain", not_granted(Action::Delete, "plain")),
+        ("DROP TOPIC nothing", not_granted(Action::Delete, "nothing")),
+        ("USE DATABASE stock", not_granted(Action::Describe, "stock")),
+        ("USE DATABASE nowhere", not_granted(Action::Describe, "nowhere")),
+        ("USE NAMESPACE other", not_granted(Action::Describe, "other")),
+        ("USE NAMESPACE nowhere", not_granted(Action::Describe, "nowhere")),
+        ("DEFINE NAMESPACE other", not_granted(Action::Declare, "other")),
+        ("GRANT write ON plain TO ada", not_granted(Action::Administer, "plain")),
+        ("DROP USER root", not_granted(Action::Administer, "root")),
+        ("DROP USER nobody", not_granted(Action::Administer, "nobody")),
+        ("INFO FOR USERS", not_granted(Action::Administer, "users")),
+        ("INFO FOR NODE", not_granted(Action::Describe, "the store")),
     ] {
         assert_eq!(
             store.refused("ada", &format!("{here}{script}")).await,
@@ -378,13 +378,18 @@ async fn granted_users_see_only_their_topics() {
         .await;
     assert_eq!(
         store.refused("ada", &format!("{here}READ FROM plain")).await,
-        not_granted("read", "plain")
+        not_granted(Action::Read, "plain")
     );
-    // With its last topic gone, the user has no rights left; its role does not return.
+    // A grant outlives its topic.
     store
         .as_user("root", &format!("{here}DROP TOPIC plain; DEFINE TOPIC plain"))
         .await;
-    assert_eq!(store.refused("ada", here).await, not_granted("read", "shop"));
+    store.as_user("ada", &format!("{here}CREATE plain = {{}}")).await;
+    // With its last grant gone, the user has no rights left; its role does not return.
+    store
+        .as_user("root", &format!("{here}REVOKE write ON plain FROM ada"))
+        .await;
+    assert_eq!(store.refused("ada", here).await, not_granted(Action::Describe, "shop"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -396,10 +401,6 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
         .as_user("root", &format!("{here}GRANT read ON plain TO ada"))
         .await;
     for (script, refusal) in [
-        (
-            "REVOKE read, write ON plain FROM ada",
-            ErrorKind::LastGrant("ada".to_owned()),
-        ),
         ("USE DATABASE stock; GRANT read ON orders TO ada", outside("ada")),
         ("DROP USER root", ErrorKind::LastOwner("root".to_owned())),
         (
@@ -415,7 +416,10 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
         );
     }
     for (script, message) in [
-        ("GRANT read ON nothing TO ada", "the topic nothing does not exist"),
+        (
+            "GRANT read ON shop.nothing.t TO ada",
+            "the database nothing does not exist",
+        ),
         ("GRANT read ON plain TO nobody", "the user nobody does not exist"),
         ("DROP DATABASE nothing", "the database nothing does not exist"),
         (
@@ -475,16 +479,8 @@ async fn users_are_declared_together_with_their_grants() {
     let view = store.broker.catalog().view();
     assert!(view.user("root").is_none() && view.user("second").is_some());
     let ada = view.user("ada").unwrap();
-    assert!(ada.granted && ada.grants.len() == 1);
+    assert!(ada.granted && ada.grants.iter().count() == 1);
     for (script, message) in [
-        (
-            "BEGIN; DEFINE TOPIC t; GRANT read ON t TO ada; COMMIT",
-            "a topic declared since BEGIN cannot be altered, dropped or granted before COMMIT",
-        ),
-        (
-            "BEGIN; GRANT read ON orders TO ada; REVOKE read ON orders FROM ada; REVOKE read ON plain FROM ada; COMMIT",
-            "this is the last grant of ada; DROP USER ends a user",
-        ),
         (
             "BEGIN; DROP USER second; COMMIT",
             "second is the last owner of the store; declare another one first",
@@ -629,12 +625,4 @@ async fn a_topic_named_with_its_database_takes_the_rights_there() {
     store.as_user("bob-2", "READ FROM shop.stock.orders").await;
     let refused = store.refused("bob-2", "READ FROM shop.orders.plain").await;
     assert!(matches!(refused, ErrorKind::NotGranted { .. }), "{refused:?}");
-}
-
-#[test]
-fn changes_with_an_unknown_outcome_are_in_the_audit_log() {
-    let unknown = ErrorKind::OutcomeUnknown("leadership was lost".to_owned());
-    let refused = ErrorKind::NoLeader("there is no majority".to_owned());
-    let outcomes = [Ok(()), Err(unknown), Err(refused)].map(|result| audit_outcome(&result));
-    assert_eq!(outcomes, [Some("done"), Some("unknown"), None]);
 }

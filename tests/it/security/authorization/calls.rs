@@ -2,19 +2,19 @@
 
 use super::*;
 
-pub(super) fn text(s: &str) -> StrBytes {
+pub fn text(s: &str) -> StrBytes {
     StrBytes::from_string(s.to_owned())
 }
 
-pub(super) fn topic(s: &str) -> TopicName {
+pub fn topic(s: &str) -> TopicName {
     TopicName(text(s))
 }
 
-pub(super) fn group(s: &str) -> GroupId {
+pub fn group(s: &str) -> GroupId {
     GroupId(text(s))
 }
 
-pub(super) fn batch() -> Bytes {
+pub fn batch() -> Bytes {
     let mut builder = BatchBuilder::new();
     builder
         .push(NewRecord {
@@ -26,7 +26,7 @@ pub(super) fn batch() -> Bytes {
     builder.build().expect("a batch")
 }
 
-pub(super) fn produce_request(name: &str, id: Uuid) -> ProduceRequest {
+pub fn produce_request(name: &str, id: Uuid) -> ProduceRequest {
     let partition = PartitionProduceData::default()
         .with_index(0)
         .with_records(Some(batch()));
@@ -41,7 +41,7 @@ pub(super) fn produce_request(name: &str, id: Uuid) -> ProduceRequest {
         ])
 }
 
-pub(super) fn fetch_request(name: &str, id: Uuid, offset: i64, wait_ms: i32) -> FetchRequest {
+pub fn fetch_request(name: &str, id: Uuid, offset: i64, wait_ms: i32) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_fetch_offset(offset)
         .with_partition_max_bytes(1 << 20);
@@ -59,17 +59,17 @@ pub(super) fn fetch_request(name: &str, id: Uuid, offset: i64, wait_ms: i32) -> 
         ])
 }
 
-pub(super) fn produce(wire: &mut Wire, name: &str) -> i16 {
+pub fn produce(wire: &mut Wire, name: &str) -> i16 {
     let answer: Option<ProduceResponse> = wire.ask(ApiKey::Produce, 9, &produce_request(name, Uuid::nil()));
     answer.map_or(CLOSED, |a| a.responses[0].partition_responses[0].error_code)
 }
 
-pub(super) fn fetch(wire: &mut Wire, name: &str) -> i16 {
+pub fn fetch(wire: &mut Wire, name: &str) -> i16 {
     let answer: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 12, &fetch_request(name, Uuid::nil(), 0, 0));
     answer.map_or(CLOSED, |a| a.responses[0].partitions[0].error_code)
 }
 
-pub(super) fn list_offsets(wire: &mut Wire, name: &str) -> i16 {
+pub fn list_offsets(wire: &mut Wire, name: &str) -> i16 {
     let partition = ListOffsetsPartition::default().with_timestamp(-1);
     let request = ListOffsetsRequest::default().with_topics(vec![
         ListOffsetsTopic::default()
@@ -80,7 +80,7 @@ pub(super) fn list_offsets(wire: &mut Wire, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
-pub(super) fn metadata(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
+pub fn metadata(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
     let requested = MetadataRequestTopic::default()
         .with_name(name.map(topic))
         .with_topic_id(id);
@@ -89,7 +89,7 @@ pub(super) fn metadata(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
     answer.map_or(CLOSED, |a| a.topics[0].error_code)
 }
 
-pub(super) fn offset_commit(wire: &mut Wire, of: &str, name: &str) -> i16 {
+pub fn offset_commit(wire: &mut Wire, of: &str, name: &str) -> i16 {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
     let request = OffsetCommitRequest::default()
         .with_group_id(group(of))
@@ -103,7 +103,7 @@ pub(super) fn offset_commit(wire: &mut Wire, of: &str, name: &str) -> i16 {
 }
 
 /// The error code of the group or, if there is none, of the partition.
-pub(super) fn offset_fetch(wire: &mut Wire, of: &str, name: &str) -> i16 {
+pub fn offset_fetch(wire: &mut Wire, of: &str, name: &str) -> i16 {
     let topics = vec![
         OffsetFetchRequestTopics::default()
             .with_name(topic(name))
@@ -120,12 +120,12 @@ pub(super) fn offset_fetch(wire: &mut Wire, of: &str, name: &str) -> i16 {
     })
 }
 
-pub(super) fn join(wire: &mut Wire, of: &str, name: &str) -> i16 {
+pub fn join(wire: &mut Wire, of: &str, name: &str) -> i16 {
     let answer: Option<JoinGroupResponse> = wire.ask(ApiKey::JoinGroup, 3, &join_request(of, name, ""));
     answer.map_or(CLOSED, |a| a.error_code)
 }
 
-pub(super) fn join_request(of: &str, name: &str, member: &str) -> JoinGroupRequest {
+pub fn join_request(of: &str, name: &str, member: &str) -> JoinGroupRequest {
     let mut subscription = vec![0, 1, 0, 0, 0, 1];
     subscription.extend((name.len() as i16).to_be_bytes());
     subscription.extend(name.as_bytes());
@@ -142,7 +142,7 @@ pub(super) fn join_request(of: &str, name: &str, member: &str) -> JoinGroupReque
         .with_protocols(vec![protocol])
 }
 
-pub(super) fn create_topic(wire: &mut Wire, name: &str) -> i16 {
+pub fn create_topic(wire: &mut Wire, name: &str) -> i16 {
     let requested = CreatableTopic::default()
         .with_name(topic(name))
         .with_num_partitions(1)
@@ -154,7 +154,7 @@ pub(super) fn create_topic(wire: &mut Wire, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.topics[0].error_code)
 }
 
-pub(super) fn delete_topic(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
+pub fn delete_topic(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16 {
     let requested = DeleteTopicState::default().with_name(name.map(topic)).with_topic_id(id);
     let request = DeleteTopicsRequest::default()
         .with_topics(vec![requested])
@@ -163,7 +163,7 @@ pub(super) fn delete_topic(wire: &mut Wire, name: Option<&str>, id: Uuid) -> i16
     answer.map_or(CLOSED, |a| a.responses[0].error_code)
 }
 
-pub(super) fn delete_records(wire: &mut Wire, name: &str) -> i16 {
+pub fn delete_records(wire: &mut Wire, name: &str) -> i16 {
     let partition = DeleteRecordsPartition::default().with_offset(0);
     let request = DeleteRecordsRequest::default()
         .with_timeout_ms(30_000)
@@ -176,7 +176,7 @@ pub(super) fn delete_records(wire: &mut Wire, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
-pub(super) fn epoch_end(wire: &mut Wire, name: &str) -> i16 {
+pub fn epoch_end(wire: &mut Wire, name: &str) -> i16 {
     let partition = OffsetForLeaderPartition::default()
         .with_current_leader_epoch(-1)
         .with_leader_epoch(0);
@@ -191,10 +191,11 @@ pub(super) fn epoch_end(wire: &mut Wire, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.topics[0].partitions[0].error_code)
 }
 
-pub(super) const OF_TOPIC: i8 = 2;
-pub(super) const OF_BROKER: i8 = 4;
+pub const OF_TOPIC: i8 = 2;
+pub const OF_BROKER: i8 = 4;
+pub const OF_GROUP: i8 = 32;
 
-pub(super) fn describe_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
+pub fn describe_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
         .with_resource_name(text(name))
@@ -204,7 +205,7 @@ pub(super) fn describe_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.results[0].error_code)
 }
 
-pub(super) fn alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
+pub fn alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
     let config = WholeConfig::default()
         .with_name(text("retention.ms"))
         .with_value(Some(text("86400000")));
@@ -217,7 +218,7 @@ pub(super) fn alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.responses[0].error_code)
 }
 
-pub(super) fn incremental_alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
+pub fn incremental_alter_configs(wire: &mut Wire, kind: i8, name: &str) -> i16 {
     let config = AlterableConfig::default()
         .with_name(text("retention.ms"))
         .with_value(Some(text("86400000")));
@@ -230,7 +231,7 @@ pub(super) fn incremental_alter_configs(wire: &mut Wire, kind: i8, name: &str) -
     answer.map_or(CLOSED, |a| a.responses[0].error_code)
 }
 
-pub(super) fn create_partitions(wire: &mut Wire, name: &str) -> i16 {
+pub fn create_partitions(wire: &mut Wire, name: &str) -> i16 {
     let requested = CreatePartitionsTopic::default()
         .with_name(topic(name))
         .with_count(5)
@@ -243,7 +244,7 @@ pub(super) fn create_partitions(wire: &mut Wire, name: &str) -> i16 {
     answer.map_or(CLOSED, |a| a.results[0].error_code)
 }
 
-pub(super) fn offset_delete(wire: &mut Wire, of: &str, name: &str) -> i16 {
+pub fn offset_delete(wire: &mut Wire, of: &str, name: &str) -> i16 {
     let partition = OffsetDeleteRequestPartition::default();
     let request = OffsetDeleteRequest::default()
         .with_group_id(group(of))
@@ -259,7 +260,7 @@ pub(super) fn offset_delete(wire: &mut Wire, of: &str, name: &str) -> i16 {
     })
 }
 
-pub(super) fn describe_acls_request() -> DescribeAclsRequest {
+pub fn describe_acls_request() -> DescribeAclsRequest {
     DescribeAclsRequest::default()
         .with_resource_type_filter(1)
         .with_pattern_type_filter(1)
@@ -268,4 +269,55 @@ pub(super) fn describe_acls_request() -> DescribeAclsRequest {
         .with_host_filter(None)
         .with_operation(1)
         .with_permission_type(1)
+}
+
+pub const LITERAL: i8 = 3;
+pub const PREFIXED: i8 = 4;
+
+/// An ACL that allows.
+pub fn acl(user: &str, operation: Operation, kind: ResourceKind, pattern: i8, name: &str) -> AclCreation {
+    AclCreation::default()
+        .with_principal(text(&format!("User:{user}")))
+        .with_host(text("*"))
+        .with_operation(operation as i8)
+        .with_permission_type(3)
+        .with_resource_type(kind as i8)
+        .with_resource_pattern_type(pattern)
+        .with_resource_name(text(name))
+}
+
+/// The highest error code of all.
+pub fn create_acls(wire: &mut Wire, acls: Vec<AclCreation>) -> i16 {
+    let answer: Option<CreateAclsResponse> = wire.ask(
+        ApiKey::CreateAcls,
+        3,
+        &CreateAclsRequest::default().with_creations(acls),
+    );
+    answer
+        .and_then(|a| a.results.iter().map(|result| result.error_code).max())
+        .unwrap_or(CLOSED)
+}
+
+/// Deletes all ACLs that apply to a name.
+pub fn delete_acls(wire: &mut Wire, name: &str) -> i16 {
+    let filter = delete_acls_request::DeleteAclsFilter::default()
+        .with_resource_type_filter(1)
+        .with_pattern_type_filter(2)
+        .with_resource_name_filter(Some(text(name)))
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(1)
+        .with_permission_type(1);
+    let answer: Option<DeleteAclsResponse> = wire.ask(
+        ApiKey::DeleteAcls,
+        3,
+        &DeleteAclsRequest::default().with_filters(vec![filter]),
+    );
+    answer.map_or(CLOSED, |a| a.filter_results[0].error_code)
+}
+
+pub fn delete_group(wire: &mut Wire, id: &str) -> i16 {
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![group(id)]);
+    let answer: Option<DeleteGroupsResponse> = wire.ask(ApiKey::DeleteGroups, 2, &request);
+    answer.map_or(CLOSED, |a| a.results[0].error_code)
 }

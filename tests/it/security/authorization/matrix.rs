@@ -2,13 +2,14 @@
 
 use super::*;
 
-/// A row of the matrix: the request kind, a label, the request, and the expected result for each of [`CALLERS`].
-type Row = (ApiKey, &'static str, fn(&mut Wire, &Node, Caller) -> i16, [i16; 8]);
+/// A row of the matrix: the request kind, a label, the request, and the expected result for each of [`CALLERS`]. The
+/// request gets the id of [`TOPIC`], and the name of its user.
+type Row = (ApiKey, &'static str, fn(&mut Wire, Uuid, &str) -> i16, [i16; 8]);
 
 const X: i16 = CLOSED;
 
 /// The order matters: each row relies on the state that the rows before it left.
-const MATRIX: &[Row] = &[
+pub(super) const MATRIX: &[Row] = &[
     (
         ApiKey::ApiVersions,
         "",
@@ -48,8 +49,8 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::Produce,
         "by id",
-        |wire, node, _| {
-            let request = produce_request("", node.topic);
+        |wire, id, _| {
+            let request = produce_request("", id);
             let answer: Option<ProduceResponse> = wire.ask(ApiKey::Produce, 13, &request);
             answer.map_or(CLOSED, |a| a.responses[0].partition_responses[0].error_code)
         },
@@ -64,8 +65,8 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::Fetch,
         "by id",
-        |wire, node, _| {
-            let answer: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 17, &fetch_request("", node.topic, 0, 0));
+        |wire, id, _| {
+            let answer: Option<FetchResponse> = wire.ask(ApiKey::Fetch, 17, &fetch_request("", id, 0, 0));
             answer.map_or(CLOSED, |a| a.responses[0].partitions[0].error_code)
         },
         [X, 0, 0, 0, 29, 0, 29, 29],
@@ -85,7 +86,7 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::Metadata,
         "by id",
-        |wire, node, _| metadata(wire, None, node.topic),
+        |wire, id, _| metadata(wire, None, id),
         [X, 0, 0, 0, 100, 0, 0, 100],
     ),
     (
@@ -111,7 +112,7 @@ const MATRIX: &[Row] = &[
         ApiKey::FindCoordinator,
         "of a group",
         |wire, _, caller| {
-            let request = FindCoordinatorRequest::default().with_key(text(caller.name()));
+            let request = FindCoordinatorRequest::default().with_key(text(caller));
             let answer: Option<FindCoordinatorResponse> = wire.ask(ApiKey::FindCoordinator, 3, &request);
             answer.map_or(CLOSED, |a| a.error_code)
         },
@@ -132,7 +133,7 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::JoinGroup,
         "",
-        |wire, _, caller| join(wire, &format!("joined_{}", caller.name()), TOPIC),
+        |wire, _, caller| join(wire, &format!("joined_{caller}"), TOPIC),
         [X, 0, 0, 0, 0, 0, 30, 0],
     ),
     (
@@ -140,7 +141,7 @@ const MATRIX: &[Row] = &[
         "as a member that is none",
         |wire, _, caller| {
             let request = SyncGroupRequest::default()
-                .with_group_id(group(caller.name()))
+                .with_group_id(group(caller))
                 .with_member_id(text("m"));
             let answer: Option<SyncGroupResponse> = wire.ask(ApiKey::SyncGroup, 3, &request);
             answer.map_or(CLOSED, |a| a.error_code)
@@ -152,7 +153,7 @@ const MATRIX: &[Row] = &[
         "as a member that is none",
         |wire, _, caller| {
             let request = HeartbeatRequest::default()
-                .with_group_id(group(caller.name()))
+                .with_group_id(group(caller))
                 .with_member_id(text("m"));
             let answer: Option<HeartbeatResponse> = wire.ask(ApiKey::Heartbeat, 3, &request);
             answer.map_or(CLOSED, |a| a.error_code)
@@ -164,7 +165,7 @@ const MATRIX: &[Row] = &[
         "as a member that is none",
         |wire, _, caller| {
             let request = LeaveGroupRequest::default()
-                .with_group_id(group(caller.name()))
+                .with_group_id(group(caller))
                 .with_member_id(text("m"));
             let answer: Option<LeaveGroupResponse> = wire.ask(ApiKey::LeaveGroup, 2, &request);
             answer.map_or(CLOSED, |a| a.error_code)
@@ -174,13 +175,13 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::OffsetCommit,
         "",
-        |wire, _, caller| offset_commit(wire, caller.name(), TOPIC),
+        |wire, _, caller| offset_commit(wire, caller, TOPIC),
         [X, 0, 0, 0, 29, 0, 30, 29],
     ),
     (
         ApiKey::OffsetFetch,
         "of many groups",
-        |wire, _, caller| offset_fetch(wire, caller.name(), TOPIC),
+        |wire, _, caller| offset_fetch(wire, caller, TOPIC),
         [X, 0, 0, 0, 29, 0, 30, 29],
     ),
     (
@@ -193,7 +194,7 @@ const MATRIX: &[Row] = &[
                     .with_partition_indexes(vec![0]),
             ];
             let request = OffsetFetchRequest::default()
-                .with_group_id(group(caller.name()))
+                .with_group_id(group(caller))
                 .with_topics(Some(topics));
             let answer: Option<OffsetFetchResponse> = wire.ask(ApiKey::OffsetFetch, 7, &request);
             answer.map_or(CLOSED, |a| match a.error_code {
@@ -207,7 +208,7 @@ const MATRIX: &[Row] = &[
         ApiKey::DescribeGroups,
         "",
         |wire, _, caller| {
-            let request = DescribeGroupsRequest::default().with_groups(vec![group(caller.name())]);
+            let request = DescribeGroupsRequest::default().with_groups(vec![group(caller)]);
             let answer: Option<DescribeGroupsResponse> = wire.ask(ApiKey::DescribeGroups, 5, &request);
             answer.map_or(CLOSED, |a| a.groups[0].error_code)
         },
@@ -218,7 +219,7 @@ const MATRIX: &[Row] = &[
         "",
         |wire, _, caller| {
             let request = ConsumerGroupHeartbeatRequest::default()
-                .with_group_id(group(&format!("new {}", caller.name())))
+                .with_group_id(group(&format!("new {caller}")))
                 .with_rebalance_timeout_ms(60_000)
                 .with_subscribed_topic_names(Some(vec![topic(TOPIC)]))
                 .with_topic_partitions(Some(Vec::new()));
@@ -231,7 +232,7 @@ const MATRIX: &[Row] = &[
         ApiKey::ConsumerGroupDescribe,
         "",
         |wire, _, caller| {
-            let id = group(&format!("new {}", caller.name()));
+            let id = group(&format!("new {caller}"));
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id]);
             let answer: Option<ConsumerGroupDescribeResponse> = wire.ask(ApiKey::ConsumerGroupDescribe, 1, &request);
             answer.map_or(CLOSED, |a| a.groups[0].error_code)
@@ -250,24 +251,22 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::OffsetDelete,
         "",
-        |wire, _, caller| offset_delete(wire, caller.name(), TOPIC),
+        |wire, _, caller| offset_delete(wire, caller, TOPIC),
         [X, 30, 0, 0, 69, 30, 30, 30],
     ),
     (
         ApiKey::DeleteGroups,
         "",
         |wire, _, caller| {
-            let request = DeleteGroupsRequest::default().with_groups_names(vec![group(caller.name())]);
-            let _ = offset_commit(wire, caller.name(), TOPIC);
-            let answer: Option<DeleteGroupsResponse> = wire.ask(ApiKey::DeleteGroups, 2, &request);
-            answer.map_or(CLOSED, |a| a.results[0].error_code)
+            let _ = offset_commit(wire, caller, TOPIC);
+            delete_group(wire, caller)
         },
         [X, 30, 0, 0, 69, 30, 30, 30],
     ),
     (
         ApiKey::CreateTopics,
         "a new one",
-        |wire, _, caller| create_topic(wire, &format!("shop.orders.new_{}", caller.name())),
+        |wire, _, caller| create_topic(wire, &format!("shop.orders.new_{caller}")),
         [X, 29, 0, 0, 29, 29, 29, 29],
     ),
     (
@@ -291,7 +290,7 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::DeleteTopics,
         "by name",
-        |wire, _, caller| delete_topic(wire, Some(&format!("shop.orders.gone_{}", caller.name())), Uuid::nil()),
+        |wire, _, caller| delete_topic(wire, Some(&format!("shop.orders.gone_{caller}")), Uuid::nil()),
         [X, 29, 0, 0, 29, 29, 29, 29],
     ),
     (
@@ -303,10 +302,10 @@ const MATRIX: &[Row] = &[
     (
         ApiKey::DeleteTopics,
         "by id",
-        |wire, node, caller| match caller {
+        |wire, id, caller| match caller {
             // The topic is still needed.
-            Editor | Owner => 0,
-            _ => delete_topic(wire, None, node.topic),
+            "editor" | "owner" => 0,
+            _ => delete_topic(wire, None, id),
         },
         [X, 29, 0, 0, 29, 29, 29, 29],
     ),
@@ -314,7 +313,36 @@ const MATRIX: &[Row] = &[
         ApiKey::DescribeConfigs,
         "of a topic",
         |wire, _, _| describe_configs(wire, OF_TOPIC, TOPIC),
-        [X, 0, 0, 0, 29, 0, 0, 29],
+        [X, 0, 0, 0, 29, 29, 29, 29],
+    ),
+    (
+        ApiKey::DescribeConfigs,
+        "of a group",
+        |wire, _, caller| describe_configs(wire, OF_GROUP, caller),
+        [X, 0, 0, 0, 0, 0, 30, 0],
+    ),
+    (
+        ApiKey::IncrementalAlterConfigs,
+        "of a group",
+        |wire, _, caller| incremental_alter_configs(wire, OF_GROUP, caller),
+        [X, 30, 40, 40, 40, 30, 30, 30],
+    ),
+    (
+        ApiKey::CreateAcls,
+        "",
+        |wire, _, _| {
+            create_acls(
+                wire,
+                vec![acl("reader", Operation::Read, ResourceKind::Topic, LITERAL, "a.b.c")],
+            )
+        },
+        [X, 31, 31, 0, 31, 31, 31, 31],
+    ),
+    (
+        ApiKey::DeleteAcls,
+        "",
+        |wire, _, _| delete_acls(wire, "a.b.c"),
+        [X, 31, 31, 0, 31, 31, 31, 31],
     ),
     (
         ApiKey::DescribeConfigs,
@@ -460,7 +488,7 @@ fn every_request_kind_enforces_rights() {
                 // Use a new connection each time, because most requests close it.
                 wire = node.wire(caller);
             }
-            let code = ask(&mut wire, &node, caller);
+            let code = ask(&mut wire, node.topic, caller.name());
             if code != expected[place] {
                 wrong.push(format!("{key:?} {what} by {caller:?}: {code}, not {}", expected[place]));
             }

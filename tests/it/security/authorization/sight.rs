@@ -124,8 +124,9 @@ fn authorized_operations_are_returned_if_requested() {
         (Viewer, read | describe, 0),
         (Editor, read | write | describe | declare, idempotent_write),
         (Owner, read | write | describe | declare, whole),
-        (Reader, read | describe, 0),
-        (Writer, write | describe, idempotent_write),
+        // A grant to read or write does not show the settings.
+        (Reader, read | 1 << 8, 0),
+        (Writer, write | 1 << 8, idempotent_write),
     ] {
         let mut wire = node.wire(caller);
         let requested = MetadataRequestTopic::default().with_name(Some(topic(TOPIC)));
@@ -196,7 +197,7 @@ fn a_group_belongs_to_the_namespace_of_its_users() {
 }
 
 #[test]
-fn members_of_other_namespaces_are_not_described() {
+fn members_of_other_databases_are_not_described() {
     let mut node = Node::start();
     node.own("USE NAMESPACE shop; DEFINE DATABASE other; USE DATABASE other; DEFINE TOPIC t");
     let (mut viewer, mut editor) = (node.wire(Viewer), node.wire(Editor));
@@ -207,63 +208,5 @@ fn members_of_other_namespaces_are_not_described() {
         (answer.groups[0].error_code, answer.groups[0].members.len())
     };
     assert_eq!(describe(&mut viewer), (0, 1));
-    assert_eq!(describe(&mut editor), (30, 0));
-}
-
-#[test]
-fn grants_and_roles_are_listed_as_acls() {
-    let mut node = Node::start();
-    let mut owner = node.wire(Owner);
-    let rules = |answer: &DescribeAclsResponse| -> BTreeSet<(String, i8, String, i8, i8)> {
-        let each = answer.resources.iter().flat_map(|r| {
-            r.acls.iter().map(|acl| {
-                assert_eq!((acl.permission_type, acl.host.as_str()), (3, "*"));
-                let (kind, name) = (r.resource_type, r.resource_name.to_string());
-                (acl.principal.to_string(), kind, name, r.pattern_type, acl.operation)
-            })
-        });
-        each.collect()
-    };
-    let all: DescribeAclsResponse = owner.call(ApiKey::DescribeAcls, 3, &describe_acls_request());
-    assert_eq!(all.error_code, 0);
-    let all = rules(&all);
-    let has = |user: &str, kind: i8, name: &str, pattern: i8, operation: i8| {
-        all.contains(&(format!("User:{user}"), kind, name.to_owned(), pattern, operation))
-    };
-    let (literal, prefixed) = (3, 4);
-    let (all_of_it, read, write, describe) = (2, 3, 4, 8);
-    assert!(has("owner", 2, "*", literal, all_of_it) && has("owner", 4, "kafka-cluster", literal, all_of_it));
-    assert!(has("viewer", 2, "shop.", prefixed, read) && !has("viewer", 2, "shop.", prefixed, write));
-    assert!(has("editor", 2, "shop.orders.", prefixed, write));
-    assert!(has("reader", 2, TOPIC, literal, read) && has("reader", 2, TOPIC, literal, describe));
-    assert!(!has("reader", 2, TOPIC, literal, write) && has("writer", 2, TOPIC, literal, write));
-    assert!(has("reader", 3, "*", literal, read) && !has("writer", 3, "*", literal, read));
-    assert!(
-        all.iter()
-            .all(|(user, _, name, ..)| user != "User:revoked" || name != TOPIC)
-    );
-
-    let of_topic = describe_acls_request()
-        .with_resource_type_filter(2)
-        .with_pattern_type_filter(2)
-        .with_resource_name_filter(Some(text(TOPIC)))
-        .with_operation(4);
-    let found: DescribeAclsResponse = owner.call(ApiKey::DescribeAcls, 3, &of_topic);
-    let users: BTreeSet<String> = rules(&found).into_iter().map(|r| r.0).collect();
-    assert_eq!(users, ["User:editor", "User:writer"].map(str::to_owned).into());
-
-    // An owner of a namespace sees the users of that namespace.
-    node.own(&format!(
-        "DEFINE USER shop_owner ON NAMESPACE shop ROLE owner PASSWORD '{PASSWORD}'"
-    ));
-    let mut shop_owner = Wire::signed_in(node.process.kafka, "shop_owner", PASSWORD);
-    let found: DescribeAclsResponse = shop_owner.call(ApiKey::DescribeAcls, 3, &describe_acls_request());
-    assert_eq!(found.error_code, 0);
-    let users: BTreeSet<String> = rules(&found).into_iter().map(|r| r.0).collect();
-    assert_eq!(
-        users,
-        ["User:editor", "User:shop_owner", "User:viewer"]
-            .map(str::to_owned)
-            .into()
-    );
+    assert_eq!(describe(&mut editor), (0, 0), "its own database has no such group");
 }

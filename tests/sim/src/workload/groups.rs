@@ -14,7 +14,7 @@ pub async fn run(clients: Clients, group: u32) {
         topic: clients.topic.id,
         index: group % clients.plan.partitions,
     };
-    let namespace = clients.topic.namespace;
+    let database = clients.topic.database;
     // What is committed, as far as is known.
     let mut seen = None;
     loop {
@@ -26,14 +26,15 @@ pub async fn run(clients: Clients, group: u32) {
                 offset: next,
                 leader_epoch: -1,
                 metadata: String::new(),
-                commit_ms: 0,
+                // It never expires.
+                commit_ms: i64::MAX,
                 has_short_name: None,
             };
             let change = ReaderChange::SetIf(partition, seen.map(Offset), position);
             let reader = name.clone();
             let committed = endpoints.ask(endpoints.some(), move |life| async move {
                 let broker = life.node().broker.clone();
-                broker.positions.change(namespace, &reader, vec![change]).await
+                broker.positions.change(database, &reader, vec![change]).await
             });
             match committed.await {
                 Ok(Ok(())) => {
@@ -58,7 +59,7 @@ pub async fn run(clients: Clients, group: u32) {
         let reader = name.clone();
         let read = endpoints.ask(endpoints.some(), move |life| async move {
             let broker = life.node().broker.clone();
-            broker.positions.of_reader(namespace, &reader).await
+            broker.positions.of_reader(database, &reader).await
         });
         if let Ok(Ok(rows)) = read.await {
             let row = rows.iter().find(|(id, _)| *id == partition);

@@ -97,9 +97,8 @@ impl Member {
     {
         let address = GroupAddress {
             group: self.group_type.name().into(),
-            scope: None,
-            topic_namespace: Some(self.clients.topic.namespace),
-            user: None,
+            topic_database: Some(self.clients.topic.database),
+            ..GroupAddress::default()
         };
         let endpoints = &self.clients.endpoints;
         let answer = endpoints.ask(self.node, |life| request(life.node().groups.clone(), address));

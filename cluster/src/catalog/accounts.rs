@@ -1,0 +1,194 @@
+//! Divides a limited amount of memory among tenants.
+//!
+//! A tenant may grow up to half of what all others leave (dynamic thresholds, Choudhury and Hahne, 1998). So one that
+//! takes all it can still leaves room. The same rule divides the share of a namespace among its databases, and that of
+//! a database among its users. So a tenant gains nothing by declaring more of those.
+
+use super::error::CatalogError;
+use super::model::{Scope, User};
+use super::state::CatalogState;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use storage::ids::{DatabaseId, NamespaceId, UserId};
+
+/// Who pays for stored state. The default is the store itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The namespace that it belongs to, if any.
+    pub namespace: Option<NamespaceId>,
+    /// The database within that namespace, if any.
+    pub database: Option<DatabaseId>,
+    /// The user, if the state has one.
+    pub user: Option<UserId>,
+    /// Whether it pays for readers of TessariQL. They have a share of their own, so they can't block consumer groups.
+    pub is_for_readers: bool,
+}
+
+/// A holder of a share. An account pays into each share on its path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Holder {
+    Namespace(NamespaceId),
+    Database(DatabaseId),
+    User { id: Option<UserId>, is_for_readers: bool },
+}
+
+impl Account {
+    /// The same user's account for readers of TessariQL.
+    pub fn for_readers(self) -> Self {
+        Self {
+            is_for_readers: true,
+            ..self
+        }
+    }
+
+    /// A number that all accounts of a namespace share. Each user of the whole store has its own.
+    pub fn tenant(self) -> u64 {
+        match self.namespace {
+            Some(namespace) => 2 * u64::from(namespace.0) + 1,
+            None => 2 * self.user.map_or(0, |user| user.0),
+        }
+    }
+
+    /// The shares that it pays into, the outermost first.
+    fn path(self) -> impl Iterator<Item = Holder> {
+        let user = Holder::User {
+            id: self.user,
+            is_for_readers: self.is_for_readers,
+        };
+        let user = (self.user.is_some() || self.namespace.is_none()).then_some(user);
+        [
+            self.namespace.map(Holder::Namespace),
+            self.database.map(Holder::Database),
+            user,
+        ]
+        .into_iter()
+        .flatten()
+    }
+}
+
+/// An account, and the bytes that it pays for one thing.
+pub type Charge = (Account, u64);
+
+/// The bytes that all accounts hold of one limit. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Charges {
+    held: OrdMap<Holder, u64>,
+    total: u64,
+}
+
+impl Charges {
+    /// Adds a charge, whether or not there is room for it.
+    pub fn add(&mut self, (account, bytes): Charge) {
+        self.change(account, |held| held + bytes);
+    }
+
+    /// Removes a charge that was added.
+    pub fn remove(&mut self, (account, bytes): Charge) {
+        self.change(account, |held| held - bytes);
+    }
+
+    fn change(&mut self, account: Account, change: impl Fn(u64) -> u64) {
+        self.total = change(self.total);
+        for holder in account.path() {
+            match change(self.held_by(holder)) {
+                0 => self.held.remove(&holder),
+                bytes => self.held.insert(holder, bytes),
+            };
+        }
+    }
+
+    fn held_by(&self, holder: Holder) -> u64 {
+        self.held.get(&holder).copied().unwrap_or(0)
+    }
+
+    /// How many more bytes an account may take, if all together may have `limit`.
+    pub fn room(&self, account: Account, limit: u64) -> u64 {
+        let (mut share, mut held) = (limit, self.total);
+        for holder in account.path() {
+            let own = self.held_by(holder);
+            share = share.saturating_sub(held - own) / 2;
+            held = own;
+        }
+        share.saturating_sub(held)
+    }
+
+    /// The bytes of all accounts.
+    pub fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// Adds a charge if there is room for it.
+    pub(super) fn admit(&mut self, (account, bytes): Charge, limit: u64) -> Result<(), CatalogError> {
+        if bytes > self.room(account, limit) {
+            return Err(CatalogError::NoRoom);
+        }
+        self.add((account, bytes));
+        Ok(())
+    }
+}
+
+impl CatalogState {
+    /// The account for what is declared in a scope.
+    pub(super) fn scope_account(&self, scope: Scope) -> Account {
+        Account {
+            namespace: self.namespace_of(scope),
+            database: scope.database(),
+            ..Account::default()
+        }
+    }
+
+    /// The account of a user, or of the clients of a store without users.
+    pub fn account(&self, user: Option<&User>) -> Account {
+        user.map_or_else(Account::default, |user| Account {
+            user: Some(user.id),
+            ..self.scope_account(user.scope)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: u64 = 1 << 20;
+
+    fn account(namespace: u32, database: u32, user: u64) -> Account {
+        Account {
+            namespace: Some(NamespaceId(namespace)),
+            database: Some(DatabaseId(database)),
+            user: Some(UserId(user)),
+            is_for_readers: false,
+        }
+    }
+
+    fn fill(charges: &mut Charges, account: Account) -> u64 {
+        let room = charges.room(account, LIMIT);
+        charges.add((account, room));
+        assert_eq!(charges.room(account, LIMIT), 0);
+        room
+    }
+
+    #[test]
+    fn each_account_gets_half_of_what_the_others_leave() {
+        let (mut charges, groups) = (Charges::default(), Account::default());
+        assert_eq!(fill(&mut charges, groups), LIMIT / 2);
+        assert_eq!(fill(&mut charges, groups.for_readers()), LIMIT / 4);
+        charges.remove((groups, LIMIT / 2));
+        charges.remove((groups.for_readers(), LIMIT / 4));
+        assert_eq!(charges, Charges::default());
+    }
+
+    #[test]
+    fn further_users_and_databases_do_not_raise_a_tenants_share() {
+        let mut charges = Charges::default();
+        for user in 0..100 {
+            fill(&mut charges, account(1, 1, user));
+        }
+        assert!(charges.total() <= LIMIT / 4);
+        for database in 100..200 {
+            fill(&mut charges, account(1, database, database.into()));
+        }
+        assert!(charges.total() <= LIMIT / 2);
+        assert!(charges.room(account(2, 2, 1000), LIMIT) >= LIMIT / 16);
+    }
+}

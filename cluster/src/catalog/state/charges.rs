@@ -1,0 +1,75 @@
+//! What declarations cost. Each is charged to the database or namespace that it is in, and ends with its drop.
+
+use super::CatalogState;
+use crate::catalog::accounts::Charge;
+use crate::catalog::error::CatalogError;
+use crate::catalog::model::{Scope, Topic, User};
+use serde::Serialize;
+
+/// The limit on all declarations of a store, in bytes.
+pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
+/// The memory of a row in its indexes.
+const ROW_BYTES: u64 = 64;
+/// A partition has an entry in each answer that lists its topic.
+const PARTITION_BYTES: u64 = 256;
+/// A namespace, a database or a user. Their rows are far smaller, but some requests go through all of them.
+const CONTAINER_BYTES: u64 = 8 << 10;
+
+/// The size of a row in a snapshot, and its memory in the indexes.
+pub(crate) fn row_bytes(row: &impl Serialize) -> u64 {
+    // Rows have only strings and numbers, which always have an encoding.
+    ROW_BYTES + serde_json::to_vec(row).map_or(0, |json| json.len() as u64)
+}
+
+impl CatalogState {
+    /// The charge for a namespace, a database or a user in this scope, without what it contains.
+    pub(crate) fn container_charge(&self, scope: Scope) -> Charge {
+        (self.scope_account(scope), CONTAINER_BYTES)
+    }
+
+    pub(crate) fn row_charge(&self, scope: Scope, row: &impl Serialize) -> Charge {
+        (self.scope_account(scope), row_bytes(row))
+    }
+
+    pub(super) fn topic_charge(&self, topic: &Topic) -> Charge {
+        let (account, row) = self.row_charge(Scope::Database(topic.database), topic);
+        (account, row + PARTITION_BYTES * topic.partitions.len() as u64)
+    }
+
+    /// The charge for a user with its grants.
+    pub(crate) fn user_charge(&self, user: &User) -> Charge {
+        let grants: u64 = user.grants.iter().map(|grant| row_bytes(&grant)).sum();
+        (self.scope_account(user.scope), CONTAINER_BYTES + grants)
+    }
+
+    /// Adds the charge for a declaration, if there is room for it.
+    pub(crate) fn admit(&mut self, charge: Charge) -> Result<(), CatalogError> {
+        self.charges.admit(charge, MAX_DECLARED_BYTES)
+    }
+
+    /// Refuses a new or changed topic that grows by more than its database has room for.
+    pub(super) fn check_room_for(&self, topic: &Topic) -> Result<(), CatalogError> {
+        let before = self
+            .topic_by_id(topic.id)
+            .map_or(0, |before| self.topic_charge(before).1);
+        let (account, after) = self.topic_charge(topic);
+        if after > before + self.charges.room(account, MAX_DECLARED_BYTES) {
+            return Err(CatalogError::NoRoom);
+        }
+        Ok(())
+    }
+
+    /// Computes the charges of a state that was decoded.
+    pub(super) fn restore_charges(&mut self) {
+        let namespaces = self.namespaces().map(|_| Scope::Store);
+        let databases = self.databases.values().map(|row| Scope::Namespace(row.namespace));
+        let mut all: Vec<Charge> = namespaces
+            .chain(databases)
+            .map(|scope| self.container_charge(scope))
+            .collect();
+        all.extend(self.topics().map(|topic| self.topic_charge(topic)));
+        all.extend(self.users().map(|user| self.user_charge(user)));
+        all.extend(self.group_settings.iter().map(|row| self.row_charge(row.0.0, &row)));
+        all.into_iter().for_each(|charge| self.charges.add(charge));
+    }
+}

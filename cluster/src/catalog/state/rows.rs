@@ -1,0 +1,133 @@
+//! The catalog as it is stored in checkpoints and snapshots: its rows, without indexes.
+
+use super::dropped::Dropped;
+use super::groups::{DroppedDatabase, GroupRecords, GroupSettings};
+use super::{CatalogState, NextIds};
+use crate::catalog::accounts::Charges;
+use crate::catalog::member::Member;
+use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
+use crate::catalog::moves::MoveSettings;
+use crate::catalog::quotas::{QuotaEntity, QuotaRates};
+use crate::catalog::sign_ins::SignIns;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use storage::ids::{DatabaseId, NodeId};
+use uuid::Uuid;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Rows {
+    store: Option<Uuid>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    incarnation: Option<Uuid>,
+    store_version: u32,
+    is_version_held: bool,
+    default_retain_ms: Option<u64>,
+    members: Vec<Arc<Member>>,
+    banned: Vec<NodeId>,
+    namespaces: Vec<Arc<Namespace>>,
+    databases: Vec<Arc<Database>>,
+    topics: Vec<Arc<Topic>>,
+    ranges: Vec<Arc<RangeRow>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    retired_term: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    moves: MoveSettings,
+    groups: GroupRecords,
+    dropped_databases: Vec<(DatabaseId, DroppedDatabase)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    group_settings: Vec<((Scope, String), GroupSettings)>,
+    dropped: Dropped,
+    users: Vec<Arc<User>>,
+    has_changed_users: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    quotas: Vec<(QuotaEntity, QuotaRates)>,
+    sign_ins: SignIns,
+    next: NextIds,
+    first_producer_id: i64,
+    version: u64,
+    rights_version: u64,
+}
+
+impl From<&CatalogState> for Rows {
+    fn from(s: &CatalogState) -> Self {
+        Self {
+            store: s.store,
+            incarnation: s.incarnation,
+            store_version: s.store_version,
+            is_version_held: s.is_version_held,
+            default_retain_ms: s.default_retain_ms,
+            members: s.members.values().cloned().collect(),
+            banned: s.banned.iter().copied().collect(),
+            namespaces: s.namespaces.values().cloned().collect(),
+            databases: s.databases.values().cloned().collect(),
+            topics: s.topics.values().cloned().collect(),
+            ranges: s.ranges.values().cloned().collect(),
+            retired_term: s.retired_term,
+            moves: s.moves,
+            groups: s.groups.clone(),
+            dropped_databases: s.dropped_databases.clone().into_iter().collect(),
+            group_settings: s.group_settings.clone().into_iter().collect(),
+            dropped: s.dropped.clone(),
+            users: s.users.values().cloned().collect(),
+            has_changed_users: s.has_changed_users,
+            quotas: s.quotas.clone().into_iter().collect(),
+            sign_ins: s.sign_ins.clone(),
+            next: s.next,
+            first_producer_id: s.first_producer_id,
+            version: s.version,
+            rights_version: s.rights_version,
+        }
+    }
+}
+
+fn index<K: Ord + Clone, V>(rows: &[Arc<V>], key: fn(&V) -> K) -> OrdMap<K, Arc<V>> {
+    rows.iter().map(|row| (key(row), row.clone())).collect()
+}
+
+impl From<Rows> for CatalogState {
+    fn from(r: Rows) -> Self {
+        let mut state = Self {
+            store: r.store,
+            incarnation: r.incarnation,
+            store_version: r.store_version,
+            is_version_held: r.is_version_held,
+            default_retain_ms: r.default_retain_ms,
+            members: index(&r.members, |m| m.broker),
+            banned: r.banned.into_iter().collect(),
+            namespaces: index(&r.namespaces, |n| n.name.clone()),
+            databases: index(&r.databases, |d| (d.namespace, d.name.clone())),
+            namespace_names: r.namespaces.iter().map(|n| (n.id, n.name.clone())).collect(),
+            databases_by_id: index(&r.databases, |d| d.id),
+            topics_by_id: index(&r.topics, |t| t.id),
+            topics_by_uuid: index(&r.topics, |t| t.uuid),
+            topics: index(&r.topics, |t| (t.database, t.name.clone())),
+            ranges: index(&r.ranges, |g| g.id),
+            retired_term: r.retired_term,
+            moves: r.moves,
+            groups: r.groups,
+            dropped_databases: r.dropped_databases.into_iter().collect(),
+            group_settings: r.group_settings.into_iter().collect(),
+            dropped: r.dropped,
+            users: index(&r.users, |u| u.name.clone()),
+            has_changed_users: r.has_changed_users,
+            quotas: r.quotas.into_iter().collect(),
+            sign_ins: r.sign_ins,
+            next: r.next,
+            first_producer_id: r.first_producer_id,
+            version: r.version,
+            rights_version: r.rights_version,
+            avoided: Vec::new(),
+            avoided_ranges: Vec::new(),
+            closed_groups: OrdMap::new(),
+            charges: Charges::default(),
+        };
+        state.restore_charges();
+        for user in r.users {
+            for grant in user.grants.iter() {
+                state.count_closing_grant(user.scope, grant.resource, 1);
+            }
+        }
+        state
+    }
+}

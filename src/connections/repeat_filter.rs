@@ -1,0 +1,36 @@
+//! Recognises events that a client repeats, so that it can't fill the audit log with them.
+
+use parking_lot::Mutex;
+use std::collections::HashSet;
+use std::hash::{BuildHasher, Hash};
+
+/// The hashes of recent events. When it has `CAPACITY` of them, it begins again: no new event is ever left out.
+#[derive(Debug, Default)]
+pub struct RepeatFilter<const CAPACITY: usize = 256>(Mutex<HashSet<u64>>);
+
+impl<const CAPACITY: usize> RepeatFilter<CAPACITY> {
+    /// Remembers an event. Returns false if it is a repeat.
+    pub fn is_new(&self, event: impl Hash) -> bool {
+        let mut seen = self.0.lock();
+        let hash = seen.hasher().hash_one(event);
+        if seen.len() >= CAPACITY && !seen.contains(&hash) {
+            seen.clear();
+        }
+        seen.insert(hash)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeats_are_recognised_and_a_full_filter_hides_no_new_event() {
+        let filter = RepeatFilter::<2>::default();
+        assert_eq!(
+            ["a", "a", "b", "a", "c", "c"].map(|event| filter.is_new(event)),
+            [true, false, true, false, true, false]
+        );
+        assert_eq!(filter.0.lock().len(), 1);
+    }
+}

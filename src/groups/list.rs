@@ -1,0 +1,108 @@
+//! Lists the groups that this node coordinates, a page at a time.
+
+use super::answer::{GroupError, GroupState, GroupType};
+use super::coordinator::Coordinator;
+use super::placement::{group_of_reader, reader_name};
+use broker::StoredReader;
+use cluster::catalog::Scope;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Maximal number of groups in a page.
+pub(super) const PAGE_GROUPS: usize = 1000;
+
+/// A group in a ListGroups response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedGroup {
+    /// The group id.
+    pub group: Arc<str>,
+    /// Its database, or the scope of its users while it has none.
+    pub home: Scope,
+    /// The group's type.
+    pub group_type: GroupType,
+    /// The group's state.
+    pub state: GroupState,
+    /// The protocol type; empty for a group that only committed offsets.
+    pub protocol_type: Arc<str>,
+}
+
+impl Coordinator {
+    /// The next groups within a scope, by home and id. Empty at the end. `after`: the last group of the page before.
+    /// `only`: list only the groups with this id.
+    pub async fn list(
+        &self,
+        within: Scope,
+        after: Option<(Scope, &str)>,
+        only: Option<&str>,
+    ) -> Result<Vec<ListedGroup>, GroupError> {
+        let mut listed = Vec::new();
+        for home in self.placement.homes(within) {
+            let (from, most) = match (after, only) {
+                (Some((last, _)), _) if home < last || home == last && only.is_some() => continue,
+                (_, Some(id)) => (id.to_owned(), 1),
+                (Some((last, id)), None) if home == last => (format!("{id}\0"), PAGE_GROUPS),
+                (_, None) => (String::new(), PAGE_GROUPS - listed.len()),
+            };
+            match self.list_home(home, &from, most).await {
+                Ok(groups) => listed.extend(groups.into_iter().filter(|row| only.is_none_or(|id| *id == *row.group))),
+                // Another member coordinates the home, maybe only since a moment ago.
+                Err(GroupError::NotCoordinator) => {}
+                // The home stores nothing, or has no coordinator until its members return. List the other groups anyway.
+                Err(_) if home.database().is_none() || !self.placement.can_be_coordinated(home) => {}
+                Err(refusal) => return Err(refusal),
+            }
+            if listed.len() >= PAGE_GROUPS {
+                break;
+            }
+        }
+        Ok(listed)
+    }
+
+    /// The first groups of a home from an id on. Fails if this node does not coordinate it.
+    async fn list_home(&self, home: Scope, from: &str, most: usize) -> Result<Vec<ListedGroup>, GroupError> {
+        self.placement.term(home)?;
+        self.coordinated(home).await?;
+        let select = |reader: &StoredReader| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
+        let stored = home
+            .database()
+            .map(|id| self.broker.positions.local_page(id, &reader_name(from), most, select));
+        let mut rows = BTreeMap::new();
+        for (reader, (metadata, has_members)) in stored.unwrap_or_default() {
+            let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
+                break;
+            };
+            // A group with members is never listed as empty, also just after a takeover.
+            if has_members {
+                self.load(&mut self.groups.lock(), &(home, group.clone()))?;
+            }
+            rows.insert(
+                group,
+                (
+                    GroupType::of(&metadata),
+                    GroupState::Empty,
+                    metadata.protocol_type.into(),
+                ),
+            );
+        }
+        let groups = self.groups.lock();
+        let in_memory = groups
+            .by_key
+            .range((home, Arc::from(from))..)
+            .take_while(|((of, _), _)| *of == home);
+        for ((_, id), live) in in_memory.take(most) {
+            rows.insert(
+                id.clone(),
+                (live.group.group_type(), live.group.state(), live.group.protocol_type()),
+            );
+        }
+        drop(groups);
+        let row = |(group, (group_type, state, protocol_type))| ListedGroup {
+            group,
+            home,
+            group_type,
+            state,
+            protocol_type,
+        };
+        Ok(rows.into_iter().take(most).map(row).collect())
+    }
+}

@@ -1,0 +1,139 @@
+//! Generates the largest requests of each kind from their layouts. For tests.
+
+use crate::guard;
+use crate::schema::{Field, Shape};
+use crate::table::Api;
+use bytes::BufMut;
+
+/// What a generated request has in its fields.
+#[derive(Clone, Copy)]
+pub struct Filling<'t> {
+    /// Each string and each blob.
+    pub text: &'t str,
+    /// A string outside of lists, by its number, that has another value. `None` is null.
+    pub exception: Option<(usize, Option<&'t str>)>,
+    /// Each boolean and each code of one byte.
+    pub code: u8,
+    /// Each larger number outside of lists. Those in lists are 0.
+    pub number: i64,
+    /// The most entries of the list that is full. It gets fewer if the request would be refused.
+    pub repeats: usize,
+}
+
+/// The frames of a request, without their lengths. In the first, all lists are null. In each further one, another list
+/// is full of repeats, and the rest have one entry.
+pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> impl Iterator<Item = Vec<u8>> {
+    let body = move |full, repeats| {
+        let mut writer = BodyWriter {
+            api,
+            version,
+            filling: Filling { repeats, ..filling },
+            full,
+            lists: 0,
+            texts: 0,
+            depth: 0,
+            out: Vec::new(),
+        };
+        writer.structure(api.layout);
+        writer
+    };
+    let largest = move |full| {
+        let counts = std::iter::successors(Some(filling.repeats), |repeats| Some(repeats * 3 / 4));
+        let mut bodies = counts.map(|repeats| body(full, repeats).out);
+        bodies.find(|body| guard::check(api, version, body).is_ok())
+    };
+    let lists = (0..body(Some(0), 1).lists).map(Some);
+    [None].into_iter().chain(lists).filter_map(largest).map(move |body| {
+        // The correlation id is 0, the client id is empty, and there are no tagged fields.
+        let rest = &[0; 7][..6 + usize::from(api.is_flexible(version))];
+        [&(api.key as i16).to_be_bytes(), &version.to_be_bytes(), rest, &body].concat()
+    })
+}
+
+/// The most bytes of the list that is full.
+const MAX_LIST_BYTES: usize = 24 << 20;
+
+struct BodyWriter<'t> {
+    api: &'static Api,
+    version: i16,
+    filling: Filling<'t>,
+    /// The number of the list that is full. `None`: all are null.
+    full: Option<usize>,
+    /// The lists so far, and the strings outside of them.
+    lists: usize,
+    texts: usize,
+    /// The number of lists around the current field.
+    depth: usize,
+    out: Vec<u8>,
+}
+
+impl BodyWriter<'_> {
+    fn structure(&mut self, fields: &[Field]) {
+        let version = self.version;
+        for field in fields
+            .iter()
+            .filter(|field| field.tag.is_none() && field.is_in(version))
+        {
+            self.value(&field.shape);
+        }
+        if self.api.is_flexible(version) {
+            self.out.push(0);
+        }
+    }
+
+    fn value(&mut self, shape: &Shape) {
+        match *shape {
+            Shape::Fixed(1) => self.out.push(self.filling.code),
+            Shape::Fixed(bytes @ ..=8) if self.depth == 0 => self.out.put_int(self.filling.number, bytes),
+            Shape::Fixed(bytes) => self.out.put_bytes(0, bytes),
+            Shape::Text => {
+                let exception = self
+                    .filling
+                    .exception
+                    .filter(|(at, _)| (*at, 0) == (self.texts, self.depth));
+                self.texts += usize::from(self.depth == 0);
+                self.text(exception.map_or(Some(self.filling.text), |(_, text)| text), 2);
+            }
+            Shape::Blob => self.text(Some(self.filling.text), 4),
+            Shape::Values(entry) => self.list(entry),
+            Shape::Structs(fields) => self.list(&Shape::Struct(fields)),
+            Shape::Struct(fields) => self.structure(fields),
+        }
+    }
+
+    fn text(&mut self, text: Option<&str>, width: usize) {
+        self.length(text.map(str::len), width);
+        self.out.put_slice(text.unwrap_or_default().as_bytes());
+    }
+
+    fn list(&mut self, entry: &Shape) {
+        let Some(full) = self.full else {
+            return self.length(None, 4);
+        };
+        let (is_full, start) = (self.lists == full, self.out.len());
+        self.lists += 1;
+        self.depth += 1;
+        self.value(entry);
+        self.depth -= 1;
+        let entry = self.out.split_off(start);
+        let count = if is_full {
+            self.filling.repeats.min(MAX_LIST_BYTES / entry.len())
+        } else {
+            1
+        };
+        self.length(Some(count), 4);
+        self.out.put_slice(&entry.repeat(count));
+    }
+
+    fn length(&mut self, length: Option<usize>, width: usize) {
+        if !self.api.is_flexible(self.version) {
+            return self.out.put_int(length.map_or(-1, |length| length as i64), width);
+        }
+        let mut rest = length.map_or(0, |length| length + 1);
+        while rest >= 0x80 {
+            self.out.push(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        self.out.push(rest as u8);
+    }
+}

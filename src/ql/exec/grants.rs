@@ -1,0 +1,101 @@
+//! Converts between the grants of statements and those of the catalog, which name topics in full.
+
+use super::rights::Rights;
+use crate::ast::{self, GrantTarget, TopicName};
+use crate::error::ErrorKind;
+use crate::value::Value;
+use auth::{AccessTarget, Action};
+use cluster::catalog::Operation;
+use cluster::catalog::{Grant, Resource, ResourceKind, User};
+use std::collections::BTreeMap;
+
+impl Rights<'_> {
+    /// The grants of a GRANT or a REVOKE.
+    pub(super) fn grants(&self, statement: &ast::Grant) -> Result<Vec<Grant>, ErrorKind> {
+        let resource = self.resource(statement)?;
+        Ok(statement
+            .operations
+            .iter()
+            .map(|operation| Grant::new(*operation, resource.clone()))
+            .collect())
+    }
+
+    /// What a GRANT or a REVOKE is on. The database of a topic must exist, unless the user has a grant there already.
+    pub(super) fn resource(&self, statement: &ast::Grant) -> Result<Resource, ErrorKind> {
+        let full_name = |topic: &TopicName| {
+            let is_granted = |user: &User| user.grants.iter().any(|grant| grant.resource.name == topic.plain());
+            let (namespace, database) = match self.database_of(topic) {
+                Err(_) if topic.database.is_some() && self.user(&statement.user).is_ok_and(is_granted) => {
+                    return Ok(topic.plain());
+                }
+                found => found?,
+            };
+            self.may(Action::Administer, AccessTarget::Database(database), &topic.plain())?;
+            Ok::<_, ErrorKind>(format!("{}.{}.{}", namespace.name, database.name, topic.name))
+        };
+        // As in an ACL: without plain names, only a full name has dots.
+        let is_full = |prefix: &TopicName| prefix.database.is_none() && !self.names.is_short(&prefix.name);
+        Ok(match &statement.on {
+            GrantTarget::Topic(topic) => Resource::named(ResourceKind::Topic, full_name(topic)?),
+            GrantTarget::TopicPrefix(prefix) if is_full(prefix) => {
+                Resource::prefixed(ResourceKind::Topic, &prefix.name)
+            }
+            GrantTarget::TopicPrefix(prefix) => Resource::prefixed(ResourceKind::Topic, full_name(prefix)?),
+            GrantTarget::FullPrefix(prefix) => Resource::prefixed(ResourceKind::Topic, prefix),
+            GrantTarget::Group(group) => Resource::named(ResourceKind::Group, group),
+            GrantTarget::GroupPrefix(prefix) => Resource::prefixed(ResourceKind::Group, prefix),
+            GrantTarget::Store => Resource::named(ResourceKind::Store, ""),
+        })
+    }
+}
+
+/// What ends when a grant is revoked: `all` stands for each operation.
+pub(super) fn revoked_with(grant: Grant) -> Vec<Grant> {
+    if grant.operation != Operation::All {
+        return vec![grant];
+    }
+    let operations = grant.resource.kind.operations().iter();
+    operations
+        .map(|operation| Grant::new(*operation, grant.resource.clone()))
+        .collect()
+}
+
+/// How a statement names a resource, whatever is selected.
+pub(super) fn target(Resource { kind, is_prefix, name }: Resource) -> GrantTarget {
+    let topic = match name.splitn(3, '.').collect::<Vec<_>>()[..] {
+        [namespace, database, name] if !namespace.is_empty() && !database.is_empty() => Some(TopicName {
+            database: Some((namespace.into(), database.into())),
+            name: name.into(),
+        }),
+        _ => None,
+    };
+    match (kind, topic) {
+        (ResourceKind::Topic, Some(prefix)) if is_prefix => GrantTarget::TopicPrefix(prefix),
+        (ResourceKind::Topic, Some(topic)) => GrantTarget::Topic(topic),
+        (ResourceKind::Topic, None) => GrantTarget::FullPrefix(name),
+        (ResourceKind::Group, _) if is_prefix => GrantTarget::GroupPrefix(name),
+        (ResourceKind::Group, _) => GrantTarget::Group(name),
+        (ResourceKind::Store, _) => GrantTarget::Store,
+    }
+}
+
+/// The operations that a user is granted on resources of a kind, by what follows `ON`.
+pub(super) fn describe_grants(user: &User, kind: ResourceKind) -> Value {
+    let mut operations: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for grant in user.grants.iter().filter(|grant| grant.resource.kind == kind) {
+        operations
+            .entry(target(grant.resource).to_string())
+            .or_default()
+            .push(grant.operation.to_string().into());
+    }
+    // A user with an empty list has lost what its role gave it.
+    let is_restricted = match kind {
+        ResourceKind::Topic => user.granted,
+        ResourceKind::Group => user.has_group_grants,
+        ResourceKind::Store => false,
+    };
+    let is_shown = is_restricted || !operations.is_empty();
+    is_shown
+        .then(|| Value::object(operations.into_iter().map(|(on, all)| (on, Value::Array(all)))))
+        .into()
+}

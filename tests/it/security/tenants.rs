@@ -1,0 +1,108 @@
+//! Several tenants share a store, and none can harm another.
+
+mod audit;
+mod exhaustion;
+mod largest_requests;
+mod offsets;
+mod passwords;
+mod rights;
+mod tools;
+
+use super::authorization::calls::*;
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
+use kafka_protocol::messages::*;
+
+const PASSWORD: &str = "correct horse";
+const PLAIN: &[&str] = &["--kafka-plain-names"];
+
+/// A node with the owner `root`, and the topic `t` in the databases `shop.db`, `shop.other` and `legacy.db`.
+struct SharedStore {
+    node: Process,
+}
+
+impl SharedStore {
+    fn start(arguments: &[&str]) -> Self {
+        let node = Process::start(arguments);
+        for (namespace, database) in [("shop", "db"), ("shop", "other"), ("legacy", "db")] {
+            node.script(&format!(
+                "DEFINE NAMESPACE IF NOT EXISTS {namespace}; USE NAMESPACE {namespace}; DEFINE DATABASE {database}"
+            ));
+            node.script(&format!("DEFINE TOPIC {namespace}.{database}.t"));
+        }
+        node.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));
+        Self { node }
+    }
+
+    fn own(&self, script: &str) -> String {
+        self.node.script_as("root", PASSWORD, script)
+    }
+
+    fn try_as(&self, user: &str, script: &str) -> (u16, String) {
+        self.node.try_script_as(Some((user, PASSWORD)), script)
+    }
+
+    fn wire(&self, user: &str) -> Wire {
+        Wire::signed_in(self.node.kafka, user, PASSWORD)
+    }
+
+    /// Declares a user, and signs in. `rights`: what follows its name.
+    fn user(&self, name: &str, rights: &str) -> Wire {
+        self.own(&format!("DEFINE USER {name} {rights} PASSWORD '{PASSWORD}'"));
+        self.wire(name)
+    }
+
+    #[track_caller]
+    fn assert_peak_below(&self, mib: u64, after: &str) {
+        let peak = self.node.peak_memory_kib() >> 10;
+        assert!(peak < mib, "the node took {peak} MiB after {after}");
+    }
+}
+
+/// Checks that a tenant can write and read its topic, and begin new groups.
+#[track_caller]
+fn assert_served(wire: &mut Wire, name: &str) {
+    let new_group = || uuid::Uuid::new_v4().to_string();
+    let codes = [
+        produce(wire, name),
+        fetch(wire, name),
+        join(wire, &new_group(), name),
+        offset_commit(wire, &new_group(), name),
+    ];
+    assert_eq!(codes, [0; 4]);
+}
+
+/// The topics in which a group has offsets.
+fn committed_topics(wire: &mut Wire, id: &str) -> Vec<String> {
+    let request = OffsetFetchRequest::default().with_group_id(group(id)).with_topics(None);
+    let answer = harness::wait::until_some("the coordinator answers", || {
+        Some(wire.call::<_, OffsetFetchResponse>(ApiKey::OffsetFetch, 7, &request))
+            .filter(|answer| answer.error_code != 14)
+    });
+    assert_eq!(answer.error_code, 0);
+    answer.topics.iter().map(|topic| topic.name.to_string()).collect()
+}
+
+fn listed_groups(wire: &mut Wire) -> Vec<String> {
+    let answer: ListGroupsResponse = wire.call(ApiKey::ListGroups, 4, &ListGroupsRequest::default());
+    answer.groups.iter().map(|listed| listed.group_id.to_string()).collect()
+}
+
+/// Makes a stable group whose only member has 3 MB of metadata.
+fn join_with_much_metadata(wire: &mut Wire, id: &str, name: &str) {
+    let mut request = join_request(id, name, "").with_session_timeout_ms(1_800_000);
+    request.protocols[0].metadata = [&request.protocols[0].metadata[..], &vec![0; 3_000_000]]
+        .concat()
+        .into();
+    let joined: JoinGroupResponse = wire.call(ApiKey::JoinGroup, 3, &request);
+    let sync = SyncGroupRequest::default()
+        .with_group_id(group(id))
+        .with_member_id(joined.member_id)
+        .with_generation_id(joined.generation_id);
+    assert_eq!(
+        wire.call::<_, SyncGroupResponse>(ApiKey::SyncGroup, 3, &sync)
+            .error_code,
+        0
+    );
+}
