@@ -83,6 +83,7 @@ impl KafkaPeer {
             listener: Listener::default(),
             sign_in: SignIn::new(session),
             ended: CancellationToken::new(),
+            disconnected: CancellationToken::new(),
             refusals: RepeatFilter::default(),
             refused_batches: RefusedBatches::default(),
             redirects: Redirects::default(),
@@ -139,6 +140,8 @@ pub(crate) struct KafkaPeer {
     pub sign_in: SignIn,
     /// Cancelled when the signed-in user is dropped or changed.
     pub ended: CancellationToken,
+    /// Cancelled when the client has closed the connection. Its last requests may still be running.
+    pub disconnected: CancellationToken,
     /// Denials that were logged already.
     pub refusals: RepeatFilter,
     /// Batches that its producers must send again.

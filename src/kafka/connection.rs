@@ -119,7 +119,10 @@ where
         tokio::select! {
             biased;
             () = shared.stopping.cancelled() => KafkaEnd::Stopping,
-            error = read(&mut source, buffer, &shared, &peer, &activity, queue) => error.into(),
+            error = read(&mut source, buffer, &shared, &peer, &activity, queue) => {
+                peer.disconnected.cancel();
+                error.into()
+            }
         }
     };
     let ended = tokio::select! {

@@ -59,6 +59,11 @@ impl Connection {
         Self::new(Box::new(stream))
     }
 
+    /// Closes the connection for requests. Answers still arrive.
+    pub fn stop_sending(&self) -> io::Result<()> {
+        self.stream.socket().shutdown(std::net::Shutdown::Write)
+    }
+
     fn new(stream: Box<dyn Stream>) -> Self {
         Self {
             stream,
