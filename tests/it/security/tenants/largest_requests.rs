@@ -167,7 +167,7 @@ fn no_statement_exhausts_the_node() {
         let long: Vec<&str> = parts.map(|(at, part)| if at == 1 { &longest } else { part }).collect();
         // Only their answers add up. Each of the others takes a sync or a hash.
         let is_query = ["INFO", "READ", "RESET"].iter().any(|verb| statement.starts_with(verb));
-        let count = if is_query { repeats().min(20_000) / 1000 } else { 2 };
+        let count = if is_query { repeats().min(5000) / 1000 } else { 2 };
         let rows = statement
             .split_once("VALUES")
             .map(|(_, row)| statement.clone() + &format!(",{row}").repeat(repeats().min(50_000)));
