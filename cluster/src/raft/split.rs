@@ -60,7 +60,7 @@ impl RangeHost {
     /// Lets a range that this node leads continue in a term above `term`. That takes an election.
     pub async fn raise_term(&self, id: RangeId, term: u64) {
         if let Some(range) = self.range(id)
-            && skip_to_term(range.raft(), term, NodeId::default()).await.is_ok()
+            && skip_to_term(range.raft(), term + 1, NodeId::default()).await.is_ok()
         {
             self.elect(id).await;
         }

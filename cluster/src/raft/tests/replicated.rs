@@ -244,6 +244,17 @@ async fn a_range_continues_in_a_raised_term() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_term_is_raised_also_if_it_equals_the_minimum() {
+    let cluster = RaftCluster::formed(3, config(), None).await;
+    let (leader, before) = cluster.led().await;
+    cluster.host(leader).raise_term(RANGE, before).await;
+    until("a leader of a later term", || {
+        cluster.leader().is_some_and(|(_, term)| term > before)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_takes_no_bulk_still_hears_the_leader() {
     let config = HostConfig {
         election: (Duration::from_millis(1000), Duration::from_millis(2000)),
