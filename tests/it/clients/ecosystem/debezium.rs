@@ -10,7 +10,7 @@ use harness::install;
 use serde_json::json;
 
 #[test]
-#[ignore = "needs Java, PostgreSQL"]
+#[ignore = "run by hand, with Java, PostgreSQL: CI runs the same scenario on three members"]
 fn changes_of_a_table_arrive_on_one_node() {
     run(scenario, 1);
 }

@@ -16,7 +16,7 @@ const INTERNAL_TOPICS: [&str; 3] = ["connect-configs", "connect-offsets", "conne
 const LINE_BYTES: u64 = 9;
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
 fn connectors_resume_after_kills_on_one_node() {
     run(scenario, 1);
 }

@@ -26,7 +26,7 @@ heartbeat.interval.ms=1000
 ";
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
 fn state_is_restored_after_kills_on_one_node() {
     run(scenario, 1);
 }

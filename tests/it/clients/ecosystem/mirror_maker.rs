@@ -22,7 +22,7 @@ refresh.groups.interval.seconds=5
 ";
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
 fn mirroring_resumes_after_kills_on_one_node() {
     run(scenario, 1);
 }

@@ -8,7 +8,7 @@ use harness::program::piped;
 const EVENTS: &str = "This is my first event\nThis is my second event\n";
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
 fn kafkas_quickstart_runs_on_one_node() {
     run(scenario, 1);
 }

@@ -8,7 +8,7 @@ use super::{run, until};
 use harness::install;
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
 fn schemas_survive_compaction_and_a_kill_on_one_node() {
     run(scenario, 1);
 }

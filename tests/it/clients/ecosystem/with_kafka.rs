@@ -21,7 +21,7 @@ config.storage.replication.factor=1
 ";
 
 #[test]
-#[ignore = "needs Java"]
+#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
 fn kafkas_sample_file_mirrors_in_both_directions_on_one_node() {
     run(scenario, 1);
 }
