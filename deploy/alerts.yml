@@ -167,6 +167,15 @@ groups:
           description: Look at its consumers. INFO FOR GROUP shows its members and the lag of each partition.
           runbook: docs/operate/operations.md#find-out-why-a-consumer-is-slow
 
+      - alert: TessaridbBackupLate
+        expr: max by (job) (tessaridb_backup_lag_seconds and tessaridb_backup_late == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The newest point of the backup is {{ $value | humanizeDuration }} old."
+          description: INFO FOR BACKUP says why. Check the bucket and its keys.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbProduceSlow
         expr: |
           histogram_quantile(0.99,

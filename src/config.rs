@@ -266,6 +266,10 @@ pub struct Cluster {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Storage")]
 pub struct Storage {
+    /// Where the backup is: s3://NAME/PREFIX, gs://.., az://.., or file:///FOLDER that all members share. Keys come from the
+    /// provider's variables, such as AWS_ACCESS_KEY_ID. ALTER STORE BACKUP starts the backup.
+    #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
+    pub bucket: Option<String>,
     /// Size in bytes at which a partition's segment file is closed.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEGMENT_BYTES", default_value_t = 536_870_912,
           value_parser = clap::value_parser!(u64).range(1_048_576..=2_147_483_648))]

@@ -68,7 +68,11 @@ impl Node {
         port: Option<&PeerPort>,
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
-        let store = LocalStore::open(folder, &settings::store(config, &folder.dir), port, reason).await?;
+        let settings = StoreSettings {
+            bucket: config.storage.bucket.as_deref().map(backup::open_bucket).transpose()?,
+            ..settings::store(config, &folder.dir)
+        };
+        let store = LocalStore::open(folder, &settings, port, reason).await?;
         store.catch_up(reason).await?;
         let broker = store.broker.clone();
         let auth = Arc::new(Auth::new(broker.catalog().clone(), AuthConfig::default()));
@@ -90,7 +94,8 @@ impl Node {
         if let Some(membership) = &membership {
             membership.report_load(load.source());
         }
-        let engine = Engine::new(broker.clone(), auth.clone(), groups.clone(), settings);
+        let engine =
+            Engine::new(broker.clone(), auth.clone(), groups.clone(), settings).with_backup(store.backup.clone());
         Ok(Self {
             store,
             auth,

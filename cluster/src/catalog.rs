@@ -8,6 +8,7 @@
 //! A proposal's answer arrives after the view that contains it is published on this node.
 
 mod accounts;
+mod backup;
 mod cleanup;
 mod command;
 mod error;
@@ -28,6 +29,7 @@ mod users;
 mod version;
 
 pub use accounts::{Account, Charge, Charges};
+pub use backup::{BackupCommand, BackupSchedule, Restore, RestoreSpec, RestoreState};
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
@@ -48,7 +50,7 @@ pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
 pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
 pub use state::{
     CatalogState, GroupRecord, GroupSetting, GroupSettings, MAX_DECLARED_BYTES, MAX_GROUP_RECORD_BYTES, MAX_PARTITIONS,
-    MAX_REPLICAS,
+    MAX_REPLICAS, SavedCatalog,
 };
 
 pub(crate) use state::Candidate;

@@ -61,6 +61,10 @@ pub enum Bug {
     IgnoresRemainingCopies,
     /// No member offers to relay calls.
     NeverRelays,
+    /// The archiver confirms a manifest without checking that its predecessor is still in the bucket.
+    SkipsFence,
+    /// A round of the backup reads the positions after the records.
+    ReadsPositionsLast,
 }
 
 /// Whether this process has the bug.

@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
 use storage::ids::{NamespaceId, UserId};
 
-pub(super) use proto::{Append, AppendItem, PositionVerdict};
+pub(super) use proto::{Append, AppendItem, PositionVerdict, RestoreBatches};
 
 /// The newest version of commands. A command has the oldest version that can express it.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,6 +44,8 @@ pub(super) enum RangeCommand {
     },
     /// Forgets the first state of a child, which a majority of its voters has.
     ReleaseChild(RangeId),
+    /// Appends batches from a backup.
+    Restore(RestoreBatches),
 }
 
 /// Partitions as messages list them: the topics, and the indexes.
@@ -68,6 +70,7 @@ impl RangeCommand {
         let version = match self {
             Self::ChangePositions { term: Some(_), .. } => 2,
             Self::SplitOff { .. } | Self::ReleaseChild(_) => 3,
+            Self::Restore(_) => 4,
             _ => 1,
         };
         let kind = Some(match self {
@@ -104,6 +107,7 @@ impl RangeCommand {
                 })
             }
             Self::ReleaseChild(child) => Kind::ReleaseChild(child.0),
+            Self::Restore(restore) => Kind::Restore(restore),
         });
         proto::RangeCommand { version, kind }.encode_to_vec()
     }
@@ -137,6 +141,7 @@ impl RangeCommand {
                     partitions: from_columns(split.topics, split.indexes).collect(),
                 },
                 Kind::ReleaseChild(child) => Self::ReleaseChild(RangeId(child)),
+                Kind::Restore(restore) => Self::Restore(restore),
             },
         )
     }
@@ -304,6 +309,8 @@ pub(super) struct RangeAnswer {
     /// The log start of each trimmed partition, `None` for one that was dropped or has moved.
     pub log_starts: Vec<Option<Offset>>,
     pub positions: Option<PositionVerdict>,
+    /// The end of the partition, unless a restore was refused.
+    pub restored_end: Option<Offset>,
 }
 
 impl RangeAnswer {
@@ -312,6 +319,7 @@ impl RangeAnswer {
             verdicts: self.verdicts.into_iter().map(Into::into).collect(),
             log_starts: self.log_starts.into_iter().map(or_absent).collect(),
             positions: self.positions.map(Into::into),
+            restored_end: self.restored_end.map(|end| end.0),
         };
         message.encode_to_vec().into()
     }
@@ -323,6 +331,7 @@ impl RangeAnswer {
             positions: message.positions.and_then(|verdict| verdict.try_into().ok()),
             verdicts: message.verdicts.into_iter().map(Into::into).collect(),
             log_starts: message.log_starts.into_iter().map(present).collect(),
+            restored_end: message.restored_end.map(Offset),
         }
     }
 }

@@ -21,6 +21,7 @@
 //! Stop order: protocol servers, [`Broker::stop`], ranges, logs.
 
 mod append;
+mod archive;
 mod checkpoint;
 mod command;
 mod declare;
@@ -69,6 +70,7 @@ use upkeep::scrub::Scrubber;
 use upkeep::space::SpaceWatch;
 
 pub use append::{AppendTotals, Appender};
+pub use archive::{ArchiveAccess, ChangedReaders, LedRange};
 pub use checkpoint::{forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use cluster::peer::proto::{GroupMetadata, Position};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
@@ -326,6 +328,7 @@ pub struct Broker {
     pub positions: Arc<PositionStore>,
     pub declarations: Arc<Declarations>,
     pub deleter: Deleter,
+    pub archive: ArchiveAccess,
     pub ranges: Arc<Ranges>,
     pub hosting: Hosting,
     parts: BrokerParts,
@@ -381,6 +384,7 @@ impl Broker {
                 queries: queries.clone(),
                 declarations: declarations.clone(),
             },
+            archive: ArchiveAccess { ranges: ranges.clone() },
             hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),
             _server: server.open(&parts.forward),

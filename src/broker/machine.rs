@@ -14,9 +14,11 @@
 
 mod append;
 mod install;
+mod restore;
 mod space_use;
 mod split;
 
+use super::archive::ReaderJournal;
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
 use super::command::{PositionVerdict, RangeAnswer, RangeCommand};
 use super::positions::Positions;
@@ -50,6 +52,8 @@ pub(super) struct RangeView {
     /// This node, and the range's leadership. Set when the range is served.
     pub(super) leadership: OnceLock<(NodeId, watch::Receiver<Leadership>)>,
     pub(super) positions: Mutex<Positions>,
+    /// Which of them the backup must read again. Lock it after `positions`.
+    pub(super) journal: Mutex<ReaderJournal>,
     /// The logs of the partitions that have stored a record.
     pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
     /// The partitions that splits have given to other ranges.
@@ -129,6 +133,14 @@ impl Partition {
         }
     }
 
+    /// A partition that gets its first batch.
+    fn create(id: PartitionId, logs: &Logs, view: &RangeView) -> Self {
+        view.topics.lock().insert(id.topic);
+        let log = logs.partition(id);
+        view.logs.lock().insert(id, log.clone());
+        Self::new(log, ProducerTable::default(), Offset(0))
+    }
+
     /// Adds the partition's rows to a snapshot.
     fn add_to_snapshot(&self, rows: &mut CheckpointRows) {
         let mut checkpoint = self.log.checkpoint();
@@ -198,6 +210,7 @@ impl PartitionMachine {
         *self.view.topics.lock() = self.partitions.keys().chain(moved.iter()).map(|id| id.topic).collect();
         *self.view.logs.lock() = logs.iter().map(|(id, log, _)| (*id, log.clone())).collect();
         *self.view.positions.lock() = state.positions;
+        *self.view.journal.lock() = ReaderJournal::default();
         *self.view.dropped.lock() = state.dropped;
         logs
     }
@@ -258,6 +271,7 @@ impl Machine for PartitionMachine {
                 let (dropped, mut positions) = (self.view.dropped.lock(), self.view.positions.lock());
                 let is_dropped = |topic| dropped.contains(&topic);
                 answer.positions = Some(positions.change(database, &reader, changes, max_bytes, is_dropped));
+                self.view.journal.lock().note(database, reader);
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
             Some(RangeCommand::SplitOff {
@@ -266,6 +280,7 @@ impl Machine for PartitionMachine {
                 partitions,
             }) => self.split_off(at, child, voters, partitions),
             Some(RangeCommand::ReleaseChild(child)) => self.release_child(at, child),
+            Some(RangeCommand::Restore(restore)) => answer.restored_end = self.restore_batches(at, &restore, &command),
             None if RangeCommand::is_newer(&command.head) => return Err(NewerVersion("a range's command".into())),
             None => tracing::error!(range = %self.range, index = at.index.0, "malformed command in the log, skipped"),
         }

@@ -37,7 +37,8 @@ pub struct StoredReader {
 }
 
 impl StoredReader {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// A `ReaderRow` in Protobuf.
+    pub fn encode(&self) -> Vec<u8> {
         let position = |(id, position): (&PartitionId, &Position)| PositionRow {
             topic: id.topic.0,
             index: id.index,
@@ -53,7 +54,8 @@ impl StoredReader {
         row.encode_to_vec()
     }
 
-    pub(super) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
+    /// Reads the result of [`Self::encode`].
+    pub fn decode(row: &[u8]) -> Result<Self, DecodeError> {
         let row = ReaderRow::decode(row)?;
         let position = |at: PositionRow| (PartitionId::new(at.topic, at.index), at.position.unwrap_or_default());
         Ok(Self {

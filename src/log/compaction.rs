@@ -98,7 +98,7 @@ impl KeyTable {
 }
 
 impl PartitionLogState {
-    fn compacted_end(&self) -> Offset {
+    pub(super) fn compacted_end(&self) -> Offset {
         let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate() {
             end = segment.marks.compacted_end.max(end);
@@ -365,6 +365,9 @@ impl<'a> CompactionPass<'a> {
         let horizon_ms = batch.delete_horizon().filter(|_| record.value.is_none());
         let has_expired =
             horizon_ms.is_some_and(|horizon_ms| self.rules.removes((horizon_ms, record.offset), self.log_end));
+        if has_expired {
+            self.log.note_purge(record.offset + 1);
+        }
         // As in Kafka, records without a key are removed. They are from before the topic was compacted.
         !has_expired && record.key.is_some_and(|key| self.keys.is_newest(key, record.offset))
     }

@@ -9,9 +9,9 @@ pub(super) struct Epochs {
 }
 
 impl Epochs {
-    /// Records an append of `epoch` at `offset`.
+    /// Records an append of `epoch` at `offset`. Fillers have the epoch -1, and begin none.
     pub fn note(&mut self, epoch: i32, offset: Offset) {
-        if self.latest().is_none_or(|latest| epoch > latest) {
+        if epoch > self.latest().unwrap_or(-1) {
             self.list.push((epoch, offset));
         }
     }

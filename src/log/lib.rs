@@ -52,6 +52,7 @@ pub use rewrite::{OnRead, RewriteError, RewriteResult};
 pub use scrub::Scrubbed;
 pub use shared::LogHealth;
 pub use times::UNKNOWN_TIME;
+pub use transfer::{CopyMark, decode_chunk};
 
 use bytes::{Buf, Bytes};
 use record::{BatchHeader, HEADER_LEN, empty_batch};
@@ -98,7 +99,7 @@ pub struct StampedBatch {
 
 impl StampedBatch {
     /// Whether it has fewer records than offsets.
-    fn has_gaps(&self) -> bool {
+    pub fn has_gaps(&self) -> bool {
         // The count of records ends the header.
         let mut bytes = Buf::chain(&self.head[..], &self.rest[..]);
         bytes.advance(HEADER_LEN - 4);
@@ -127,7 +128,7 @@ impl StampedBatch {
 
     /// Batches without records that stand for offsets that compaction has removed. With them, each stored batch begins
     /// where the previous one ends. That protects base offsets, which no checksum covers. Reads skip them.
-    fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
+    pub fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
         (gap.start.0..gap.end.0)
             .step_by(i32::MAX as usize)
             .map(Offset)

@@ -59,7 +59,9 @@ pub(super) struct PartitionLogState {
     /// The log end of the last durable checkpoint. Recovery keeps everything below it.
     pub checkpoint_end: Offset,
     /// How often compaction has replaced segments.
-    pub rewrites: u64,
+    pub rewrites: u32,
+    /// Since the log was opened, no rewrite has removed a tombstone from this offset on.
+    pub purged_end: Offset,
     pub epochs: Epochs,
     /// Contiguous; all but the last are closed.
     pub segments: VecDeque<Segment>,
@@ -222,6 +224,17 @@ impl PartitionLog {
         let to = to.min(state.log_end);
         if to > state.log_start {
             self.remove_below(to, state);
+        }
+    }
+
+    /// Deletes all records, and lets the next append begin at `offset`. Does nothing if the log reaches that far.
+    pub fn skip_to(self: &Arc<Self>, offset: Offset) {
+        if offset > self.log_end() {
+            self.trim(Offset::MAX);
+            let state = &mut *self.state.lock();
+            state.log_start = offset;
+            state.log_end = offset;
+            state.epochs = Epochs::default();
         }
     }
 

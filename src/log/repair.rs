@@ -235,6 +235,8 @@ impl Repair {
                 .segments
                 .push_front(Segment::found(missing_first_segment().base, FILE_HEADER, 0));
         }
+        // The other copy may lack tombstones that this one had.
+        log.note_purge(end);
         self.draft.commit(self.append_ms, self.marks)?;
         let repaired = self.old.unwrap_or_else(missing_first_segment).base..end;
         let mut damaged = log.shared.damaged.lock();

@@ -33,7 +33,35 @@ struct ChunkBatch {
     batch: Bytes,
 }
 
+/// How far a log was compacted when a copy of it began.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyMark {
+    rewrites: u32,
+    compacted_end: Offset,
+}
+
 impl PartitionLog {
+    /// Call it before the first chunk of a copy is read.
+    pub fn copy_mark(&self) -> CopyMark {
+        let state = self.state.lock();
+        CopyMark {
+            rewrites: state.rewrites,
+            compacted_end: state.compacted_end(),
+        }
+    }
+
+    /// Whether the chunks that were read since `mark` may have a deleted key, and lack its tombstone.
+    pub fn has_overtaken(&self, mark: CopyMark) -> bool {
+        let state = self.state.lock();
+        state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
+    }
+
+    /// Notes that a rewrite is about to remove tombstones below `end`.
+    pub(super) fn note_purge(&self, end: Offset) {
+        let mut state = self.state.lock();
+        state.purged_end = state.purged_end.max(end);
+    }
+
     /// Encodes the batches between `from` and `to` for [`Self::append_chunk`] on another member: about `max_bytes`, but
     /// at least one batch. Both offsets are batch boundaries. If the log start is after `from`, the chunk begins there.
     ///
@@ -93,12 +121,8 @@ impl PartitionLog {
             Some(Err(_)) => self.log_end(),
             None => log_start.min(to),
         };
-        if first > self.log_end() && log_start > self.log_end() {
-            // The next append begins there.
-            self.trim(Offset::MAX);
-            let state = &mut *self.state.lock();
-            (state.log_start, state.log_end) = (first, first);
-            state.epochs = Epochs::default();
+        if log_start > self.log_end() {
+            self.skip_to(first);
         }
         for batch in batches {
             let (batch, log_end) = (batch?, self.log_end());
@@ -123,7 +147,12 @@ impl PartitionLog {
 }
 
 /// The log start of a chunk's sender, and the chunk's batches. Each is verified, and has at least one offset.
-pub(super) fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io::Result<StampedBatch>>)> {
+///
+/// Chunks that follow each other can be decoded as one.
+///
+/// # Errors
+/// `InvalidData` if the chunk or a batch is damaged.
+pub fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io::Result<StampedBatch>>)> {
     let Chunk { log_start, batches } = Chunk::decode(chunk)?;
     let batches = batches.into_iter().map(|ChunkBatch { append_ms, batch }| {
         let header = BatchHeader::parse(&batch).map_err(malformed)?;

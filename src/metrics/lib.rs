@@ -117,6 +117,24 @@ metrics! {
         replication_lag_bytes: Gauge,
     }
 
+    /// Metrics of the backup.
+    BackupMetrics {
+        /// Age of the newest complete point. Only the catalog's leader reports it; 0 on the other members.
+        backup_lag_seconds: Gauge,
+        /// 1 on the catalog's leader while that age is above 12 rounds.
+        backup_late: Gauge,
+        /// Number of the last manifest that this member has written and confirmed.
+        backup_manifest: Gauge,
+        /// Requests to the bucket, by method.
+        bucket_requests: ByLabel<Counter>,
+        /// Requests to the bucket that failed.
+        bucket_failures: Counter,
+        /// Bytes written to the bucket.
+        bucket_written_bytes: Counter,
+        /// Bytes read from the bucket.
+        bucket_read_bytes: Counter,
+    }
+
     /// Metrics of the broker. The leader of a partition counts its appends and reads.
     BrokerMetrics {
         /// Bytes of record batches appended, in the size that the producer sent.
@@ -407,6 +425,9 @@ mod tests {
             node.register(to);
             ClusterMetrics::default().register(to);
             BrokerMetrics::default().register(to);
+            let backup = BackupMetrics::default();
+            backup.bucket_requests.get_or_create(&[("method", "put")]).inc();
+            backup.register(to);
             topics.register(to);
             groups.register(to);
             AuthMetrics::default().register(to);
@@ -438,7 +459,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 15 + 11 + 14 + 5 + 2 + 2 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 15 + 11 + 7 + 14 + 5 + 2 + 2 + 3 * 6 + 1 + 2 + 3);
     }
 
     #[test]

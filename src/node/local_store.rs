@@ -13,6 +13,7 @@ use crate::node::folder::open::{Damaged, Storage, mark_damage, may_hide_damage, 
 use crate::node::folder::rejoin::rejoin;
 use crate::node::folder::scrub::{FolderDamage, FolderScrubber};
 use crate::node::folder::start_checks;
+use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, command_check};
 use cluster::catalog::{Catalog, CatalogMachine};
 use cluster::forward::{Forward, ForwardParts};
@@ -40,6 +41,8 @@ pub struct StoreSettings {
     pub log: LogConfig,
     /// Of the broker and the scrubbers.
     pub broker: BrokerConfig,
+    /// Where the backup is.
+    pub bucket: Option<Arc<dyn ObjectStorage>>,
 }
 
 /// This node's part of a running store.
@@ -48,6 +51,8 @@ pub struct LocalStore {
     pub id: NodeId,
     /// Kafka's semantics over the ranges.
     pub broker: Arc<Broker>,
+    /// This node's part in the backup.
+    pub backup: Arc<Backup>,
     /// The ranges.
     pub host: RangeHost,
     /// The partition logs.
@@ -143,6 +148,7 @@ impl LocalStore {
             clock: clock.clone(),
             config: settings.broker.clone(),
         });
+        let backup = Backup::new(broker.clone(), settings.bucket.clone());
         let mut links = peering.map(|peering| peering.serve(&host, &broker)).transpose()?;
         let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
         raise_version_if_alone(&catalog).await;
@@ -152,6 +158,7 @@ impl LocalStore {
 
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
         let mut tasks = JoinSet::new();
+        tasks.spawn(backup.clone().run());
         tasks.spawn(ranges::follow_catalog(host.clone(), broker.clone(), id, membership));
         if let Some(links) = &mut links {
             links.start();
@@ -173,6 +180,7 @@ impl LocalStore {
         Ok(Self {
             id,
             broker,
+            backup,
             host,
             logs,
             folder_damage,

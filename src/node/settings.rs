@@ -22,6 +22,7 @@ pub fn store(config: &Config, dir: &Path) -> StoreSettings {
         host: host(config, dir),
         log: log(config, dir),
         broker: broker(config),
+        bucket: None,
     }
 }
 

@@ -69,12 +69,54 @@ pub enum Statement {
     Declare(Declaration),
     /// Changes members, users or grants.
     Administer(Administration),
+    /// Saves, checks or restores.
+    Backup(BackupStatement),
     /// `BEGIN`: the declarations until COMMIT are applied atomically.
     Begin,
     /// `COMMIT`.
     Commit,
     /// `CANCEL`: drops the declarations since BEGIN.
     Cancel,
+}
+
+/// A statement about the backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupStatement {
+    /// `ALTER STORE BACKUP`. What is left out stays as it is, or gets its default.
+    Start {
+        /// `EVERY`, in milliseconds.
+        every_ms: Option<u64>,
+        /// `KEEP`, in milliseconds.
+        keep_ms: Option<u64>,
+    },
+    /// `ALTER STORE BACKUP NONE`.
+    Stop,
+    /// `BACKUP STORE`.
+    Save {
+        /// With `FORCE`.
+        is_forced: bool,
+    },
+    /// `CHECK BACKUP`.
+    Check,
+    /// `RESTORE`.
+    Restore(RestoreStatement),
+    /// `CANCEL RESTORE`.
+    CancelRestore,
+}
+
+/// `RESTORE TOPIC` and `RESTORE STORE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreStatement {
+    /// `None`: the store.
+    pub topic: Option<TopicName>,
+    /// `AS`, only for a topic.
+    pub new_name: Option<TopicName>,
+    /// `AT`.
+    pub at: Option<PointInTime>,
+    /// With `RETAIN NONE`.
+    pub lifts_retention: bool,
+    /// With `SKIP DAMAGED`.
+    pub skips_damaged: bool,
 }
 
 /// `PRODUCE INTO`: a record as Kafka clients send it.
@@ -182,6 +224,8 @@ pub enum Info {
     Node,
     Health,
     Quotas,
+    /// With `AT`.
+    Backup(Option<PointInTime>),
     Users,
     User(String),
     Groups,

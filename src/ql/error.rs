@@ -116,6 +116,9 @@ pub enum ErrorKind {
     /// The tenant has used up its share of a limit.
     #[error("{0}")]
     NoRoom(String),
+    /// The state of the bucket does not allow the statement.
+    #[error("{0}")]
+    Backup(String),
     #[error("{0} is the last owner of the store; declare another one first")]
     LastOwner(String),
     /// The first user closes the store for everybody else.
@@ -154,6 +157,7 @@ impl ErrorKind {
             | Self::GroupHasMembers(_)
             | Self::NodeTombstoned(_)
             | Self::NoRoom(_)
+            | Self::Backup(_)
             | Self::LastOwner(_)
             | Self::FirstUserNotOwner => Code::Conflict,
             Self::NoLeader(_) | Self::Retry(_) | Self::OutcomeUnknown(_) => Code::Retry,

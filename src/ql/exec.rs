@@ -4,6 +4,7 @@
 //! and the effects of earlier statements remain.
 
 mod append;
+mod backups;
 mod compaction;
 mod declare;
 mod explain;
@@ -43,6 +44,7 @@ use crate::parser::{parse_measured, value_memory};
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
 use auth::{Action, Auth, Caller, Subject, access_rights};
+use backup::Backup;
 use broker::Broker;
 use bytes::Bytes;
 use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogState, Requester, Scope, User};
@@ -151,6 +153,7 @@ pub struct Engine {
     reader: MessageReader,
     groups: GroupDirectory,
     members: MemberDirectory,
+    backup: Option<Arc<Backup>>,
     answer_bytes: usize,
     /// The number of partitions for which further READs can wait.
     waits: Semaphore,
@@ -199,6 +202,7 @@ impl Engine {
             broker,
             auth,
             settings,
+            backup: None,
             answer_bytes: ANSWER_BYTES,
             waits: Semaphore::new(MAX_WAITING_PARTITIONS),
             stopping: CancellationToken::new(),
@@ -208,6 +212,12 @@ impl Engine {
     /// Adds the load of this node, and access to the other members of the store if it can have some.
     pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
         (self.members.membership, self.members.load) = (members, Some(load));
+        self
+    }
+
+    /// Adds the statements about the backup.
+    pub fn with_backup(mut self, backup: Arc<Backup>) -> Self {
+        self.backup = Some(backup);
         self
     }
 
@@ -311,6 +321,7 @@ impl ScriptRun<'_> {
                 }
                 self.apply(by, command, implied, line).await?;
             }
+            Statement::Backup(statement) => return self.backup(statement, &rights).boxed().await,
             Statement::Begin => self.group = Some(DeclarationGroup::begin(by, view)),
             Statement::Cancel => self.group = None,
             Statement::Commit => {

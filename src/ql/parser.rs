@@ -1,5 +1,6 @@
 //! The parser. The entry point is [`parse`]. A script with any error is refused as a whole.
 
+mod backup;
 mod budget;
 mod data;
 mod declare;
@@ -10,7 +11,7 @@ mod tokens;
 mod topic;
 mod user;
 
-use super::ast::{Administration, Declaration, Info, LocatedStatement, Statement};
+use super::ast::{Administration, BackupStatement, Declaration, Info, LocatedStatement, Statement};
 use super::error::{Error, ErrorKind, Span};
 use super::lexer::{Lexer, Token};
 use super::value::Value;
@@ -35,9 +36,9 @@ pub const MAX_STATEMENTS: usize = 100_000;
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The first words of all statements.
-const VERBS: [&str; 18] = [
+const VERBS: [&str; 21] = [
     "USE", "DEFINE", "ALTER", "DROP", "CREATE", "INSERT", "UPDATE", "UPSERT", "DELETE", "PRODUCE", "READ", "RESET",
-    "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL",
+    "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE",
 ];
 
 /// Values of `$name`, by name.
@@ -228,7 +229,13 @@ impl<'s> Parser<'s> {
             "INFO" => self.info().map(Statement::Info),
             "BEGIN" => Ok(Statement::Begin),
             "COMMIT" => Ok(Statement::Commit),
+            "CANCEL" if self.eat("RESTORE")? => Ok(Statement::Backup(BackupStatement::CancelRestore)),
             "CANCEL" => Ok(Statement::Cancel),
+            "BACKUP" => self.backup_store().map(Statement::Backup),
+            "CHECK" => self
+                .expect("BACKUP")
+                .map(|()| Statement::Backup(BackupStatement::Check)),
+            "RESTORE" => self.restore().map(Statement::Backup),
             _ => {
                 self.tried = VERBS.to_vec();
                 let expected = "a statement (USE, DEFINE, ALTER, DROP, CREATE, INSERT, READ, INFO, ..)";
@@ -285,6 +292,7 @@ impl<'s> Parser<'s> {
             "GROUPS",
             "GROUP",
             "QUOTAS",
+            "BACKUP",
         ];
         Ok(match self.one_of(&kinds)? {
             "STORE" => Info::Store,
@@ -295,6 +303,8 @@ impl<'s> Parser<'s> {
             "NODE" => Info::Node,
             "HEALTH" => Info::Health,
             "QUOTAS" => Info::Quotas,
+            "BACKUP" if self.eat("AT")? => Info::Backup(Some(self.point_in_time()?)),
+            "BACKUP" => Info::Backup(None),
             "USERS" => Info::Users,
             "USER" => Info::User(self.name(ObjectKind::User)?),
             "GROUPS" => Info::Groups,

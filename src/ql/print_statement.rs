@@ -86,6 +86,10 @@ impl Display for Statement {
                 Info::Node => f.write_str("INFO FOR NODE"),
                 Info::Health => f.write_str("INFO FOR HEALTH"),
                 Info::Quotas => f.write_str("INFO FOR QUOTAS"),
+                Info::Backup(at) => {
+                    f.write_str("INFO FOR BACKUP")?;
+                    clause(f, "AT", *at)
+                }
                 Info::Users => f.write_str("INFO FOR USERS"),
                 Info::User(user) => write!(f, "INFO FOR USER {}", Identifier(user)),
                 Info::Groups => f.write_str("INFO FOR GROUPS"),
@@ -93,9 +97,37 @@ impl Display for Statement {
             },
             Self::Declare(declaration) => declaration.fmt(f),
             Self::Administer(administration) => administration.fmt(f),
+            Self::Backup(backup) => backup.fmt(f),
             Self::Begin => f.write_str("BEGIN"),
             Self::Commit => f.write_str("COMMIT"),
             Self::Cancel => f.write_str("CANCEL"),
+        }
+    }
+}
+
+impl Display for BackupStatement {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start { every_ms, keep_ms } => {
+                f.write_str("ALTER STORE BACKUP")?;
+                clause(f, "EVERY", every_ms.map(time))?;
+                clause(f, "KEEP", keep_ms.map(time))
+            }
+            Self::Stop => f.write_str("ALTER STORE BACKUP NONE"),
+            Self::Save { is_forced: false } => f.write_str("BACKUP STORE"),
+            Self::Save { is_forced: true } => f.write_str("BACKUP STORE FORCE"),
+            Self::Check => f.write_str("CHECK BACKUP"),
+            Self::CancelRestore => f.write_str("CANCEL RESTORE"),
+            Self::Restore(restore) => {
+                match &restore.topic {
+                    Some(topic) => write!(f, "RESTORE TOPIC {topic}")?,
+                    None => f.write_str("RESTORE STORE")?,
+                }
+                clause(f, "AT", restore.at)?;
+                clause(f, "AS", restore.new_name.as_ref())?;
+                clause(f, "RETAIN", restore.lifts_retention.then_some("NONE"))?;
+                clause(f, "SKIP", restore.skips_damaged.then_some("DAMAGED"))
+            }
         }
     }
 }

@@ -52,7 +52,7 @@ pub(crate) struct Ids {
 
 impl Ids {
     pub(crate) fn new(topic: &Topic, partition: u32) -> Self {
-        let base = topic.previous.map_or(0, |_| topic.id.0.saturating_mul(IDS_PER_TOPIC));
+        let base = topic.generation().saturating_mul(IDS_PER_TOPIC);
         Self { base, partition }
     }
 

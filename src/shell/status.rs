@@ -68,6 +68,9 @@ impl Shell {
             };
             out += &format!("\nstore version {}{held}\n", harmless(&text(node, "store_version")));
         }
+        if *health.field("backup_lag") != Value::None {
+            out += &format!("last backup {} ago\n", harmless(&text(health, "backup_lag")));
+        }
         for problem in problems {
             let part = |name| harmless(&text(problem, name)).into_owned();
             // Writing to a string cannot fail.

@@ -12,6 +12,8 @@ tests:
       - {series: 'tessaridb_broken_links{job="tessaridb", instance="a"}', values: 2x500}
       - {series: 'tessaridb_under_replicated_partitions{job="tessaridb", instance="a"}', values: 5x500}
       - {series: 'tessaridb_replication_lag_bytes{job="tessaridb", instance="a"}', values: 0+10000000x500}
+      - {series: 'tessaridb_backup_lag_seconds{job="tessaridb", instance="a"}', values: 0+60x500}
+      - {series: 'tessaridb_backup_late{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_damaged_segments{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_disk_full{job="tessaridb", instance="b"}', values: 1x500}
       - {series: 'tessaridb_damaged_folder{job="tessaridb", instance="b"}', values: 1x500}
@@ -34,6 +36,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h
         exp_samples:
+          - {labels: '{alertname="TessaridbBackupLate"}', value: 1}
           - {labels: '{alertname="TessaridbCertificateExpires"}', value: 1}
           - {labels: '{alertname="TessaridbConnectionsRefused"}', value: 1}
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}

@@ -19,5 +19,6 @@ pub mod paths;
 pub mod process;
 pub mod program;
 pub mod registry;
+pub mod seaweedfs;
 pub mod wait;
 pub mod wire;

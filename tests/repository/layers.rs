@@ -38,6 +38,7 @@ const STORAGE: Table = &[
 /// Constructors of modules. Only `node` may call them.
 const MAKERS: &[&str] = &[
     "Auth::new(",
+    "Backup::new(",
     "Broker::start(",
     "Catalog::new(",
     "Coordinator::new(",
@@ -52,6 +53,7 @@ const MAKERS: &[&str] = &[
 
 /// Modules that access files without `storage::fs`, and which ones. None of these files belong to a store.
 const FILES: &[(&str, &str)] = &[
+    ("backup", "a bucket that is a folder"),
     ("node", "the peers' certificates, and the process's memory"),
     ("shell", "scripts, and what was typed"),
     ("tls", "certificates"),

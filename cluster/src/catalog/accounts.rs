@@ -129,7 +129,7 @@ impl Charges {
 
 impl CatalogState {
     /// The account for what is declared in a scope.
-    pub(super) fn scope_account(&self, scope: Scope) -> Account {
+    pub fn scope_account(&self, scope: Scope) -> Account {
         Account {
             namespace: self.namespace_of(scope),
             database: scope.database(),

@@ -4,6 +4,7 @@
 //! the command instead of ignoring the field. A new field must be left out of the encoding until the store version
 //! allows it: see `version.rs`.
 
+use super::backup::BackupCommand;
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
 use super::grants::Grant;
@@ -275,6 +276,8 @@ pub enum CatalogCommand {
         address: IpAddr,
         now_ms: i64,
     },
+    /// Changes the schedule of the backup, or a restore.
+    Backup(Box<BackupCommand>),
     /// Changes members or the placement of ranges.
     Member(MemberCommand),
     /// Applies all of these commands or none.
@@ -291,6 +294,16 @@ impl CatalogCommand {
                 command: Box::new(self),
             },
             None => self,
+        }
+    }
+
+    /// Whether it drops a topic.
+    pub fn drops_topic(&self) -> bool {
+        match self {
+            Self::DropTopic { .. } => true,
+            Self::OnBehalfOf { command, .. } => command.drops_topic(),
+            Self::Batch(commands) => commands.iter().any(Self::drops_topic),
+            _ => false,
         }
     }
 

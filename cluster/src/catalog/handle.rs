@@ -123,6 +123,14 @@ impl Catalog {
         Ok(())
     }
 
+    /// Like [`Self::read_barrier`], but only for the catalog's leader. It writes nothing.
+    ///
+    /// # Errors
+    /// This node does not lead the catalog.
+    pub async fn confirm_lead(&self) -> Result<(), ProposeError> {
+        self.range.read_barrier().await
+    }
+
     /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log.
     pub async fn wait_applied(&self, index: LogIndex) {
         let mut applied = self.shared.applied.subscribe();

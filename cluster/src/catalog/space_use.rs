@@ -1,5 +1,6 @@
 //! What the catalog's commands use disk space for. It decides which of them a full disk takes.
 
+use super::backup::BackupCommand;
 use super::command::{CatalogCommand, TopicChange};
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
@@ -40,6 +41,11 @@ impl CatalogCommand {
             | Self::AlterQuota { .. }
             | Self::RecordGroup(_)
             | Self::AlterGroup { .. } => SpaceUse::Growth,
+            Self::Backup(command) => match **command {
+                BackupCommand::Schedule(_) => SpaceUse::Upkeep,
+                BackupCommand::BeginRestore { .. } | BackupCommand::FinishRestore { .. } => SpaceUse::Growth,
+                BackupCommand::AbortRestore { .. } => SpaceUse::Deletion,
+            },
             Self::AlterTopic { changes, .. } => topic_space_use(changes),
             Self::OnBehalfOf { command, .. }
             | Self::Avoiding { command, .. }

@@ -1,6 +1,7 @@
 //! The catalog's state. Its maps are persistent, so a view is a cheap clone and never changes.
 
 use super::accounts::Charges;
+use super::backup::BackupState;
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
 use super::grants::Resource;
@@ -24,8 +25,10 @@ mod groups;
 mod members;
 mod pool;
 mod racks;
+mod restores;
 mod retention;
 mod rows;
+mod saved;
 mod scopes;
 mod splits;
 mod topics;
@@ -35,6 +38,7 @@ pub use groups::{GroupRecord, GroupSetting, GroupSettings, MAX_GROUP_RECORD_BYTE
 pub use pool::MAX_REPLICAS;
 pub(crate) use racks::Candidate;
 pub(super) use rows::Rows;
+pub use saved::SavedCatalog;
 
 /// Most partitions one topic may have.
 pub const MAX_PARTITIONS: u32 = 100_000;
@@ -62,6 +66,7 @@ pub struct CatalogState {
     /// The highest term of a range that was retired.
     retired_term: u64,
     moves: MoveSettings,
+    pub(super) backup: BackupState,
     groups: GroupRecords,
     dropped_databases: OrdMap<DatabaseId, DroppedDatabase>,
     group_settings: OrdMap<(Scope, String), GroupSettings>,
@@ -203,16 +208,21 @@ impl CatalogState {
 
     /// All topics, by database and name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topics.values()
+        self.topics.values().filter(is_served)
     }
 
     /// All topics, oldest first.
     pub fn topics_by_age(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topics_by_id.values()
+        self.topics_by_id.values().filter(is_served)
     }
 
     /// The topics of a database, by name.
     pub fn topics_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Topic>> {
+        self.declared_topics_in(database).filter(is_served)
+    }
+
+    /// The same, with those that are being restored.
+    fn declared_topics_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics
             .range((database, String::new())..)
             .take_while(move |(k, _)| k.0 == database)
@@ -222,7 +232,7 @@ impl CatalogState {
     /// One topic, by its three names.
     pub fn topic(&self, namespace: &str, database: &str, name: &str) -> Option<&Arc<Topic>> {
         let database = self.database(namespace, database)?;
-        self.topics.get(&(database.id, name.to_owned()))
+        self.topics.get(&(database.id, name.to_owned())).filter(is_served)
     }
 
     /// One incarnation of a topic.
@@ -237,7 +247,7 @@ impl CatalogState {
 
     /// One incarnation of a topic, by the topic id that Kafka clients know.
     pub fn topic_by_uuid(&self, uuid: Uuid) -> Option<&Arc<Topic>> {
-        self.topics_by_uuid.get(&uuid)
+        self.topics_by_uuid.get(&uuid).filter(is_served)
     }
 
     /// The data ranges.
@@ -422,6 +432,7 @@ impl CatalogState {
                 address,
                 now_ms,
             } => self.sign_ins.count_from(&name, address, guess, now_ms),
+            CatalogCommand::Backup(command) => self.apply_backup_command(*command)?,
             CatalogCommand::Member(command) => return self.change_members(command),
             CatalogCommand::Batch(commands) => {
                 let replies = commands.into_iter().map(|command| self.apply_command(command));
@@ -457,7 +468,7 @@ impl CatalogState {
 
     fn drop_database(&mut self, namespace: &str, name: String) -> Result<(), CatalogError> {
         let row = self.find_database(namespace, &name)?.clone();
-        let topics = self.topics_in(row.id).map(|topic| &topic.name);
+        let topics = self.declared_topics_in(row.id).map(|topic| &topic.name);
         check_empty(ObjectKind::Database, &name, ObjectKind::Topic, topics)?;
         let users = self.users_on(Scope::Database(row.id));
         check_empty(ObjectKind::Database, &name, ObjectKind::User, users)?;
@@ -485,6 +496,10 @@ impl CatalogState {
         self.charges.remove(self.container_charge(Scope::Store));
         Ok(())
     }
+}
+
+fn is_served(topic: &&Arc<Topic>) -> bool {
+    !topic.is_restoring
 }
 
 pub(super) fn unknown(kind: ObjectKind, name: impl ToString) -> CatalogError {

@@ -41,6 +41,8 @@ pub enum ForwardEndpoint {
     Kafka,
     /// The coordinator of consumer groups.
     Groups,
+    /// The backup.
+    Backup,
 }
 
 impl ForwardEndpoint {
@@ -48,6 +50,7 @@ impl ForwardEndpoint {
         match request {
             Request::Kafka(_) => Self::Kafka,
             Request::Group(_) | Request::Groups(_) => Self::Groups,
+            Request::Backup(_) => Self::Backup,
             _ => Self::Broker,
         }
     }

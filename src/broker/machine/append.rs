@@ -89,12 +89,10 @@ impl PartitionMachine {
 
     fn store(&mut self, batch: IncomingBatch, context: &mut AppendContext<'_>) -> BatchVerdict {
         let (id, append_ms) = (batch.id, context.append.append_ms);
-        let partition = self.partitions.entry(id).or_insert_with(|| {
-            self.view.topics.lock().insert(id.topic);
-            let log = self.parts.logs.partition(id);
-            self.view.logs.lock().insert(id, log.clone());
-            Partition::new(log, ProducerTable::default(), Offset(0))
-        });
+        let partition = self
+            .partitions
+            .entry(id)
+            .or_insert_with(|| Partition::create(id, &self.parts.logs, &self.view));
         let ((log_start, log_end), base_offset) = (partition.log.bounds(), partition.end);
         partition.end += batch.header.offset_count();
         if let Some(claim) = batch.claim {
@@ -142,9 +140,9 @@ impl PartitionMachine {
 }
 
 /// A batch as received: its header, and the bytes after it.
-struct IncomingBatch {
+pub(super) struct IncomingBatch {
     id: PartitionId,
-    header: BatchHeader,
+    pub(super) header: BatchHeader,
     head: [u8; HEADER_LEN],
     rest: Bytes,
     /// Where the write-ahead log has `rest`.
@@ -156,7 +154,7 @@ struct IncomingBatch {
 impl IncomingBatch {
     /// Takes the item's batch from one or two parts. `None` if they are not a whole batch. `stored` is the location of
     /// the remaining parts.
-    fn take(
+    pub(super) fn take(
         item: &AppendItem,
         parts: &mut std::slice::Iter<'_, Bytes>,
         stored: &mut Option<StoredParts>,
@@ -197,7 +195,13 @@ impl IncomingBatch {
     }
 
     /// Fills in the fields of the header that the broker assigns. `heads` provides the memory.
-    fn stamp(mut self, base_offset: Offset, leader_epoch: i32, append_ms: i64, heads: &mut BytesMut) -> StampedBatch {
+    pub(super) fn stamp(
+        mut self,
+        base_offset: Offset,
+        leader_epoch: i32,
+        append_ms: i64,
+        heads: &mut BytesMut,
+    ) -> StampedBatch {
         self.head[..8].copy_from_slice(&base_offset.0.to_be_bytes());
         self.head[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
         heads.extend_from_slice(&self.head);

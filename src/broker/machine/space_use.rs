@@ -11,7 +11,7 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
     match RangeCommand::decode(&command.head) {
         Some(RangeCommand::TrimLogStart(_) | RangeCommand::DropTopic(_)) => need(SpaceUse::Deletion),
         Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_)) => need(SpaceUse::Upkeep),
-        Some(RangeCommand::Append(_)) | None => need(SpaceUse::Records),
+        Some(RangeCommand::Append(_) | RangeCommand::Restore(_)) | None => need(SpaceUse::Records),
         // The deletion of single positions does not count: it writes the reader's other ones again.
         Some(RangeCommand::ChangePositions { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
             need(SpaceUse::Deletion)

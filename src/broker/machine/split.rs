@@ -92,6 +92,9 @@ impl PartitionMachine {
             return;
         }
         ids.retain(|id| !self.view.dropped.lock().contains(&id.topic));
+        // First, because a partition that has neither moved nor a log looks empty.
+        let moved = self.view.moved.load().iter().chain(&ids).copied().collect();
+        self.view.moved.store(Arc::new(moved));
         let mut partitions: Vec<Partition> = ids.iter().filter_map(|id| self.partitions.remove(id)).collect();
         let mut snapshot = CheckpointRows::new(child, Vec::new());
         for partition in &mut partitions {
@@ -103,8 +106,6 @@ impl PartitionMachine {
             self.view.logs.lock().remove(&partition.log.id());
         }
         self.view.topics.lock().extend(ids.iter().map(|id| id.topic));
-        let moved = self.view.moved.load().iter().chain(&ids).copied().collect();
-        self.view.moved.store(Arc::new(moved));
         self.to_wake.extend(ids);
         let marker = child_marker(at.term, voters);
         self.splits.row = SplitRow {

@@ -320,7 +320,7 @@ fn stored(row: PositionRow) -> StoredPosition {
     (DatabaseId(row.database), row.reader, row.index, position)
 }
 
-fn changed(answer: &[u8]) -> Result<(), PositionError> {
+pub(crate) fn changed(answer: &[u8]) -> Result<(), PositionError> {
     match RangeAnswer::decode(answer).positions {
         Some(PositionVerdict::Changed) => Ok(()),
         Some(PositionVerdict::Moved) => Err(PositionError::Moved),

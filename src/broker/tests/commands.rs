@@ -109,6 +109,7 @@ fn answer() -> impl Strategy<Value = RangeAnswer> {
     let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
     let positions = proptest::option::of(proptest::sample::select(&[Changed, Moved, NoRoom][..]));
     (vec(verdict(), 0..30), log_starts, positions).prop_map(|(verdicts, log_starts, positions)| RangeAnswer {
+        restored_end: None,
         verdicts,
         log_starts,
         positions,

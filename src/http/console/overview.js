@@ -72,6 +72,7 @@ export function overview(view) {
   return () => [
     title("Overview"),
     api.last.health && problems(api.last.health.problems),
+    api.last.health?.backup_lag && h("p", { class: "dim" }, `Last backup: ${duration(api.last.health.backup_lag)} ago`),
     hidden
       ? note("Members and their load are shown to users of the whole store.")
       : api.last.node && [charts(view), members(view)],

@@ -20,6 +20,7 @@ impl Node {
             ..NodeMetrics::default()
         };
         let (members, started) = (ClusterMetrics::default(), Instant::now());
+        let backup = self.store.backup.clone();
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         node.build_info.get_or_create(&version).set(1);
         Box::new(move |to| {
@@ -57,6 +58,7 @@ impl Node {
             cluster_metrics::update(&members, &broker, &host);
             members.register(to);
             broker.metrics().register(to);
+            backup.metrics().register(to);
             auth.metrics.register(to);
         })
     }

@@ -129,14 +129,7 @@ impl Rights<'_> {
             } => {
                 let (namespace, database) = self.database_of(&name)?;
                 self.may(Action::Create, path(namespace, database, &name), &name.plain())?;
-                // No Kafka client could reach it. It is probably a full name in one pair of backticks.
-                if self.names.plain_database().is_none() && !is_part(&name.name) {
-                    return Err(ErrorKind::InvalidValue(format!(
-                        "`{}` has a dot or more than {} characters, which needs a node with --kafka-plain-names",
-                        name.name,
-                        catalog::MAX_NAME
-                    )));
-                }
+                self.check_reachable(&name.name)?;
                 CatalogCommand::DefineTopic {
                     namespace: namespace.name.clone(),
                     database: database.name.clone(),
@@ -165,6 +158,18 @@ impl Rights<'_> {
                 topic: self.topic(&name, Action::Delete)?.id,
             },
         })
+    }
+
+    /// Refuses the name of a new topic that no Kafka client could reach. It is probably a full name in one pair of
+    /// backticks.
+    pub(super) fn check_reachable(&self, name: &str) -> Result<(), ErrorKind> {
+        if self.names.plain_database().is_none() && !is_part(name) {
+            return Err(ErrorKind::InvalidValue(format!(
+                "`{name}` has a dot or more than {} characters, which needs a node with --kafka-plain-names",
+                catalog::MAX_NAME
+            )));
+        }
+        Ok(())
     }
 
     /// The command of a change of members, users or grants. Passwords are hashed: only the hash is stored.

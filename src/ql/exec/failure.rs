@@ -2,6 +2,7 @@
 
 use super::super::error::ErrorKind;
 use auth::{HashError, NotAuthenticated};
+use backup::BackupError;
 use broker::{AccessError, AppendError, PositionError};
 use cluster::catalog::{CatalogError, CatalogFailure};
 use cluster::raft::ProposeError;
@@ -86,6 +87,15 @@ impl From<AccessError> for ErrorKind {
             AccessError::NotLeader => Self::NoLeader("the partition's leader does not answer".to_owned()),
             error @ (AccessError::FencedEpoch | AccessError::UnknownEpoch) => Self::Unavailable(error.to_string()),
             AccessError::Read(error) => Self::Internal(error.to_string()),
+        }
+    }
+}
+
+impl From<BackupError> for ErrorKind {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Unavailable(why) => Self::Unavailable(why),
+            BackupError::Invalid(_) | BackupError::Damaged { .. } => Self::Backup(error.to_string()),
         }
     }
 }

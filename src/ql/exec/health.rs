@@ -1,12 +1,14 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operate/operations.md explains more.
 
+mod backups;
 mod links;
 mod placement;
 mod stuck;
 
 use super::super::value::Value;
+use super::Engine;
 use super::groups::{GroupDirectory, GroupRow};
-use super::members::{MemberDirectory, ObservedMember};
+use super::members::ObservedMember;
 use super::rights::Rights;
 use super::topics::RangeReplicas;
 use auth::AccessTarget;
@@ -40,7 +42,7 @@ const WARNING: &str = "warning";
 /// Something that needs attention.
 struct Problem {
     severity: &'static str,
-    /// `member two`, `group billing`, `range 7`, `partitions` or `store`.
+    /// `member two`, `group billing`, `range 7`, `partitions`, `backup` or `store`.
     subject: String,
     what: String,
     advice: &'static str,
@@ -58,12 +60,13 @@ impl Problem {
 }
 
 /// Callers learn only about members, topics and groups that they may see.
-pub(super) async fn info_health(
-    broker: &Broker,
-    members: &MemberDirectory,
-    groups: &GroupDirectory,
-    rights: &Rights<'_>,
-) -> Value {
+pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
+    let Engine {
+        broker,
+        members,
+        groups,
+        ..
+    } = engine;
     let no_majority = broker.routes().members().no_majority.clone();
     let mut problems = partition_problems(broker, rights);
     let observed = members.observed_members(rights.state);
@@ -74,12 +77,20 @@ pub(super) async fn info_health(
     members.extend(placement::placement_problems(rights.state, &broker.routes().members()));
     members.extend(links::link_problems(rights.state, &broker.routes().members()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
+    let backup = if no_majority.is_none() {
+        backups::status(engine, rights.state).await
+    } else {
+        None
+    };
+    members.extend(backup.iter().flat_map(backups::problems));
     let state = match (&no_majority, problems.is_empty() && members.is_empty()) {
         (Some(_), _) => "down",
         (None, true) => "ok",
         (None, false) => "degraded",
     };
+    let mut backup_lag = Value::None;
     if rights.sees(AccessTarget::Store) {
+        backup_lag = backup.as_ref().map(super::backups::lag).into();
         problems.extend(members);
     }
     match no_majority {
@@ -101,7 +112,11 @@ pub(super) async fn info_health(
             ("what", problem.what.into()),
         ])
     });
-    Value::object([("problems", Value::Array(problems.collect())), ("state", state.into())])
+    Value::object([
+        ("backup_lag", backup_lag),
+        ("problems", Value::Array(problems.collect())),
+        ("state", state.into()),
+    ])
 }
 
 fn partition_problems(broker: &Broker, rights: &Rights<'_>) -> Vec<Problem> {

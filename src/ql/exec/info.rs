@@ -4,6 +4,7 @@ use super::super::ast::Info;
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
+use super::backups::info_backup;
 use super::grants::describe_grants;
 use super::health::info_health;
 use super::quotas::info_quotas;
@@ -56,7 +57,7 @@ fn declared_objects(info: &Info, rights: &Rights<'_>) -> usize {
             .map(|user| of_user(user))
             .sum(),
         Info::User(name) => rights.own_user(name).map_or(0, of_user),
-        Info::Groups | Info::Group(_) => 0,
+        Info::Backup(_) | Info::Groups | Info::Group(_) => 0,
     }
 }
 
@@ -122,7 +123,8 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             rights.may(Action::Describe, AccessTarget::Store, "the store")?;
             members.info_node(rights.state, broker.routes())
         }
-        Info::Health => info_health(broker, members, groups, rights).await,
+        Info::Health => info_health(engine, rights).await,
+        Info::Backup(at) => info_backup(engine, at, rights).await?,
         Info::Quotas => {
             rights.may(Action::Describe, AccessTarget::Store, "the store")?;
             info_quotas(rights.state)

@@ -54,13 +54,7 @@ pub(super) async fn offsets_since(
     partitions: Range<u32>,
     time: PointInTime,
 ) -> Result<Vec<Offset>, ErrorKind> {
-    let append_ms = match time {
-        PointInTime::At(instant) => instant.as_millisecond(),
-        PointInTime::Ago(duration) => {
-            let ago = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-            broker.now_ms().saturating_sub(ago)
-        }
-    };
+    let append_ms = epoch_ms(broker, time);
     let queries = partitions.map(|index| PartitionQuery::new(topic, index, OffsetQuery::Since(append_ms)));
     let results = broker.queries.query_offsets(queries.collect()).await;
     let offsets = results.into_iter().map(|result| {
@@ -69,4 +63,15 @@ pub(super) async fn offsets_since(
         Ok::<_, ErrorKind>(result.found.map_or(end, |found| found.offset))
     });
     offsets.collect()
+}
+
+/// A time in milliseconds since the epoch.
+pub(super) fn epoch_ms(broker: &Broker, time: PointInTime) -> i64 {
+    match time {
+        PointInTime::At(instant) => instant.as_millisecond(),
+        PointInTime::Ago(duration) => {
+            let ago = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+            broker.now_ms().saturating_sub(ago)
+        }
+    }
 }

@@ -143,7 +143,7 @@ impl Parser<'_> {
     }
 
     /// A datetime, or a duration before now.
-    fn point_in_time(&mut self) -> Result<PointInTime, Error> {
+    pub(super) fn point_in_time(&mut self) -> Result<PointInTime, Error> {
         match self.spanned()? {
             (Value::Datetime(instant), _) => Ok(PointInTime::At(instant)),
             (Value::Duration(duration), _) => Ok(PointInTime::Ago(duration)),

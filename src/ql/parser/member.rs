@@ -58,7 +58,10 @@ impl Parser<'_> {
     }
 
     pub(super) fn alter_store(&mut self) -> Result<Statement, Error> {
-        let change = match self.one_of(&["PAUSE", "RESUME", "MOVE", "REPLACE", "DEFAULT", "HOLD", "RELEASE"])? {
+        let change = match self.one_of(&[
+            "PAUSE", "RESUME", "MOVE", "REPLACE", "DEFAULT", "HOLD", "RELEASE", "BACKUP",
+        ])? {
+            "BACKUP" => return self.alter_backup().map(Statement::Backup),
             "DEFAULT" => return self.default_retention(None).map(Statement::Declare),
             verb @ ("HOLD" | "RELEASE") => {
                 self.expect("VERSION")?;

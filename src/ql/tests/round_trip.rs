@@ -447,3 +447,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn statements_about_the_backup_print_as_they_are_written() {
+    for source in [
+        "ALTER STORE BACKUP",
+        "ALTER STORE BACKUP EVERY 5s KEEP 2h",
+        "ALTER STORE BACKUP NONE",
+        "BACKUP STORE",
+        "BACKUP STORE FORCE",
+        "CHECK BACKUP",
+        "INFO FOR BACKUP AT 1h",
+        "RESTORE STORE",
+        "RESTORE TOPIC shop.orders.paid AT 10m AS copy RETAIN NONE SKIP DAMAGED",
+        "CANCEL RESTORE",
+    ] {
+        assert_eq!(
+            crate::parse(source, &Default::default()).unwrap()[0]
+                .statement
+                .to_string(),
+            source
+        );
+    }
+}

@@ -5,7 +5,7 @@ mod fresh_node;
 mod machine;
 mod report;
 mod rounds;
-mod subject;
+pub mod subject;
 mod warm_up;
 mod workloads;
 

@@ -4,12 +4,14 @@
 //! * `bench groups ..`: large consumer groups, and many groups in a failover.
 //! * `bench growth ..`: the writes that three and six members take, with disks of the same rate.
 //! * `bench partitions ..`: the cost of many partitions on three members.
+//! * `bench backup ..`: what the backup costs producers, and how fast a restore is.
 //! * `bench hop ..`: the cost of a request to a member that does not lead.
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
 
 mod admin;
 mod apache;
+mod backup;
 mod client;
 mod compare;
 mod consume;
@@ -49,6 +51,8 @@ enum Command {
     Growth(growth::Growth),
     /// Three members with many partitions: idle, in a failover, and in a restart.
     Partitions(partitions::Partitions),
+    /// One node with and without a bucket, and a restore.
+    Backup(backup::Backup),
     /// Produce to the leader, and through a member that does not lead.
     Hop(hop::Hop),
     /// One appended 4 KiB pwrite + fdatasync at a time on the same disk.
@@ -62,6 +66,7 @@ fn main() -> anyhow::Result<()> {
         Command::Groups(groups) => groups.run()?,
         Command::Growth(growth) => growth.run()?,
         Command::Partitions(partitions) => partitions.run()?,
+        Command::Backup(backup) => backup.run()?,
         Command::Hop(hop) => hop.run()?,
         Command::Disk(probe) => println!("{}", probe.run()?),
     }

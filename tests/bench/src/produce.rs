@@ -32,6 +32,7 @@ impl<'a> BulkProducer<'a> {
     /// Sends `records` to each topic, or fewer if it must give up. Returns their total number.
     pub fn send(&self, records: u64, must_give_up: impl Fn() -> bool) -> Result<u64> {
         let mut sent = 0;
+        let start = Instant::now();
         for number in 0..records {
             let (value, key) = (&self.pool[number as usize % self.pool.len()], number.to_le_bytes());
             let route = match self.load.spread {
@@ -49,6 +50,10 @@ impl<'a> BulkProducer<'a> {
                 sent += 1;
             }
             if number % 1024 == 0 {
+                if let Some(mb_s) = self.load.max_mb_s {
+                    let due = Duration::from_secs_f64(sent as f64 * self.load.size as f64 / 1e6 / mb_s);
+                    std::thread::sleep(due.saturating_sub(start.elapsed()));
+                }
                 self.client.poll(0);
                 if must_give_up() {
                     break;

@@ -79,6 +79,9 @@ pub struct Load {
     /// Records a second (e2e).
     #[arg(long, default_value_t = 1000)]
     pub rate: u64,
+    /// Most megabytes a second (produce).
+    #[arg(long)]
+    pub max_mb_s: Option<f64>,
     /// Give up after this many seconds.
     #[arg(long, default_value_t = 120)]
     pub seconds: u64,

@@ -72,3 +72,9 @@ fn the_defaults_of_the_program_work_as_the_page_says() {
     machine.programs.push(install::python().into());
     machine.follow("", "use/full-names.md", "A walk-through");
 }
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_dropped_topic_returns_as_the_page_says() {
+    Machine::new().follow("", "operate/backup.md", "Try it");
+}

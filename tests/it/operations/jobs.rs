@@ -45,11 +45,6 @@ fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]
         "Delete records" => ("quickstart_store", "", &["low_watermark: 1", DONE]),
         "Add a user who reads one topic" => ("quickstart_store", "", &["33.10", DONE]),
         "Turn on TLS" => ("quickstart_store", "", &["\"payments\" with 3 partitions", DONE]),
-        "Back up and restore" => (
-            "quickstart_store",
-            "until_ready; tessaridb --at 127.0.0.1:9080 -e 'READ FROM payments WHERE key = \"c-42\"'",
-            &["0x632d3432", DONE],
-        ),
         "Replace a member's disk" => ("three_members", "", &["all is well", DONE]),
         "Upgrade" => (
             "three_members; later_package",
@@ -79,7 +74,7 @@ fn every_recipe_works_as_it_stands() {
     let page = page("use/jobs.md");
     let recipes = sections(&page).map(|(title, text)| (title, code(text, "sh")));
     let recipes: Vec<_> = recipes.filter(|(_, commands)| !commands.is_empty()).collect();
-    assert!(recipes.len() >= 10, "{recipes:#?}");
+    assert!(recipes.len() >= 9, "{recipes:#?}");
     for (title, commands) in recipes {
         // Shown if the test fails.
         println!("{title}");

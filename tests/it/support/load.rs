@@ -27,7 +27,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    fn number(self, partition: usize, count: u64) -> u64 {
+    /// The number in a record, from its count in the partition.
+    pub fn number(self, partition: usize, count: u64) -> u64 {
         count * self.partitions as u64 + partition as u64
     }
 }
@@ -37,7 +38,7 @@ pub struct Load {
     stop: Arc<AtomicBool>,
     /// Number of records sent, by partition.
     sent: Vec<Arc<AtomicU64>>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<JoinHandle<BaseProducer<Acknowledged>>>,
 }
 
 impl Load {
@@ -47,7 +48,10 @@ impl Load {
         let threads = sent.iter().enumerate().map(|(partition, sent)| {
             let (stop, sent) = (stop.clone(), sent.clone());
             let (acknowledged, producer) = (acknowledged.clone(), acknowledged.producer(bootstrap));
-            std::thread::spawn(move || produce(&acknowledged, &producer, (stream, partition), &sent, &stop))
+            std::thread::spawn(move || {
+                produce(&acknowledged, &producer, (stream, partition), &sent, &stop);
+                producer
+            })
         });
         let threads = threads.collect();
         Self {
@@ -64,11 +68,21 @@ impl Load {
         self.stream.number(partition, sent)
     }
 
+    /// Stops the producers of a store that is gone. Their last records fail.
+    pub fn abandon(self) {
+        self.stop.store(true, Ordering::Relaxed);
+        // A producer that is dropped gives up, which would fail those that still run.
+        drop(Vec::from_iter(self.threads.into_iter().map(JoinHandle::join)));
+    }
+
     /// Stops the producers and returns the number of records sent.
     pub fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
-            thread.join().expect("a producer");
+            let producer = thread.join().expect("a producer");
+            producer
+                .flush(Duration::from_secs(120))
+                .expect("all is delivered in the end");
         }
         self.sent.iter().map(|sent| sent.load(Ordering::Acquire)).sum()
     }
@@ -99,9 +113,6 @@ fn produce(
         }
         rest(producer, stream.pace);
     }
-    producer
-        .flush(Duration::from_secs(120))
-        .expect("all is delivered in the end");
 }
 
 /// Polls the producer for `time`. Its own wait would spin during the last millisecond.

@@ -12,6 +12,7 @@ mod owners;
 mod positions;
 mod promises;
 mod replicas;
+pub mod restores;
 pub mod scrubbed;
 mod watermarks;
 

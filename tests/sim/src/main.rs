@@ -14,7 +14,7 @@
 //!
 //! Each node is the product's `LocalStore`, with its start checks. Simulated are: the network
 //! (`Transport::Simulated` instead of gRPC over TLS), the disk (`MemoryFs`), threads (`storage::threads`, which become
-//! coroutines), the clock, randomness, and the client ports (clients call the broker).
+//! coroutines), the bucket, the clock, randomness, and the client ports (clients call the broker).
 //!
 //! One seed gives one trace. All of a process runs on one thread; the clock and all randomness are taken from the
 //! simulation (`seeded`); each seed has a process of its own, as some counters of libraries live as long as the
@@ -32,6 +32,7 @@
 //! With `--trace` every event is printed, and with `RUST_LOG` what the nodes log; logging takes randomness, too, so a
 //! trace with it is another one than without.
 
+mod bucket;
 mod campaign;
 mod copies;
 mod damage;

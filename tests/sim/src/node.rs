@@ -2,6 +2,7 @@
 
 use crate::net::{Line, Net, address};
 use crate::plan::Plan;
+use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, ScrubConfig};
 use cluster::catalog::ReportedAddresses;
 use cluster::peer::{Serving, Transport};
@@ -30,6 +31,7 @@ pub const DATA: &str = "/data";
 pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
+    pub backup: Arc<Backup>,
     pub groups: Arc<Coordinator>,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
@@ -60,6 +62,7 @@ pub struct Beginning {
     /// As `--node-id`.
     pub id: Option<NodeId>,
     pub files: MemoryFs,
+    pub bucket: Arc<dyn ObjectStorage>,
     pub plan: Arc<Plan>,
     pub launch: Launch,
 }
@@ -86,6 +89,7 @@ impl Beginning {
             id: store.id,
             groups: Coordinator::new(store.broker.clone(), GroupConfig::default()),
             broker: store.broker.clone(),
+            backup: store.backup.clone(),
             host: store.host.clone(),
             logs: store.logs.clone(),
             folder_damage: store.folder_damage.clone(),
@@ -136,6 +140,7 @@ impl Beginning {
             node_id: self.id,
             host: host_config(&self.plan),
             log: log_config(),
+            bucket: Some(self.bucket.clone()),
             broker: BrokerConfig {
                 retention_interval: Duration::from_millis(400),
                 transfer_step_bytes: 3_000,

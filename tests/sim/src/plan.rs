@@ -163,6 +163,32 @@ pub enum Slip {
     NoFlags,
 }
 
+/// What befalls the bucket once, besides single requests that fail, hang or arrive late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketFault {
+    /// It refuses all requests for a while, as after the expiry of the keys.
+    Outage,
+    /// One member sees another, empty bucket for a while.
+    Differs,
+    /// An object is lost, cut or flipped.
+    Damage,
+    /// The write of a manifest hangs for twice `KEEP`, and another member becomes the archiver meanwhile.
+    FrozenArchiver,
+}
+
+impl BucketFault {
+    fn of(seed: u64) -> Option<Self> {
+        let faults = [
+            Self::Outage,
+            Self::Damage,
+            Self::Differs,
+            Self::Damage,
+            Self::FrozenArchiver,
+        ];
+        faults.get(seed as usize % 11).copied()
+    }
+}
+
 /// A fault, and its time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Episode {
@@ -210,6 +236,8 @@ pub struct Plan {
     pub is_pair: bool,
     /// Broken links, in place of all other faults.
     pub links: Option<links::LinkPattern>,
+    /// It does not count as a fault of a pair: clients must not notice it.
+    pub bucket_fault: Option<BucketFault>,
     /// In order of their beginnings.
     pub episodes: Vec<Episode>,
 }
@@ -226,6 +254,7 @@ impl Plan {
             producers: r.random_range(2..=3),
             groups: r.random_range(1..=2),
             length,
+            bucket_fault: BucketFault::of(seed),
             checkpoint: r.random_range(300..4_000),
             checkpoint_bytes: 1 << r.random_range(12..16),
             keep_bytes: 1 << r.random_range(8..16),

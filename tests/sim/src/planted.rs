@@ -2,7 +2,7 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
-use crate::plan::{Fault, Plan, Slip, links, pairs};
+use crate::plan::{BucketFault, Fault, Plan, Slip, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
@@ -32,6 +32,8 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::IgnoresRemainingCopies => "majority",
         Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
+        Bug::SkipsFence => "fence",
+        Bug::ReadsPositionsLast => "restores",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
     }
 }
@@ -45,6 +47,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
+        Bug::SkipsFence => plan.bucket_fault == Some(BucketFault::FrozenArchiver),
         Bug::KeepsIncarnation => slips(Slip::Drill),
         Bug::AdoptsAnyFolder => slips(Slip::ForeignFolder),
         Bug::StartsOutdated => slips(Slip::OldFolder) && !plan.moves_ranges(),

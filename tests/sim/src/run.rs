@@ -9,7 +9,7 @@ use crate::node::id_of;
 use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
-use crate::workload::{Clients, Shared, Stage, Working, change_roles, declare, pause_moves, scratch, split};
+use crate::workload::{Clients, Shared, Stage, Working, back_up, change_roles, declare, pause_moves, scratch, split};
 use crate::world::World;
 use cluster::catalog::Topic;
 use partition_log::{PartitionLog, Slice};
@@ -95,6 +95,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         let _within = world.clients.enter();
         clients.start()
     };
+    world.bucket.state().is_faulty = true;
+    let bucket = world.bucket.clone();
+    world.operate(|_| back_up(clients.clone(), bucket));
     match &plan.links {
         Some(pattern) => links::befall(world, pattern, &clients)?,
         None => befall(world, plan, &topic)?,
@@ -119,6 +122,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         }
         Ok(())
     };
+    work(world, "no point is restored", &|_| {
+        clients.shared.restored.lock().is_some()
+    })?;
     let done = |working: &Working| working.have_produced();
     work(world, "clients still wait for an acknowledgement", &|_| done(&working))?;
     let probes = {
@@ -294,6 +300,7 @@ fn hand_over(world: &World, plan: &Plan, range: usize, to: usize) {
 /// All faults are over.
 fn heal(world: &mut World, plan: &Plan) {
     world.history.note(format_args!("healed"));
+    world.bucket.state().is_faulty = false;
     world.net.free_all();
     world.net.weather(Weather::CALM);
     for node in 0..plan.nodes {
@@ -394,6 +401,22 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
         let log = |topic: &Topic, index| node.logs.get(PartitionId { topic: topic.id, index }).filter(is_held);
         for log in (0..plan.partitions).filter_map(|index| log(topic, index)) {
             world.history.report(|i| i.replicas.readable(&log, node.id.0));
+        }
+        if let Some(restored) = &*clients.shared.restored.lock() {
+            let copy = |id| copies::holds(node, id).then(|| node.logs.get(id));
+            for index in 0..plan.partitions {
+                if let Some(copy) = copy(PartitionId {
+                    topic: restored.topic,
+                    index,
+                }) {
+                    world
+                        .history
+                        .report(|i| restored.partition(i, index, copy.as_deref(), log(topic, index).as_deref()));
+                }
+            }
+            if let Some(copy) = copy(PartitionId::new(restored.table.0, 0)) {
+                world.history.report(|_| restored.table(copy.as_deref(), node.id.0));
+            }
         }
         if let Some(log) = log(&clients.table, 0) {
             let (compacted, end) = (log.compacted_end(), log.log_end());

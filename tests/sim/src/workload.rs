@@ -1,6 +1,7 @@
 //! What clients do: they declare a topic, produce, read, join groups, commit offsets and delete records, each through any
 //! node, and try again as Kafka's clients do.
 
+mod backups;
 mod declare;
 mod dropped_databases;
 mod groups;
@@ -15,6 +16,7 @@ mod trimmer;
 
 use crate::endpoints::Endpoints;
 use crate::history::Violation;
+use crate::invariants::restores::Restored;
 use crate::plan::Plan;
 use cluster::catalog::Topic;
 use cluster::raft::ProposeError;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub use backups::back_up;
 pub use declare::declare;
 pub use ranges::{scratch, split};
 pub use replace::replace;
@@ -63,6 +66,10 @@ pub struct Shared {
     pub read: Mutex<BTreeMap<u32, i64>>,
     /// The first offset of the compacted topic that was written after it was altered to keep all.
     pub kept_from: Mutex<Option<i64>>,
+    /// The end of what was acknowledged in the compacted topic.
+    pub table_end: Mutex<i64>,
+    /// The copies of both topics from the backup, once they are restored.
+    pub restored: Mutex<Option<Restored>>,
 }
 
 /// Clients at work.

@@ -7,6 +7,7 @@
 mod observe;
 mod slips;
 
+use crate::bucket::SimulatedBucket;
 use crate::damage::{Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
 use crate::history::History;
@@ -34,6 +35,7 @@ pub const STEP: u64 = 2;
 pub struct World {
     pub now: u64,
     pub net: Net,
+    pub bucket: SimulatedBucket,
     pub endpoints: Endpoints,
     pub history: History,
     pub clients: Runtime,
@@ -109,6 +111,7 @@ impl World {
         Self {
             now: 0,
             net: Net::new(seed, trace),
+            bucket: SimulatedBucket::default(),
             endpoints: Endpoints::new(seed, plan.nodes, history.clone()),
             history,
             clients: runtime(),
@@ -175,6 +178,7 @@ impl World {
             line,
             id: machine.configured_id,
             files: machine.files.clone(),
+            bucket: self.bucket.for_node(node),
             plan: self.plan.clone(),
             launch,
         };

@@ -70,7 +70,7 @@ pub(super) struct GroupRecords {
 }
 
 impl GroupRecords {
-    fn insert(&mut self, record: GroupRecord) {
+    pub(super) fn insert(&mut self, record: GroupRecord) {
         self.charges.add(record.charge());
         self.by_id.insert((record.group.clone(), record.scope), record);
     }

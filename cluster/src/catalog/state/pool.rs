@@ -44,7 +44,7 @@ impl CatalogState {
         for dropped in self.dropped_databases.values() {
             want(dropped.coordinator, self.replicas(dropped.replication));
         }
-        for topic in self.topics() {
+        for topic in self.topics_by_id.values() {
             let replicas = namespaces.get(&topic.namespace).copied().unwrap_or(1);
             topic.partitions.iter().for_each(|range| want(*range, replicas));
         }
@@ -209,7 +209,12 @@ impl CatalogState {
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
-            let place = match load.iter().position(|(.., id)| Some(id) == earlier) {
+            // A restore raises the terms anyway, and may be needed because the earlier range is down.
+            let is_usable = |drawbacks: &Drawbacks| !topic.is_restoring || !drawbacks.is_down;
+            let place = match load
+                .iter()
+                .position(|(drawbacks, _, id)| Some(id) == earlier && is_usable(drawbacks))
+            {
                 Some(at) => load.get_mut(at),
                 None => load.iter_mut().min(),
             };
@@ -222,7 +227,7 @@ impl CatalogState {
         }
         let term = self.retired_term;
         for id in successors {
-            self.change_range(id, |r| r.min_term = term);
+            self.change_range(id, |r| r.min_term = r.min_term.max(term));
         }
         for (_, count, id) in load {
             self.change_range(id, |r| r.partitions = count);

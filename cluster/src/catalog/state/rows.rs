@@ -4,6 +4,7 @@ use super::dropped::Dropped;
 use super::groups::{DroppedDatabase, GroupRecords, GroupSettings};
 use super::{CatalogState, NextIds};
 use crate::catalog::accounts::Charges;
+use crate::catalog::backup::BackupState;
 use crate::catalog::member::Member;
 use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
 use crate::catalog::moves::MoveSettings;
@@ -33,6 +34,8 @@ pub(crate) struct Rows {
     retired_term: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     moves: MoveSettings,
+    #[serde(default, skip_serializing_if = "is_default")]
+    backup: BackupState,
     groups: GroupRecords,
     dropped_databases: Vec<(DatabaseId, DroppedDatabase)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -65,6 +68,7 @@ impl From<&CatalogState> for Rows {
             ranges: s.ranges.values().cloned().collect(),
             retired_term: s.retired_term,
             moves: s.moves,
+            backup: s.backup.clone(),
             groups: s.groups.clone(),
             dropped_databases: s.dropped_databases.clone().into_iter().collect(),
             group_settings: s.group_settings.clone().into_iter().collect(),
@@ -105,6 +109,7 @@ impl From<Rows> for CatalogState {
             ranges: index(&r.ranges, |g| g.id),
             retired_term: r.retired_term,
             moves: r.moves,
+            backup: r.backup,
             groups: r.groups,
             dropped_databases: r.dropped_databases.into_iter().collect(),
             group_settings: r.group_settings.into_iter().collect(),

@@ -25,7 +25,7 @@ impl CatalogState {
                 "range {range} has changed, and is not split"
             )));
         }
-        let of_range = self.topics_by_age().flat_map(|topic| {
+        let of_range = self.topics_by_id.values().flat_map(|topic| {
             let indexes = (0..).zip(&topic.partitions).filter(|(_, of)| **of == range);
             indexes.map(|(index, _)| PartitionId { topic: topic.id, index })
         });

@@ -47,6 +47,9 @@ impl CatalogState {
         check_name(ObjectKind::Topic, &name)?;
         let row = self.find_database(namespace, database)?.clone();
         if let Some(topic) = self.topics.get(&(row.id, name.clone())) {
+            if topic.is_restoring {
+                return name_taken(ObjectKind::Topic, format!("{name}, which is being restored,"), false);
+            }
             let topic = topic.clone();
             return name_taken(ObjectKind::Topic, name, if_not_exists).map(|_| CatalogReply::Topic(topic));
         }
@@ -76,16 +79,21 @@ impl CatalogState {
             kafka_configs: spec.kafka_configs,
             created_ms: now_ms,
             previous: None,
+            is_restoring: false,
+            saved_generation: None,
         };
-        if let Some(dropped) = self.dropped.last(&topic.full_name()) {
-            topic.previous = Some(PreviousTopic {
-                topic: dropped.id,
-                producers: self.next.producer_id,
-            });
-        }
-        self.place_partitions(&mut topic, spec.partitions);
+        self.place_new_topic(&mut topic, spec.partitions);
         self.check_room_for(&topic)?;
         Ok(CatalogReply::Topic(self.put_topic(topic)))
+    }
+
+    /// Gives a new topic its partitions. It continues the last dropped topic of its name.
+    pub(super) fn place_new_topic(&mut self, topic: &mut Topic, partitions: u32) {
+        topic.previous = self.dropped.last(&topic.full_name()).map(|dropped| PreviousTopic {
+            topic: dropped.id,
+            producers: self.next.producer_id,
+        });
+        self.place_partitions(topic, partitions);
     }
 
     pub(super) fn put_topic(&mut self, topic: Topic) -> Arc<Topic> {
@@ -142,7 +150,9 @@ impl CatalogState {
         for range in &topic.partitions {
             self.change_range(*range, |r| r.partitions = r.partitions.saturating_sub(1));
         }
-        self.dropped.remember(&topic);
+        if !topic.is_restoring {
+            self.dropped.remember(&topic);
+        }
         Ok(CatalogReply::Topic(topic))
     }
 }

@@ -65,7 +65,7 @@ fn a_node_accepts_the_settings_of_the_unit() {
         .filter(|(name, _)| !name.starts_with("INITIAL_"))
         .map(|(name, value)| (format!("TESSARIDB_{name}"), value.to_owned()))
         .collect();
-    assert_eq!(more.len(), 9, "{more:?}");
+    assert_eq!(more.len(), 10, "{more:?}");
     let both: Vec<_> = variables.into_iter().chain(more).collect();
     assert!(parse_config(&arguments, &both).cluster.cluster_address.is_some());
 }

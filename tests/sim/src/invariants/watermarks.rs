@@ -68,6 +68,11 @@ impl Watermarks {
         self.acknowledged.get(&partition).copied().unwrap_or(0)
     }
 
+    /// The log start that was acknowledged, and the one that was requested.
+    pub fn starts(&self, partition: u32) -> [i64; 2] {
+        [&self.trimmed, &self.requested].map(|starts| starts.get(&partition).copied().unwrap_or(0))
+    }
+
     /// A client is about to delete what is before `to`.
     pub fn ask(&mut self, partition: u32, to: i64) {
         let known = self.requested.entry(partition).or_default();

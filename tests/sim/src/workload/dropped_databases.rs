@@ -3,9 +3,11 @@
 use super::Clients;
 use super::declare::propose;
 use crate::endpoints::Life;
+use broker::Position;
 use cluster::catalog::{CatalogCommand, Scope};
 use consumer_groups::{GroupAddress, GroupError, MemberClaim, PartitionCommit};
 use partition_log::Offset;
+use std::collections::BTreeMap;
 use storage::ids::PartitionId;
 
 const OFFSET: i64 = 7;
@@ -37,7 +39,8 @@ pub async fn run(clients: Clients) {
         // The coordinator looks for unused groups meanwhile.
         endpoints.pause(3_000).await;
         let found = until_done(&clients, &address, offsets).await;
-        if found != [OFFSET] {
+        // A restore gives the group the same offset in its copy of the topic.
+        if found.get(&partition).map(|position| position.offset) != Some(OFFSET) {
             return clients.wrong(
                 "group",
                 format!("{} has {found:?} after the drop of its database", address.group),
@@ -87,10 +90,9 @@ async fn commit(life: Life, mut address: GroupAddress, partition: PartitionId) -
     life.node().groups.commit(&address, &claim, vec![commit]).await.ok()
 }
 
-async fn offsets(life: Life, address: GroupAddress) -> Option<Vec<i64>> {
+async fn offsets(life: Life, address: GroupAddress) -> Option<BTreeMap<PartitionId, Position>> {
     life.node().broker.catalog().read_barrier().await.ok()?;
-    let positions = life.node().groups.offsets(&address).await.ok()?;
-    Some(positions.values().map(|position| position.offset).collect())
+    life.node().groups.offsets(&address).await.ok()
 }
 
 async fn delete(life: Life, address: GroupAddress) -> Option<()> {

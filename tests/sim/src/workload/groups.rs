@@ -22,10 +22,14 @@ pub async fn run(clients: Clients, group: u32) {
         if !over {
             let next = seen.unwrap_or(0) + 1;
             endpoints.history.record(|i| i.positions.tried(group, next));
+            let written = endpoints
+                .history
+                .report(|i| Ok(i.watermarks.acknowledged(partition.index)));
             let position = Position {
                 offset: next,
                 leader_epoch: -1,
-                metadata: String::new(),
+                // Like a pipeline, it commits after records were written. A restore with this position must have them.
+                metadata: written.unwrap_or(0).to_string(),
                 // It never expires.
                 commit_ms: i64::MAX,
                 has_short_name: None,

@@ -48,6 +48,7 @@ pub async fn run(clients: Clients) {
                 Ok(Err(AppendError::Propose(_))) | Err(_) => {}
                 Ok(answer) => return clients.wrong("table", format!("the batch at {next}: {answer:?}")),
             }
+            *clients.shared.table_end.lock() = next;
             endpoints.pause(100).await;
         }
     }

@@ -1,0 +1,233 @@
+//! Restores in the catalog's state. Everything is matched by name, and gets new ids. What exists already stays as it is.
+//!
+//! Restored topics, users and groups are charged, but never refused for lack of room: they did fit when they were saved.
+
+use super::{CatalogState, GroupRecord};
+use crate::catalog::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
+use crate::catalog::command::{CatalogCommand, UserRef};
+use crate::catalog::error::{CatalogError, ObjectKind};
+use crate::catalog::grants::{Grant, Resource, ResourceKind};
+use crate::catalog::model::{Topic, User};
+use crate::catalog::names::check_name;
+use std::sync::Arc;
+use storage::ids::{TopicId, UserId};
+use uuid::Uuid;
+
+/// Most restores that the catalog lists. A new one replaces the oldest that has ended.
+const MAX_RESTORES: usize = 32;
+
+impl CatalogState {
+    pub(super) fn apply_backup_command(&mut self, command: BackupCommand) -> Result<(), CatalogError> {
+        match command {
+            BackupCommand::Schedule(schedule) => {
+                self.backup.is_on = schedule.is_some();
+                self.backup.schedule = schedule.unwrap_or(self.backup.schedule);
+            }
+            BackupCommand::BeginRestore { spec, saved } => self.begin_restore(spec, &saved)?,
+            BackupCommand::FinishRestore {
+                id,
+                saved,
+                groups,
+                skipped,
+            } => {
+                if let Some(restore) = self.end_restore(id, RestoreState::Done(skipped)) {
+                    self.restore_users(&saved);
+                    self.restore_settings(&saved);
+                    self.restore_groups(groups);
+                    self.serve_restored(&restore)?;
+                }
+            }
+            BackupCommand::AbortRestore { id, why } => {
+                if let Some(restore) = self.end_restore(id, RestoreState::Failed(why)) {
+                    for (_, topic) in &restore.topics {
+                        self.drop_topic(*topic)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_restore(&mut self, spec: RestoreSpec, saved: &Self) -> Result<(), CatalogError> {
+        if self.restores().any(|restore| restore.spec.id == spec.id) {
+            return Ok(());
+        }
+        if spec.topic.is_none()
+            && let Some(topic) = self.topics.values().next()
+        {
+            let has = if topic.is_restoring { "is restoring" } else { "has" };
+            return Err(CatalogError::InvalidValue(format!(
+                "RESTORE STORE needs a store without topics, and this one {has} {}",
+                topic.full_name()
+            )));
+        }
+        if self.backup.restores.len() == MAX_RESTORES {
+            let ended = self
+                .restores()
+                .position(|restore| restore.state != RestoreState::Running);
+            let full =
+                || CatalogError::InvalidValue(format!("{MAX_RESTORES} restores are running; wait for one to end"));
+            self.backup.restores.remove(ended.ok_or_else(full)?);
+        }
+        if saved.store != self.store {
+            self.first_producer_id = self.first_producer_id.max(spec.min_producer_id);
+        }
+        self.next.producer_id = self.next.producer_id.max(spec.min_producer_id);
+        self.restore_containers(saved)?;
+        let mut topics = Vec::new();
+        for topic in saved.topics() {
+            topics.push((topic.id, self.declare_restored(topic, &spec)?));
+        }
+        let state = RestoreState::Running;
+        self.backup.restores.push(Arc::new(Restore { spec, topics, state }));
+        Ok(())
+    }
+
+    fn restore_containers(&mut self, saved: &Self) -> Result<(), CatalogError> {
+        for namespace in saved.namespaces() {
+            if self.namespace(&namespace.name).is_none() {
+                self.apply_command(CatalogCommand::DefineNamespace {
+                    name: namespace.name.clone(),
+                    if_not_exists: false,
+                    replication: namespace.replication,
+                    acknowledge: namespace.acknowledge,
+                })?;
+                self.set_default_retention(Some(namespace.name.clone()), namespace.default_retain_ms)?;
+            }
+            for database in saved.databases(namespace.id) {
+                self.define_if_missing(&namespace.name, &database.name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn define_if_missing(&mut self, namespace: &str, database: &str) -> Result<(), CatalogError> {
+        let commands = self.commands_to_define(namespace, database);
+        self.apply_command(CatalogCommand::Batch(commands)).map(drop)
+    }
+
+    fn declare_restored(&mut self, saved: &Topic, spec: &RestoreSpec) -> Result<TopicId, CatalogError> {
+        check_name(ObjectKind::Topic, &saved.name)?;
+        self.define_if_missing(&saved.namespace_name, &saved.database_name)?;
+        let database = self.find_database(&saved.namespace_name, &saved.database_name)?.clone();
+        if self.topics.contains_key(&(database.id, saved.name.clone())) {
+            return Err(CatalogError::NameTaken {
+                kind: ObjectKind::Topic,
+                name: saved.name.clone(),
+            });
+        }
+        let mut topic = Topic {
+            id: TopicId(self.next.topic),
+            namespace: database.namespace,
+            database: database.id,
+            partitions: Vec::new(),
+            is_restoring: true,
+            saved_generation: Some(saved.generation()),
+            ..saved.clone()
+        };
+        self.next.topic = self.next.topic.max(saved.generation()) + 1;
+        // Connectors recognise a topic by its uuid. A copy under another name leaves it to the original.
+        let is_copy = spec
+            .topic
+            .as_ref()
+            .is_some_and(|original| *original != topic.full_name());
+        if is_copy || self.topics_by_uuid.contains_key(&topic.uuid) {
+            topic.uuid = spec.id;
+        }
+        self.place_new_topic(&mut topic, saved.partitions.len() as u32);
+        // Redis clients have seen the higher ids of a later topic with this name.
+        if topic.previous.is_some_and(|previous| previous.topic != saved.id) {
+            topic.saved_generation = None;
+        }
+        for range in &topic.partitions {
+            self.change_range(*range, |row| row.min_term = row.min_term.max(spec.min_term));
+        }
+        Ok(self.put_topic(topic).id)
+    }
+
+    /// Returns the restore as it was. `None` if it does not run.
+    fn end_restore(&mut self, id: Uuid, state: RestoreState) -> Option<Arc<Restore>> {
+        let mut restores = self.backup.restores.iter_mut();
+        let restore = restores.find(|restore| restore.spec.id == id && restore.state == RestoreState::Running)?;
+        let ended = Restore {
+            spec: restore.spec.clone(),
+            topics: Vec::new(),
+            state,
+        };
+        Some(std::mem::replace(restore, Arc::new(ended)))
+    }
+
+    fn serve_restored(&mut self, restore: &Restore) -> Result<(), CatalogError> {
+        for (_, id) in &restore.topics {
+            let topic = Topic {
+                is_restoring: false,
+                ..Topic::clone(self.find_topic(*id)?)
+            };
+            let name = self.put_topic(topic).full_name();
+            if let Some(original) = &restore.spec.topic
+                && *original != name
+            {
+                self.copy_grants(original, &name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Grants outlive their topics. The present ones are copied, because the saved ones may have been revoked.
+    fn copy_grants(&mut self, from: &str, to: &str) {
+        let original = Resource::named(ResourceKind::Topic, from);
+        for user in self.users.clone().values() {
+            for grant in user.grants.iter().filter(|grant| grant.resource == original) {
+                let copy = Grant::new(grant.operation, Resource::named(ResourceKind::Topic, to));
+                // The new name may lie outside the user's scope.
+                let _ = self.grant(&UserRef::from(&**user), copy);
+            }
+        }
+    }
+
+    fn restore_users(&mut self, saved: &Self) {
+        for user in saved.users() {
+            if self.user(&user.name).is_none()
+                && let Some(scope) = self.same_scope(saved, user.scope)
+            {
+                let user = User {
+                    id: UserId(self.next.user),
+                    scope,
+                    ..User::clone(user)
+                };
+                self.next.user += 1;
+                self.charges.add(self.user_charge(&user));
+                for grant in user.grants.iter() {
+                    self.count_closing_grant(scope, grant.resource, 1);
+                }
+                self.users.insert(user.name.clone(), Arc::new(user));
+            }
+        }
+    }
+
+    fn restore_settings(&mut self, saved: &Self) {
+        self.default_retain_ms = self.default_retain_ms.or(saved.default_retain_ms);
+        for (entity, rates) in saved.quotas() {
+            self.quotas.entry(entity.clone()).or_insert_with(|| rates.clone());
+        }
+        for ((scope, group), settings) in &saved.group_settings {
+            let Some(scope) = self.same_scope(saved, *scope) else {
+                continue;
+            };
+            let key = (scope, group.clone());
+            if !self.group_settings.contains_key(&key) {
+                self.charges.add(self.row_charge(scope, &(&key, settings)));
+                self.group_settings.insert(key, settings.clone());
+            }
+        }
+    }
+
+    fn restore_groups(&mut self, records: Vec<GroupRecord>) {
+        for record in records {
+            let has_place = self.has_scope(record.scope) && self.coordinator_range(record.database).is_some();
+            if has_place && self.group_database(record.scope, &record.group).is_none() {
+                self.groups.insert(record);
+            }
+        }
+    }
+}

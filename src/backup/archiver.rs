@@ -1,0 +1,254 @@
+//! The archiver: the task on the catalog's leader that makes the rounds.
+
+mod upkeep;
+
+use crate::chain::Chain;
+use crate::error::{BackupError, Result};
+use crate::messages::{RepairRequest, SaveRequest};
+use crate::round::{Baseline, Round, current_catalog};
+use crate::status::Status;
+use crate::{Backup, IfDiverged, RETRY_DELAY, cleanup};
+use cluster::catalog::BackupSchedule;
+use futures::FutureExt;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, sleep_until};
+use upkeep::Upkeep;
+
+/// The least time between the starts of two rounds, however many are requested.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a round that was not complete grows up to this, or up to the schedule's interval.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// A manifest is full after this many milliseconds or a quarter of `KEEP`, and after this many others.
+const FULL_AFTER_MS: u64 = 20 * 60 * 1000;
+const FULL_AFTER_MANIFESTS: u64 = 1000;
+
+/// What statements ask of the archiver.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    saves: Mutex<Vec<(SaveRequest, oneshot::Sender<Result<i64>>)>>,
+    repair: Mutex<Option<RepairRequest>>,
+    changed: Notify,
+}
+
+impl Inbox {
+    pub fn request_repair(&self, request: RepairRequest) {
+        *self.repair.lock() = Some(request);
+        self.changed.notify_one();
+    }
+}
+
+impl Backup {
+    /// The result of the next round that begins on this member.
+    pub(crate) async fn request_round(&self, request: SaveRequest) -> Result<i64> {
+        if self.own_schedule().is_none() && current_catalog(self).await?.backup_schedule().is_none() {
+            return Err(BackupError::Invalid(
+                "the backup is off: start it with ALTER STORE BACKUP".to_owned(),
+            ));
+        }
+        let (sender, result) = oneshot::channel();
+        self.inbox.saves.lock().retain(|(_, sender)| !sender.is_closed());
+        self.inbox.saves.lock().push((request, sender));
+        self.inbox.changed.notify_one();
+        tokio::select! {
+            Ok(result) = result => result,
+            () = self.wait_for(|| self.own_schedule().is_none().then_some(())) => {
+                Err(BackupError::unavailable("the catalog's leader has changed"))
+            }
+        }
+    }
+
+    /// The schedule, if this member is the archiver.
+    fn own_schedule(&self) -> Option<BackupSchedule> {
+        if self.leads_catalog() {
+            self.broker.catalog().view().backup_schedule()
+        } else {
+            None
+        }
+    }
+}
+
+/// Runs until it is dropped. A round goes on if the lead is lost meanwhile: the fence decides whether it counts.
+pub(crate) async fn run(backup: Arc<Backup>) {
+    loop {
+        backup.wait_for(|| backup.own_schedule()).await;
+        backup.status.lock().since_ms = Some(backup.broker.now_ms());
+        make_rounds(&backup).await;
+        let mut status = backup.status.lock();
+        *status = Status {
+            restore: status.restore.clone(),
+            ..Status::default()
+        };
+    }
+}
+
+async fn make_rounds(backup: &Arc<Backup>) {
+    let mut archiver = None;
+    let mut retry_delay = RETRY_DELAY;
+    while let Some(schedule) = backup.own_schedule() {
+        let begun = Instant::now();
+        let (requests, senders): (Vec<_>, Vec<_>) = backup
+            .inbox
+            .saves
+            .lock()
+            .drain(..)
+            .filter(|(_, sender)| !sender.is_closed())
+            .unzip();
+        let result = make_round(backup, &mut archiver, schedule, &requests).boxed().await;
+        report(backup, &result);
+        for sender in senders {
+            // The statement may have ended.
+            let _ = sender.send(result.clone());
+        }
+        let mut interval = Duration::from_millis(schedule.every_ms);
+        if result.is_ok() {
+            retry_delay = RETRY_DELAY;
+        } else {
+            interval = interval.min(retry_delay);
+            retry_delay = MAX_RETRY_DELAY.min(2 * retry_delay);
+        }
+        sleep_until(begun + MIN_INTERVAL).await;
+        tokio::select! {
+            () = sleep(interval.saturating_sub(begun.elapsed())) => {}
+            () = backup.inbox.changed.notified() => {}
+            () = backup.wait_for(|| (backup.own_schedule() != Some(schedule)).then_some(())) => {}
+        }
+    }
+}
+
+/// Returns the time of the new point, if that is complete.
+async fn make_round(
+    backup: &Arc<Backup>,
+    slot: &mut Option<Archiver>,
+    schedule: BackupSchedule,
+    requests: &[SaveRequest],
+) -> Result<i64> {
+    let attempt = async {
+        let archiver = match slot {
+            Some(archiver) => archiver,
+            None => slot.insert(Archiver::open(backup).await?),
+        };
+        archiver.round(schedule, requests).await
+    };
+    match attempt.await {
+        Err(damage @ BackupError::Damaged { .. }) => {
+            *slot = None;
+            Err(BackupError::unavailable(damage))
+        }
+        result => result,
+    }
+}
+
+fn report(backup: &Backup, result: &Result<i64>) {
+    let mut status = backup.status.lock();
+    match result {
+        Ok(time_ms) => {
+            status.contents.newest_ms = Some(*time_ms);
+            if status.why.take().is_some() {
+                tracing::info!("the backup has a complete point again");
+            }
+        }
+        Err(error) => {
+            if status.why.replace(error.to_string()).is_none() {
+                tracing::warn!(%error, "a round of the backup is not complete, will retry");
+            }
+        }
+    }
+}
+
+/// The state between rounds. It is discarded if another archiver has written, or the last manifest is damaged.
+struct Archiver {
+    backup: Arc<Backup>,
+    chain: Chain,
+    baseline: Baseline,
+    upkeep: Upkeep,
+}
+
+impl Archiver {
+    async fn open(backup: &Arc<Backup>) -> Result<Self> {
+        let chain = Chain::open(backup.bucket()?, &backup.broker.catalog().view()).await?;
+        backup.status.lock().contents = chain.point.contents();
+        Ok(Self {
+            backup: backup.clone(),
+            chain,
+            baseline: Baseline::default(),
+            upkeep: Upkeep::default(),
+        })
+    }
+
+    async fn round(&mut self, schedule: BackupSchedule, requests: &[SaveRequest]) -> Result<i64> {
+        self.chain.settle().await?;
+        if let Some(repair) = self.backup.inbox.repair.lock().take() {
+            self.upkeep.damaged.extend(repair.objects);
+            self.chain.needs_full = true;
+        }
+        if !requests.is_empty() {
+            self.chain.check_base().await?;
+        }
+        self.upkeep.collect(&mut self.chain);
+
+        let if_diverged = if requests.iter().any(|request| request.overwrites) {
+            IfDiverged::Overwrite
+        } else {
+            IfDiverged::Refuse
+        };
+        let mut round = Round::collect(&self.backup, &self.chain, self.baseline, if_diverged).await?;
+        let time_ms = round.changes.header.time_ms;
+        self.baseline = round.baseline;
+        self.plan_full(schedule, time_ms);
+        let is_requested = round.problem.is_none() && requests.iter().any(|request| !request.is_for_drop);
+        if is_requested || round.adds_to(&self.chain.point) || self.chain.has_unwritten() {
+            if let Some(number) = self.upkeep.open_since() {
+                round.changes.header.open_since = number;
+            }
+            self.chain.append(round.changes).await?;
+        } else if round.problem.is_some() {
+            // Members upload nothing while the last manifest is damaged.
+            self.chain.confirmed.expect_in(&self.chain.bucket).await?;
+        }
+        self.upkeep
+            .start(&self.backup, &self.chain, schedule, self.old_ms(schedule));
+        self.publish();
+        round
+            .problem
+            .map_or(Ok(time_ms), |problem| Err(BackupError::Unavailable(problem)))
+    }
+
+    /// Decides whether the next manifest is full. Such a one also gives up the points that have expired.
+    fn plan_full(&mut self, schedule: BackupSchedule, now_ms: i64) {
+        let old_ms = self.old_ms(schedule);
+        let point = &mut self.chain.point;
+        self.chain.needs_full |= point.kept.last().is_none_or(|full| {
+            now_ms.abs_diff(full.time_ms) >= FULL_AFTER_MS.min(schedule.keep_ms / 4)
+                || point.header.number - full.number >= FULL_AFTER_MANIFESTS
+        });
+        if self.chain.needs_full
+            && let Some(complete_ms) = point.header.complete_ms
+        {
+            let catalog = self.backup.broker.catalog().view();
+            let needed = catalog.running_restores().map(|restore| restore.spec.manifest).min();
+            let count = cleanup::expired(&point.kept, old_ms.min(complete_ms), now_ms, needed.unwrap_or(u64::MAX));
+            point.kept.drain(..count);
+        }
+    }
+
+    /// The time `KEEP` ago. A long round may have begun before `KEEP` was raised.
+    fn old_ms(&self, schedule: BackupSchedule) -> i64 {
+        let broker = &self.backup.broker;
+        let current = broker.catalog().view().backup_schedule().unwrap_or(schedule);
+        broker.passed_ms().saturating_sub_unsigned(current.keep_ms)
+    }
+
+    fn publish(&self) {
+        let mut status = self.backup.status.lock();
+        status.damaged = self.upkeep.damaged.first().map(|object| object.name());
+        if status.contents.manifest != self.chain.point.header.number {
+            // Rounds without changes have moved the time on.
+            let newest_ms = status.contents.newest_ms.max(self.chain.point.header.complete_ms);
+            status.contents = self.chain.point.contents();
+            status.contents.newest_ms = newest_ms;
+        }
+    }
+}

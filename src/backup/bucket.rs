@@ -1,0 +1,97 @@
+//! Requests to the bucket, each with a time limit.
+
+use crate::error::{BackupError, Result, within};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use metrics::BackupMetrics;
+use std::fmt::Debug;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+/// A list takes a request for each thousand objects.
+const LIST_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// An entry of a list.
+#[derive(Clone, Debug)]
+pub struct StoredObject {
+    /// Its name below the prefix, such as `manifest/000000000007`.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// What a write does if the object exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteMode {
+    /// It leaves the object as it is.
+    Create,
+    /// It replaces the object.
+    Overwrite,
+}
+
+/// The objects below a prefix. A request that fails or is dropped may still take effect, at any later time.
+pub trait ObjectStorage: Debug + Send + Sync {
+    /// Writes an object atomically and durably. `false` if [`WriteMode::Create`] found it there.
+    fn put(&self, name: String, parts: Vec<Bytes>, mode: WriteMode) -> BoxFuture<'static, io::Result<bool>>;
+    /// Reads an object, or what it has of a range of bytes. `None` if it does not exist.
+    fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>>;
+    /// The objects in a folder, in any order.
+    fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>>;
+    /// Deletes an object, if it exists.
+    fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>>;
+}
+
+/// Counts requests, and limits their time. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Bucket {
+    storage: Arc<dyn ObjectStorage>,
+    pub metrics: BackupMetrics,
+}
+
+impl Bucket {
+    pub fn new(storage: Arc<dyn ObjectStorage>, metrics: BackupMetrics) -> Self {
+        Self { storage, metrics }
+    }
+
+    pub async fn put(&self, name: &str, parts: Vec<Bytes>, mode: WriteMode) -> Result<bool> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        let is_written = self
+            .request("put", REQUEST_TIMEOUT, self.storage.put(name.to_owned(), parts, mode))
+            .await?;
+        self.metrics.bucket_written_bytes.inc_by(bytes);
+        Ok(is_written)
+    }
+
+    /// A missing object counts as damaged.
+    pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let found = self
+            .request("get", REQUEST_TIMEOUT, self.storage.get(name.to_owned(), range))
+            .await?;
+        let bytes = found.ok_or_else(|| BackupError::damaged(name, "is missing"))?;
+        self.metrics.bucket_read_bytes.inc_by(bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    pub async fn list(&self, folder: &'static str) -> Result<Vec<StoredObject>> {
+        self.request("list", LIST_TIMEOUT, self.storage.list(folder)).await
+    }
+
+    pub async fn delete(&self, name: String) -> Result<()> {
+        self.request("delete", REQUEST_TIMEOUT, self.storage.delete(name)).await
+    }
+
+    async fn request<T>(
+        &self,
+        method: &'static str,
+        limit: Duration,
+        call: BoxFuture<'static, io::Result<T>>,
+    ) -> Result<T> {
+        self.metrics.bucket_requests.get_or_create(&[("method", method)]).inc();
+        let result = within(limit, "the bucket", call).await;
+        self.metrics.bucket_failures.inc_by(result.is_err().into());
+        result
+    }
+}

@@ -1,0 +1,58 @@
+//! Why a step of the backup failed.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+/// The result of a step of the backup.
+pub type Result<T> = std::result::Result<T, BackupError>;
+
+/// The texts are for operators, and contain no keys.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BackupError {
+    /// Rejected or unknown: the bucket or a member failed, or did not answer. Every step may be repeated.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Invalid: the step fails until an operator changes something.
+    #[error("{0}")]
+    Invalid(String),
+    /// Invalid: an object is missing, or is not what was written.
+    #[error("the object {object} of the backup {why}")]
+    Damaged {
+        /// Its name below the bucket's prefix.
+        object: String,
+        /// The rest of the sentence, such as `is missing`.
+        why: String,
+    },
+}
+
+impl BackupError {
+    pub(crate) fn unavailable(why: impl Display) -> Self {
+        Self::Unavailable(why.to_string())
+    }
+
+    pub(crate) fn damaged(object: &str, why: impl Display) -> Self {
+        Self::Damaged {
+            object: object.to_owned(),
+            why: why.to_string(),
+        }
+    }
+
+    /// The store no longer continues its backup.
+    pub(crate) fn diverged(how: impl Display) -> Self {
+        Self::Invalid(format!(
+            "{how}. Restore what you need from the backup; then BACKUP STORE FORCE saves the store as it is now"
+        ))
+    }
+}
+
+/// Limits the time of a call to `who`. All its errors may pass.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    who: &str,
+    call: impl Future<Output = std::result::Result<T, impl Display>>,
+) -> Result<T> {
+    match tokio::time::timeout(limit, call).await {
+        Ok(result) => result.map_err(|error| BackupError::Unavailable(format!("{who}: {error}"))),
+        Err(_) => Err(BackupError::Unavailable(format!("{who}: no answer within {limit:?}"))),
+    }
+}

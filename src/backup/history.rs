@@ -1,0 +1,190 @@
+//! Finds points in the bucket. It only reads.
+
+use crate::blocking;
+use crate::bucket::Bucket;
+use crate::error::{BackupError, Result};
+use crate::manifest::{Header, MANIFESTS, Manifest, ManifestId, manifest_name, number_in};
+use crate::point::Point;
+use futures::{StreamExt, stream};
+
+/// Manifests that are read at once.
+const PARALLEL_READS: usize = 16;
+
+/// A point that was read from the bucket.
+#[derive(Default)]
+pub(crate) struct ReadPoint {
+    pub point: Point,
+    pub id: ManifestId,
+    /// Set if the wanted point may be a later one, which can't be read.
+    pub damage: Option<BackupError>,
+}
+
+impl ReadPoint {
+    pub fn undamaged(self) -> Result<Point> {
+        self.check()?;
+        Ok(self.point)
+    }
+
+    /// The time before which the point has everything.
+    pub fn complete_ms(&self) -> Result<i64> {
+        let none = || {
+            BackupError::Invalid(
+                "no round of the backup was complete by then; SKIP DAMAGED restores what it has".to_owned(),
+            )
+        };
+        self.point
+            .header
+            .complete_ms
+            .ok_or_else(|| self.damage.clone().unwrap_or_else(none))
+    }
+
+    pub fn check(&self) -> Result<()> {
+        match &self.damage {
+            None => Ok(()),
+            Some(damage) if self.point.header.complete_ms.is_none() => Err(damage.clone()),
+            Some(damage) => Err(BackupError::Invalid(format!(
+                "{damage}; the last point before it is AT {}",
+                datetime(self.point.header.time_ms)
+            ))),
+        }
+    }
+}
+
+/// The points of a bucket.
+pub(crate) struct History {
+    bucket: Bucket,
+    /// The highest number of a manifest.
+    pub last_number: u64,
+    /// Of the last manifest that is not damaged.
+    pub last_header: Header,
+    /// The last point that can be read. It is empty if there is none.
+    pub newest: ReadPoint,
+}
+
+impl History {
+    pub async fn read(bucket: &Bucket) -> Result<Self> {
+        let none = "the bucket has no backup at this prefix: check --bucket, or begin one with ALTER STORE BACKUP";
+        Self::find(bucket)
+            .await?
+            .ok_or_else(|| BackupError::Invalid(none.to_owned()))
+    }
+
+    /// `None` if the bucket has no manifest.
+    pub async fn find(bucket: &Bucket) -> Result<Option<Self>> {
+        let objects = bucket.list(MANIFESTS).await?.into_iter();
+        let mut numbers: Vec<u64> = objects
+            .filter_map(|object| number_in(&object.name).filter(|number| manifest_name(*number) == object.name))
+            .collect();
+        numbers.sort_unstable();
+        let Some(&last_number) = numbers.last() else {
+            return Ok(None);
+        };
+        let mut last_header = None;
+        let mut newest = ReadPoint::default();
+        while let Some(number) = numbers.pop() {
+            let attempt = async {
+                let header = Manifest::read(bucket, number).await?.1.header;
+                let base = header.base;
+                last_header.get_or_insert(header);
+                numbers.retain(|earlier| *earlier < base);
+                replay(bucket, base, number, None).await
+            };
+            match attempt.await {
+                Ok(read) => {
+                    newest = ReadPoint {
+                        damage: read.damage.or(newest.damage),
+                        ..read
+                    };
+                    break;
+                }
+                Err(damage @ BackupError::Damaged { .. }) => newest.damage = Some(damage),
+                Err(error) => return Err(error),
+            }
+        }
+        let unreadable = || {
+            BackupError::Invalid(format!(
+                "{} and all earlier manifests are damaged",
+                manifest_name(last_number)
+            ))
+        };
+        Ok(Some(Self {
+            bucket: bucket.clone(),
+            last_number,
+            last_header: last_header.ok_or_else(unreadable)?,
+            newest,
+        }))
+    }
+
+    /// The last point up to a time, or else the newest.
+    pub async fn at(mut self, time_ms: Option<i64>) -> Result<ReadPoint> {
+        let newest = &self.newest.point;
+        let Some(time_ms) = time_ms.filter(|time_ms| *time_ms < newest.header.time_ms) else {
+            if time_ms == Some(newest.header.time_ms) {
+                self.newest.damage = None;
+            }
+            return Ok(self.newest);
+        };
+        let Some(base) = newest.kept.iter().rposition(|full| full.time_ms <= time_ms) else {
+            let oldest = datetime(newest.kept.first().map_or(0, |oldest| oldest.time_ms));
+            return Err(BackupError::Invalid(format!(
+                "the backup reaches back only to {oldest}"
+            )));
+        };
+        let last = newest
+            .kept
+            .get(base + 1)
+            .map_or(newest.header.number, |next| next.number - 1);
+        replay(&self.bucket, newest.kept[base].number, last, Some(time_ms)).await
+    }
+}
+
+/// The point of one manifest.
+pub(crate) async fn read_point(bucket: &Bucket, number: u64) -> Result<ReadPoint> {
+    let base = Manifest::read(bucket, number).await?.1.header.base;
+    replay(bucket, base, number, None).await
+}
+
+/// Applies the manifests from a full one up to `last`, and up to a time. Damage after the first one ends the replay.
+async fn replay(bucket: &Bucket, base: u64, last: u64, until_ms: Option<i64>) -> Result<ReadPoint> {
+    let mut manifests = stream::iter(base..=last)
+        .map(|number| Manifest::read(bucket, number))
+        .buffered(PARALLEL_READS);
+    let mut read = ReadPoint::default();
+    while let Some(next) = manifests.next().await {
+        let (id, manifest) =
+            match next.and_then(|(id, manifest)| check_link(read.id, &manifest.header).map(|()| (id, manifest))) {
+                Err(damage @ BackupError::Damaged { .. }) if read.id.number > 0 => {
+                    if until_ms != Some(read.point.header.time_ms) {
+                        read.damage = Some(damage);
+                    }
+                    break;
+                }
+                next => next?,
+            };
+        if until_ms.is_some_and(|until_ms| manifest.header.time_ms > until_ms) {
+            break;
+        }
+        read.id = id;
+        read = blocking(move || read.point.apply(&manifest).map(|()| read)).await?;
+    }
+    Ok(read)
+}
+
+fn check_link(previous: ManifestId, header: &Header) -> Result<()> {
+    let follows = previous.number + 1 == header.number && previous.checksum == header.previous_checksum;
+    if !follows && header.base != header.number {
+        return Err(BackupError::damaged(
+            &manifest_name(header.number),
+            "does not continue its predecessor",
+        ));
+    }
+    Ok(())
+}
+
+/// A time as TessariQL writes it.
+pub(crate) fn datetime(ms: i64) -> String {
+    format!(
+        "datetime '{}'",
+        jiff::Timestamp::from_millisecond(ms).unwrap_or_default()
+    )
+}

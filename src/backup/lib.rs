@@ -1,0 +1,192 @@
+//! Continuous backup to a bucket, and restores from it. docs/internals/backup.md has the design and its reasons.
+//!
+//! ```text
+//!   catalog's leader    archiver --round--> members: upload what is new --> data/<n>-<random>
+//!                          |
+//!                          +--chain--> manifest/<n> --history--> point --restore--> ranges
+//! ```
+//!
+//! The bucket is one more copy of every partition. It knows nothing of ranges or members.
+
+mod archiver;
+mod bucket;
+mod chain;
+mod check;
+mod cleanup;
+mod error;
+mod history;
+mod manifest;
+mod messages;
+mod pack;
+mod peers;
+mod point;
+mod provider;
+mod restore;
+mod rewrites;
+mod round;
+mod status;
+mod upload;
+
+pub use bucket::{ObjectStorage, StoredObject, WriteMode};
+pub use check::CheckReport;
+pub use error::{BackupError, Result};
+pub use manifest::DroppedTopic;
+pub use provider::open_bucket;
+pub use restore::{RestorePlan, RestoreRequest, TopicRestore};
+pub use status::{Contents, RestoreProgress, Status};
+
+use archiver::Inbox;
+use broker::Broker;
+use bucket::Bucket;
+use futures::FutureExt;
+use messages::{BackupRequest, SaveRequest};
+use metrics::BackupMetrics;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::SYSTEM_RANGE;
+use tokio::time::{sleep, timeout};
+
+/// How long [`Backup::save`] waits for a complete point.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the drop of a topic waits for one.
+const DROP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause before a step that failed is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// What to do if the store no longer continues its backup, as after a forced recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfDiverged {
+    /// Stop: the backup may have the only copy of some records.
+    Refuse,
+    /// Save the store as it is now. Earlier points stay.
+    Overwrite,
+}
+
+/// One member's part in the backup.
+pub struct Backup {
+    broker: Arc<Broker>,
+    bucket: Option<Bucket>,
+    metrics: BackupMetrics,
+    inbox: Inbox,
+    /// Of the archiver and the restores on this member.
+    status: Mutex<Status>,
+}
+
+impl Backup {
+    /// Answers other members from now on. `storage`: `None` for a node without `--bucket`.
+    pub fn new(broker: Arc<Broker>, storage: Option<Arc<dyn ObjectStorage>>) -> Arc<Self> {
+        let metrics = BackupMetrics::default();
+        let backup = Arc::new(Self {
+            bucket: storage.map(|storage| Bucket::new(storage, metrics.clone())),
+            inbox: Inbox::default(),
+            status: Mutex::default(),
+            broker,
+            metrics,
+        });
+        backup.serve_members();
+        let weak = Arc::downgrade(&backup);
+        backup.broker.declarations.before_drop(move || {
+            let backup = weak.upgrade();
+            Box::pin(async move {
+                if let Some(backup) = backup {
+                    backup.save_before_drop().await;
+                }
+            })
+        });
+        backup
+    }
+
+    /// Makes rounds and carries out restores while this member leads the catalog. Runs until it is dropped.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(archiver::run(self.clone()).boxed(), restore::run(self.clone()).boxed());
+    }
+
+    /// Makes the bucket this store's, unless it is already. Call it before the catalog gets a schedule.
+    ///
+    /// # Errors
+    /// The bucket can't be reached, belongs to another store, or ignores the condition of a write.
+    pub async fn claim(&self) -> Result<()> {
+        chain::claim(self.bucket()?, &self.broker.catalog().view(), self.broker.now_ms()).await
+    }
+
+    /// Waits until all earlier writes are in the bucket. Returns the time of that point, in milliseconds since the epoch.
+    ///
+    /// # Errors
+    /// The backup is off or has stopped, or no round was complete within 30 s.
+    pub async fn save(&self, if_diverged: IfDiverged) -> Result<i64> {
+        let request = SaveRequest {
+            is_for_drop: false,
+            overwrites: if_diverged == IfDiverged::Overwrite,
+        };
+        self.save_within(SAVE_TIMEOUT, request).await
+    }
+
+    async fn save_before_drop(&self) {
+        let request = SaveRequest {
+            is_for_drop: true,
+            overwrites: false,
+        };
+        if self.broker.catalog().view().backup_schedule().is_some()
+            && let Err(error) = self.save_within(DROP_TIMEOUT, request).await
+        {
+            tracing::warn!(%error, "a topic is dropped, and the backup may lack its last records");
+        }
+    }
+
+    async fn save_within(&self, limit: Duration, request: SaveRequest) -> Result<i64> {
+        let mut why = "the round is still running".to_owned();
+        let attempts = async {
+            loop {
+                match self.ask_archiver(BackupRequest::Save(request)).await {
+                    Err(BackupError::Unavailable(now)) => why = now,
+                    result => return result,
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        let result = timeout(limit, attempts).await;
+        result.map_err(|_| BackupError::Unavailable(format!("no point was complete within {limit:?}: {why}")))?
+    }
+
+    fn bucket(&self) -> Result<&Bucket> {
+        let missing = || {
+            BackupError::Invalid(format!(
+                "{} was started without --bucket",
+                self.name_of(self.broker.node())
+            ))
+        };
+        self.bucket.as_ref().ok_or_else(missing)
+    }
+
+    fn leads_catalog(&self) -> bool {
+        self.broker
+            .routes()
+            .table()
+            .range(SYSTEM_RANGE)
+            .is_some_and(|leader| leader.serves_here)
+    }
+
+    /// Waits until `find` returns something. It is called after each change of the catalog or of a leader.
+    async fn wait_for<T>(&self, find: impl Fn() -> Option<T>) -> T {
+        let mut catalog = self.broker.catalog().changed();
+        let mut routes = self.broker.routes().changed();
+        loop {
+            if let Some(found) = find() {
+                return found;
+            }
+            // The broker keeps both senders alive.
+            tokio::select! {
+                _ = catalog.changed() => {}
+                _ = routes.changed() => {}
+            }
+        }
+    }
+}
+
+/// Runs work that reads the disk, or takes much CPU time.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    storage::threads::blocking(work)
+        .await
+        .map_err(BackupError::unavailable)?
+}

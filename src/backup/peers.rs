@@ -1,0 +1,172 @@
+//! Sends the requests of the backup to a member, which may be this one, and answers them.
+
+use crate::error::{BackupError, Result, within};
+use crate::manifest::SavedReader;
+use crate::messages::{BackupAnswer, BackupRequest, ReaderList, ReaderQuery, RequestEnvelope};
+use crate::{Backup, upload};
+use broker::LedRange;
+use bytes::Bytes;
+use cluster::forward::{AnswerSender, ForwardEndpoint, HandlerError};
+use cluster::peer::proto::peer_answer::Part;
+use cluster::peer::proto::peer_request::Request;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use prost::Message;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use tokio::time::timeout;
+
+/// A member that works on a request says so at this interval.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// A member or a range that is silent for this long has failed.
+pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a request waits for a range without a leader. The other ranges of a round wait that long, too.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest request is the upload of a whole partition.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+
+impl Backup {
+    /// A member, for a message.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let name = self
+            .broker
+            .catalog()
+            .view()
+            .member(node)
+            .and_then(|member| member.name.clone());
+        name.map_or_else(|| "the node".to_owned(), |name| format!("member {name}"))
+    }
+
+    /// The leader of a range. Waits briefly if there is none.
+    pub(crate) async fn leader_of(&self, range: RangeId) -> Result<NodeId> {
+        let leader = self.wait_for(|| Some(self.broker.routes().table().range(range)?.node));
+        timeout(ELECTION_TIMEOUT, leader)
+            .await
+            .map_err(|_| BackupError::Unavailable(format!("range {range} has no leader")))
+    }
+
+    pub(crate) async fn confirm_lead(&self, range: RangeId) -> Result<LedRange> {
+        within(
+            SILENCE_TIMEOUT,
+            &format!("range {range}"),
+            self.broker.archive.lead(range),
+        )
+        .await
+    }
+
+    pub(crate) async fn ask_archiver<T: Message + Default>(&self, request: BackupRequest) -> Result<T> {
+        self.ask(self.leader_of(SYSTEM_RANGE).await?, request).await
+    }
+
+    pub(crate) async fn ask<T: Message + Default>(&self, node: NodeId, request: BackupRequest) -> Result<T> {
+        let answer = if node == self.broker.node() {
+            self.answer(request)
+        } else {
+            self.ask_remote(node, request).boxed()
+        };
+        T::decode(answer.await?).map_err(BackupError::unavailable)
+    }
+
+    async fn ask_remote(&self, node: NodeId, request: BackupRequest) -> Result<Bytes> {
+        let member = self.name_of(node);
+        let request = Request::Backup(RequestEnvelope { request: Some(request) }.encode_to_vec().into());
+        let sent = self.broker.forward().request_stream(node, request, REQUEST_TIMEOUT);
+        let mut parts = within(SILENCE_TIMEOUT, &member, sent).await?;
+        let mut answer = Bytes::new();
+        while let Some(Part::Backup(part)) = within(SILENCE_TIMEOUT, &member, parts.next()).await? {
+            answer = part;
+        }
+        if answer.is_empty() {
+            return Err(BackupError::Unavailable(format!("{member} gave no answer")));
+        }
+        let answer = BackupAnswer::decode(answer).map_err(BackupError::unavailable)?;
+        match answer.result {
+            Some(result) => Ok(result),
+            None if answer.is_retriable => Err(BackupError::Unavailable(answer.error)),
+            None => Err(BackupError::Invalid(answer.error)),
+        }
+    }
+
+    pub(crate) fn serve_members(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.broker
+            .forward()
+            .open(ForwardEndpoint::Backup, move |request, sender| {
+                let backup = weak.upgrade();
+                async move {
+                    let backup = backup.ok_or_else(|| HandlerError("this node is stopping".into()))?;
+                    let request = decode(request)
+                        .ok_or_else(|| HandlerError("the request was sent by a newer version".into()))?;
+                    backup.answer_remote(request, sender).await;
+                    Ok(())
+                }
+            });
+    }
+
+    async fn answer_remote(&self, request: BackupRequest, sender: AnswerSender) {
+        let mut work = self.answer(request);
+        let result = loop {
+            match timeout(KEEP_ALIVE, &mut work).await {
+                Ok(result) => break result,
+                Err(_) => sender.send(Part::Backup(Bytes::new())).await,
+            }
+        };
+        let answer = BackupAnswer {
+            is_retriable: matches!(result, Err(BackupError::Unavailable(_))),
+            error: result.as_ref().err().map(BackupError::to_string).unwrap_or_default(),
+            result: result.ok(),
+        };
+        sender.send(Part::Backup(answer.encode_to_vec().into())).await;
+    }
+
+    fn answer(&self, request: BackupRequest) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(async move {
+            let answer = match request {
+                BackupRequest::Upload(request) => upload::upload(self, request).await?.encode_to_vec(),
+                BackupRequest::Readers(query) => self.list_readers(query).await?.encode_to_vec(),
+                BackupRequest::Save(request) => self.request_round(request).await?.encode_to_vec(),
+                BackupRequest::Status(query) => {
+                    let mut status = self.local_status();
+                    if !query.has_topics {
+                        status.contents.topics.clear();
+                        status.contents.dropped.clear();
+                    }
+                    status.encode_to_vec()
+                }
+                BackupRequest::Repair(request) => {
+                    self.inbox.request_repair(request);
+                    Vec::new()
+                }
+            };
+            Ok(answer.into())
+        })
+    }
+
+    async fn list_readers(&self, query: ReaderQuery) -> Result<ReaderList> {
+        let changed = self
+            .confirm_lead(RangeId(query.range))
+            .await?
+            .changed_readers(query.since, query.token);
+        let readers = changed.readers.into_iter().map(|(database, name, mut reader)| {
+            // Idle consumers commit the same offsets again and again, which must not cause a manifest.
+            for position in reader.positions.values_mut() {
+                position.commit_ms = 0;
+            }
+            SavedReader {
+                database: database.0,
+                name,
+                row: reader.encode().into(),
+            }
+        });
+        Ok(ReaderList {
+            is_all: changed.is_all,
+            readers: readers.collect(),
+        })
+    }
+}
+
+fn decode(request: Request) -> Option<BackupRequest> {
+    let Request::Backup(bytes) = request else { return None };
+    RequestEnvelope::decode(bytes).ok()?.request
+}

@@ -1,0 +1,240 @@
+//! A point in time: a full manifest, with the later ones applied to it.
+
+use crate::error::{BackupError, Result};
+use crate::manifest::{
+    DroppedTopic, FullManifest, Header, Manifest, ObjectId, PartitionUpdate, Run, SavedReader, manifest_name,
+};
+use crate::messages::UploadTask;
+use crate::status::Contents;
+use broker::StoredReader;
+use bytes::Bytes;
+use cluster::catalog::{SavedCatalog, Topic};
+use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{DatabaseId, PartitionId};
+
+/// Most dropped topics that a point lists. Those dropped earlier are found by a time.
+const MAX_DROPPED: usize = 10_000;
+
+#[derive(Default)]
+pub(crate) struct Point {
+    pub header: Header,
+    pub declarations: SavedCatalog,
+    /// Those that have stored a record.
+    pub partitions: BTreeMap<PartitionId, SavedPartition>,
+    /// They may have positions in topics that the point lacks.
+    pub readers: BTreeMap<(DatabaseId, String), StoredReader>,
+    /// The oldest first.
+    pub kept: Vec<FullManifest>,
+    /// The oldest first.
+    pub dropped: Vec<DroppedTopic>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SavedPartition {
+    pub start: i64,
+    /// Each begins where the one before ends. The first may begin before `start`.
+    pub runs: Vec<Run>,
+    /// How often it was replaced as a whole since it was read from the bucket.
+    pub replacements: u64,
+}
+
+impl SavedPartition {
+    pub fn end(&self) -> i64 {
+        self.runs.last().map_or(self.start, |run| run.to)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.bytes).sum()
+    }
+
+    fn apply(&mut self, update: &PartitionUpdate) {
+        let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
+        let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
+        if let Some(overlapped) = self.runs.get_mut(kept) {
+            overlapped.from = overlapped.from.max(update.replaces_to);
+        }
+        self.runs.splice(first..kept, update.runs.iter().copied());
+        self.start = update.start;
+        self.runs
+            .drain(..self.runs.partition_point(|run| run.to <= update.start));
+        self.replacements += u64::from(update.replaces_from == i64::MIN);
+    }
+}
+
+impl Point {
+    /// Applies the next manifest. After an error, the point is unchanged.
+    pub fn apply(&mut self, manifest: &Manifest) -> Result<()> {
+        let name = manifest_name(manifest.header.number);
+        let unreadable = |why: String| BackupError::Invalid(format!("{name} may be of a newer version: {why}"));
+        let declarations = manifest.declarations.as_deref().map(serde_json::from_slice).transpose();
+        let declarations = declarations.map_err(|error| unreadable(error.to_string()))?;
+        let readers: std::result::Result<Vec<_>, _> = manifest
+            .readers
+            .iter()
+            .map(|saved| StoredReader::decode(&saved.row))
+            .collect();
+        let readers = readers.map_err(|error| unreadable(error.to_string()))?;
+
+        if manifest.header.base == manifest.header.number {
+            *self = Self {
+                kept: manifest.kept.clone(),
+                dropped: manifest.dropped.clone(),
+                ..Self::default()
+            };
+        }
+        if let Some(declarations) = declarations {
+            self.declare(declarations);
+        }
+        manifest.partitions.iter().for_each(|update| self.update(update));
+        for (saved, reader) in manifest.readers.iter().zip(readers) {
+            let key = (DatabaseId(saved.database), saved.name.clone());
+            if reader.is_empty() {
+                self.readers.remove(&key);
+            } else {
+                self.readers.insert(key, reader);
+            }
+        }
+        self.header = manifest.header.clone();
+        Ok(())
+    }
+
+    /// Replaces the declarations, and forgets what belongs to dropped topics and databases.
+    fn declare(&mut self, declarations: SavedCatalog) {
+        let before = std::mem::replace(&mut self.declarations, declarations);
+        let gone: Vec<_> = before.topics().filter(|topic| !self.has_topic(topic)).collect();
+        let ids: BTreeSet<_> = gone.iter().map(|topic| topic.id).collect();
+        self.partitions.retain(|id, _| !ids.contains(&id.topic));
+        self.readers.retain(|(database, _), reader| {
+            reader.positions.retain(|id, _| !ids.contains(&id.topic));
+            !reader.is_empty() && self.declarations.coordinator_range(*database).is_some()
+        });
+        self.dropped.extend(gone.iter().map(|topic| DroppedTopic {
+            name: topic.full_name(),
+            manifest: self.header.number,
+            time_ms: self.header.time_ms,
+        }));
+        self.dropped.drain(..self.dropped.len().saturating_sub(MAX_DROPPED));
+    }
+
+    /// A store that was set back to an old folder uses ids again, so the uuid must match, too.
+    fn has_topic(&self, topic: &Topic) -> bool {
+        self.declarations
+            .topic_by_id(topic.id)
+            .is_some_and(|saved| saved.uuid == topic.uuid)
+    }
+
+    pub fn update(&mut self, update: &PartitionUpdate) {
+        let id = PartitionId::new(update.topic, update.index);
+        if self.declarations.topic_by_id(id.topic).is_some() {
+            self.partitions.entry(id).or_default().apply(update);
+        }
+    }
+
+    /// For each partition of a topic, the task to upload what the point lacks.
+    pub fn tasks(&self, topic: &Topic) -> impl Iterator<Item = UploadTask> {
+        let is_saved = self.has_topic(topic);
+        (0..).zip(&topic.partitions).map(move |(index, range)| {
+            let saved = if is_saved {
+                self.partitions.get(&PartitionId { topic: topic.id, index })
+            } else {
+                None
+            };
+            UploadTask {
+                topic: topic.id.0,
+                index,
+                range: range.0,
+                start: saved.map_or(0, |saved| saved.start),
+                end: saved.map_or(0, SavedPartition::end),
+                last: saved.and_then(|saved| saved.runs.last()?.last),
+                rewrite: None,
+            }
+        })
+    }
+
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.partitions.values().flat_map(|partition| &partition.runs)
+    }
+
+    /// The objects that the point needs, with their sizes.
+    pub fn objects(&self) -> BTreeMap<ObjectId, u64> {
+        self.runs().map(|run| (run.object, run.object_bytes)).collect()
+    }
+
+    /// Makes the point the base of later ones, and returns all of it as one manifest.
+    pub fn make_full(&mut self) -> Result<Manifest> {
+        let Header { number, time_ms, .. } = self.header;
+        self.header.base = number;
+        self.kept.push(FullManifest { number, time_ms });
+        self.dropped.retain(|topic| topic.manifest >= self.kept[0].number);
+        let partitions = self.partitions.iter().map(|(id, partition)| PartitionUpdate {
+            topic: id.topic.0,
+            index: id.index,
+            start: partition.start,
+            runs: partition.runs.clone(),
+            ..PartitionUpdate::default()
+        });
+        let readers = self.readers.iter().map(|((database, name), reader)| SavedReader {
+            database: database.0,
+            name: name.clone(),
+            row: reader.encode().into(),
+        });
+        Ok(Manifest {
+            header: self.header.clone(),
+            declarations: Some(encode_declarations(&self.declarations)?),
+            partitions: partitions.collect(),
+            readers: readers.collect(),
+            kept: self.kept.clone(),
+            dropped: self.dropped.clone(),
+        })
+    }
+
+    pub fn contents(&self) -> Contents {
+        Contents {
+            manifest: self.header.number,
+            oldest_ms: self.kept.first().map(|oldest| oldest.time_ms),
+            newest_ms: self.header.complete_ms,
+            bytes: self.runs().map(|run| run.bytes).sum(),
+            topics: self.declarations.topics().map(|topic| topic.full_name()).collect(),
+            dropped: self.dropped.clone(),
+        }
+    }
+}
+
+pub(crate) fn encode_declarations(declarations: &SavedCatalog) -> Result<Bytes> {
+    Ok(serde_json::to_vec(declarations)
+        .map_err(BackupError::unavailable)?
+        .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(partition: &mut SavedPartition, start: i64, replaces_from: i64, offsets: &[i64]) -> Vec<(i64, i64)> {
+        let runs = offsets.windows(2).map(|pair| Run {
+            from: pair[0],
+            to: pair[1],
+            ..Run::default()
+        });
+        partition.apply(&PartitionUpdate {
+            start,
+            replaces_from,
+            replaces_to: offsets[offsets.len() - 1],
+            runs: runs.collect(),
+            ..PartitionUpdate::default()
+        });
+        partition.runs.iter().map(|run| (run.from, run.to)).collect()
+    }
+
+    #[test]
+    fn runs_stay_consecutive_through_merges_trims_and_whole_uploads() {
+        let partition = &mut SavedPartition::default();
+        apply(partition, 0, 0, &[0, 2, 4, 6]);
+        apply(partition, 0, 6, &[6, 10]);
+        assert_eq!(apply(partition, 0, 2, &[2, 6]), [(0, 2), (2, 6), (6, 10)]);
+        assert_eq!(apply(partition, 3, 10, &[10]), [(2, 6), (6, 10)]);
+        assert_eq!(apply(partition, 3, i64::MIN, &[3, 8]), [(3, 8), (8, 10)]);
+        assert_eq!(apply(partition, 15, 10, &[15]), []);
+        assert_eq!((partition.end(), partition.replacements), (15, 1));
+    }
+}

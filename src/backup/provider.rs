@@ -1,0 +1,289 @@
+//! Real buckets, by the crate `object_store`.
+//!
+//! Requests run on threads of their own. So signing and encrypting them delays no client, and a folder that hangs
+//! blocks none of the node's threads.
+
+use crate::bucket::{ObjectStorage, StoredObject, WriteMode};
+use crate::error::{BackupError, Result};
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use std::{fmt, fs, io};
+use tokio::runtime::Runtime;
+use tokio::sync::Semaphore;
+use url::Url;
+
+/// Most writes under way, including those that the caller has given up. Each holds up to a pack.
+const MAX_WRITES: usize = 6;
+/// The same for other requests.
+const MAX_OTHERS: usize = 64;
+
+/// It is never dropped, because that would wait for a folder that hangs.
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name("bucket")
+        .enable_all()
+        .build()
+});
+
+/// Prepares the access to `s3://name/prefix`, `gs://..`, `az://..` or `file:///folder`. Sends no request. Keys come from
+/// the provider's environment variables.
+///
+/// # Errors
+/// The URL or a variable is invalid. The message does not repeat the URL, which may have keys by mistake.
+pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
+    let invalid = |why: &str| BackupError::Invalid(format!("--bucket: {why}"));
+    let malformed = || invalid("expected s3://NAME/PREFIX, gs://NAME/PREFIX, az://NAME/PREFIX or file:///FOLDER");
+    let url = Url::parse(url).map_err(|_| malformed())?;
+    if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.port().is_some() {
+        return Err(invalid(
+            "keys and endpoints belong into variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT",
+        ));
+    }
+    let folder = match url.scheme() {
+        "file" => Some(url.to_file_path().map_err(|()| malformed())?),
+        "s3" | "gs" | "az" if url.has_host() => None,
+        _ => return Err(malformed()),
+    };
+    let prefix = Path::from_url_path(url.path()).map_err(|_| malformed())?;
+    let store = connect(&url).map_err(|error| invalid(&describe(&error)))?;
+    Ok(Arc::new(Provider {
+        store: Arc::new(PrefixStore::new(store, prefix)),
+        folder,
+        writes: Arc::new(Semaphore::new(MAX_WRITES)),
+        others: Arc::new(Semaphore::new(MAX_OTHERS)),
+    }))
+}
+
+fn connect(url: &Url) -> object_store::Result<Box<dyn ObjectStore>> {
+    // An error means that the provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let retry = RetryConfig {
+        max_retries: 4,
+        retry_timeout: Duration::from_secs(10),
+        ..RetryConfig::default()
+    };
+    Ok(match url.scheme() {
+        "s3" => Box::new(
+            AmazonS3Builder::from_env()
+                .with_url(url.as_str())
+                .with_retry(retry)
+                .build()?,
+        ),
+        "gs" => Box::new(
+            GoogleCloudStorageBuilder::from_env()
+                .with_url(url.as_str())
+                .with_retry(retry)
+                .build()?,
+        ),
+        "az" => Box::new(
+            MicrosoftAzureBuilder::from_env()
+                .with_url(url.as_str())
+                .with_retry(retry)
+                .build()?,
+        ),
+        _ => Box::new(LocalFileSystem::new().with_fsync(true)),
+    })
+}
+
+struct Provider {
+    store: Arc<dyn ObjectStore>,
+    /// Of a `file` URL. `object_store` neither lists nor deletes the files that interrupted writes leave there.
+    folder: Option<PathBuf>,
+    writes: Arc<Semaphore>,
+    others: Arc<Semaphore>,
+}
+
+/// The store's own output may have keys.
+impl fmt::Debug for Provider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Provider").finish_non_exhaustive()
+    }
+}
+
+impl ObjectStorage for Provider {
+    fn put(&self, name: String, parts: Vec<Bytes>, mode: WriteMode) -> BoxFuture<'static, io::Result<bool>> {
+        let store = self.store.clone();
+        let mode = match mode {
+            WriteMode::Create => PutMode::Create,
+            WriteMode::Overwrite => PutMode::Overwrite,
+        };
+        spawn(&self.writes, async move {
+            match store
+                .put_opts(&name.into(), parts.into_iter().collect(), mode.into())
+                .await
+            {
+                Ok(_) => Ok(true),
+                Err(Error::AlreadyExists { .. }) => Ok(false),
+                Err(error) => Err(error.into()),
+            }
+        })
+    }
+
+    fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
+        let store = self.store.clone();
+        spawn(&self.others, async move {
+            match read(&*store, &name.into(), range).await {
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(Error::NotFound { .. }) => Ok(None),
+                Err(error) => Err(error.into()),
+            }
+        })
+    }
+
+    fn list(&self, folder: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>> {
+        if let Some(root) = self.folder.clone() {
+            return spawn(&self.others, on_files(move || list_files(&root, folder)));
+        }
+        let objects = self.store.list(Some(&folder.into())).map_ok(|meta| StoredObject {
+            name: meta.location.into(),
+            bytes: meta.size,
+        });
+        spawn(&self.others, objects.err_into().try_collect())
+    }
+
+    fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>> {
+        if let Some(root) = self.folder.clone() {
+            return spawn(
+                &self.others,
+                on_files(move || if_found(fs::remove_file(root.join(name))).map(drop)),
+            );
+        }
+        let store = self.store.clone();
+        spawn(&self.others, async move {
+            if_found(store.delete(&name.into()).await.map_err(Into::into)).map(drop)
+        })
+    }
+}
+
+async fn read(store: &dyn ObjectStore, path: &Path, range: Option<Range<u64>>) -> object_store::Result<Bytes> {
+    let Some(range) = range else {
+        return store.get(path).await?.bytes().await;
+    };
+    match store.get_range(path, range.clone()).await {
+        // Providers have no common error for a range behind the end of an object.
+        Err(_) if store.head(path).await?.size <= range.start => Ok(Bytes::new()),
+        result => result,
+    }
+}
+
+fn list_files(root: &std::path::Path, folder: &str) -> io::Result<Vec<StoredObject>> {
+    let mut objects = Vec::new();
+    for entry in if_found(fs::read_dir(root.join(folder)))?.into_iter().flatten() {
+        let entry = entry?;
+        if let Some(metadata) = if_found(entry.metadata())? {
+            objects.push(StoredObject {
+                name: format!("{folder}/{}", entry.file_name().display()),
+                bytes: metadata.len(),
+            });
+        }
+    }
+    Ok(objects)
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn on_files<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    storage::threads::blocking(work).await?
+}
+
+/// Runs a request to its end, and holds one of `slots` that long.
+fn spawn<T: Send + 'static>(
+    slots: &Arc<Semaphore>,
+    request: impl Future<Output = io::Result<T>> + Send + 'static,
+) -> BoxFuture<'static, io::Result<T>> {
+    let slots = slots.clone();
+    Box::pin(async move {
+        let slot = slots.acquire_owned().await;
+        let task = RUNTIME.as_ref().map_err(io::Error::other)?.spawn(async move {
+            let _slot = slot;
+            request.await
+        });
+        task.await?.map_err(|error| io::Error::other(describe(&error)))
+    })
+}
+
+/// An error with its root cause, in one line and without keys. Servers and URLs repeat them.
+fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = error.to_string();
+    if let Some(cause) = std::iter::successors(error.source(), |cause| cause.source()).last()
+        && !text.contains(&cause.to_string())
+    {
+        text = format!("{text}: {cause}");
+    }
+    let keys = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        let is_providers = ["AWS_", "AZURE_", "GOOGLE_"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix));
+        let is_key = ["KEY", "SECRET", "TOKEN"].iter().any(|word| name.contains(word));
+        if is_providers && is_key {
+            value.into_string().ok()
+        } else {
+            None
+        }
+    });
+    redact(&text, keys.collect())
+}
+
+fn redact(text: &str, mut keys: Vec<String>) -> String {
+    // After its message, S3 quotes the request. That may have keys that no variable has.
+    let text = text.split("</Message>").next().unwrap_or_default();
+    let without_queries = text.split_whitespace().map(|word| match word.split_once('?') {
+        Some((url, _)) if url.contains("://") => url,
+        _ => word,
+    });
+    let text = without_queries.collect::<Vec<_>>().join(" ");
+    // One key may contain another.
+    keys.sort_by_key(|key| std::cmp::Reverse(key.len()));
+    keys.iter()
+        .filter(|key| !key.is_empty())
+        .fold(text, |text, key| text.replace(key, "********"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_have_no_keys() {
+        let text = "GET https://host/b?sig=abc\n<Message>no key-secret or key</Message><Token>xyz</Token>";
+        let keys = ["key", "", "key-secret"].map(String::from);
+        assert_eq!(
+            redact(text, keys.into()),
+            "GET https://host/b <Message>no ******** or ********"
+        );
+    }
+
+    #[test]
+    fn a_wrong_url_is_refused_and_not_repeated() {
+        for url in [
+            "hunter2",
+            "s3://id:hunter2@name",
+            "s3://name?key=hunter2",
+            "file://hunter2/x",
+            "ftp://hunter2",
+            "s3:hunter2",
+        ] {
+            let error = open_bucket(url).expect_err(url).to_string();
+            assert!(error.starts_with("--bucket") && !error.contains("hunter2"), "{error}");
+        }
+    }
+}

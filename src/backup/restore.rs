@@ -1,0 +1,244 @@
+//! Restores a topic or a store.
+//!
+//! ```text
+//!   any member         finds the point           --> BeginRestore: the topics exist, but are not served
+//!   catalog's leader   records, then positions   --> FinishRestore: topics, users and groups appear at once
+//! ```
+//!
+//! Each step may be repeated, so the next leader of the catalog simply begins again. It skips the records that are stored.
+
+mod readers;
+mod records;
+
+use crate::error::{BackupError, Result, within};
+use crate::history::{History, ReadPoint, datetime, read_point};
+use crate::manifest::{MANIFESTS, manifest_name};
+use crate::point::Point;
+use crate::status::RestoreProgress;
+use crate::{Backup, RETRY_DELAY};
+use cluster::catalog::{BackupCommand, Restore, RestoreSpec, SavedCatalog, Topic};
+use futures::FutureExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+/// The saved store may have held this many elections after its last manifest.
+const TERM_MARGIN: u64 = 1000;
+/// And it may have issued this many producer ids.
+const PRODUCER_ID_MARGIN: i64 = 1 << 24;
+/// After this time, a command is proposed again.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What to restore.
+#[derive(Clone, Debug, Default)]
+pub struct RestoreRequest {
+    /// `None`: the whole store.
+    pub topic: Option<TopicRestore>,
+    /// The last point up to this time, in milliseconds since the epoch. `None`: the last one that has the topic.
+    pub at_ms: Option<i64>,
+    /// Whether the topics lose their limits of time and size, so that old records do not expire at once.
+    pub lifts_retention: bool,
+    /// Whether to go on without what is damaged.
+    pub skips_damaged: bool,
+}
+
+/// A restore that has not begun.
+#[derive(Clone, Debug)]
+pub struct RestorePlan {
+    /// Its id in the catalog.
+    pub id: Uuid,
+    /// The command that begins it.
+    pub command: BackupCommand,
+    /// The last point of an earlier topic with the same name. A client may have created the dropped topic anew.
+    pub earlier_topic_ms: Option<i64>,
+}
+
+/// The names of a topic: namespace, database and its own.
+#[derive(Clone, Debug)]
+pub struct TopicRestore {
+    /// In the backup.
+    pub from: [String; 3],
+    /// In the store.
+    pub to: [String; 3],
+}
+
+impl TopicRestore {
+    fn find<'p>(&self, point: &'p Point) -> Option<&'p Arc<Topic>> {
+        let [namespace, database, name] = &self.from;
+        point.declarations.topic(namespace, database, name)
+    }
+}
+
+impl Backup {
+    /// Finds the point of a restore. Changes nothing.
+    ///
+    /// # Errors
+    /// The bucket has no such point or topic, or can't be read.
+    pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
+        let history = History::read(self.bucket()?).await?;
+        let min_term = history.last_header.term + TERM_MARGIN;
+        let min_producer_id = history.newest.point.declarations.next_producer_id() + PRODUCER_ID_MARGIN;
+        let read = self.find_point(history, request).await?;
+        if !request.skips_damaged {
+            read.check()?;
+        }
+        let time_ms = read.point.header.time_ms;
+        let point_ms = match read.complete_ms() {
+            Err(_) if request.skips_damaged && read.id.number > 0 => time_ms,
+            complete => complete?,
+        };
+        let spec = RestoreSpec {
+            id: Uuid::new_v4(),
+            topic: request.topic.as_ref().map(|topic| topic.from.join(".")),
+            manifest: read.id.number,
+            checksum: read.id.checksum,
+            point_ms,
+            partial_ms: (read.point.header.complete_ms != Some(time_ms)).then_some(time_ms),
+            min_term,
+            min_producer_id,
+            skips_damaged: request.skips_damaged,
+        };
+        let saved = declarations(&read.point, request)?;
+        let earlier = read
+            .point
+            .dropped
+            .iter()
+            .rfind(|dropped| Some(&dropped.name) == spec.topic.as_ref());
+        Ok(RestorePlan {
+            id: spec.id,
+            earlier_topic_ms: earlier.map(|dropped| dropped.time_ms),
+            command: BackupCommand::BeginRestore { spec, saved },
+        })
+    }
+
+    async fn find_point(&self, history: History, request: &RestoreRequest) -> Result<ReadPoint> {
+        let newest = &history.newest.point;
+        if request.at_ms.is_none()
+            && let Some(topic) = &request.topic
+            && topic.find(newest).is_none()
+            && let Some(dropped) = newest
+                .dropped
+                .iter()
+                .rfind(|dropped| dropped.name == topic.from.join("."))
+        {
+            return read_point(self.bucket()?, dropped.manifest).await;
+        }
+        history.at(request.at_ms).await
+    }
+
+    /// The restore that this member should carry out.
+    fn own_restore(&self) -> Option<Arc<Restore>> {
+        if self.leads_catalog() {
+            self.broker.catalog().view().running_restores().next().cloned()
+        } else {
+            None
+        }
+    }
+
+    /// Repeats a step of a restore while it fails for a reason that may pass. The end of the restore ends this.
+    async fn repeat<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
+        loop {
+            match step().await {
+                Err(BackupError::Unavailable(why)) => self.status.lock().restore.why = Some(why),
+                result => return result,
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// What the restore declares at its begin.
+fn declarations(point: &Point, request: &RestoreRequest) -> Result<SavedCatalog> {
+    let saved = &point.declarations;
+    let prepare = |saved: &Arc<Topic>| {
+        let mut topic = Topic::clone(saved);
+        if request.lifts_retention {
+            topic.retain_ms = None;
+            topic.retain_bytes = None;
+            topic.kafka_configs.retain(|name, _| !name.starts_with("retention."));
+        }
+        topic
+    };
+    let Some(names) = &request.topic else {
+        return Ok(saved.with_topics(saved.topics().map(prepare)));
+    };
+    let mut topic = names.find(point).map(prepare).ok_or_else(|| {
+        let time = datetime(point.header.time_ms);
+        BackupError::Invalid(format!(
+            "the backup has no topic {} at {time}; INFO FOR BACKUP lists its topics",
+            names.from.join(".")
+        ))
+    })?;
+    [topic.namespace_name, topic.database_name, topic.name] = names.to.clone();
+    Ok(saved
+        .only_namespace(&topic.namespace_name)
+        .with_topics([topic].into_iter()))
+}
+
+/// Carries out one restore after another. Runs until it is dropped.
+pub(crate) async fn run(backup: Arc<Backup>) {
+    loop {
+        let restore = backup.wait_for(|| backup.own_restore()).await;
+        let id = restore.spec.id;
+        tokio::select! {
+            () = carry_out(&backup, &restore).boxed() => {}
+            () = backup.wait_for(|| backup.own_restore().is_none_or(|now| now.spec.id != id).then_some(())) => {}
+        }
+        backup.status.lock().restore = RestoreProgress::default();
+    }
+}
+
+async fn carry_out(backup: &Backup, restore: &Restore) {
+    let id = restore.spec.id;
+    tracing::info!(%id, topics = restore.topics.len(), point = datetime(restore.spec.point_ms), "restoring from the backup");
+    let last = fill(backup, restore).await.unwrap_or_else(|error| {
+        tracing::error!(%id, %error, "a restore has failed");
+        BackupCommand::AbortRestore {
+            id,
+            why: error.to_string(),
+        }
+    });
+    let propose = || {
+        within(
+            COMMAND_TIMEOUT,
+            "the catalog",
+            backup.broker.catalog().propose(last.clone().into()),
+        )
+    };
+    // All its errors are repeated.
+    let _ = backup.repeat(propose).await;
+}
+
+/// A member whose bucket is missing or empty does not end the restore. An operator can mend that.
+async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<Point> {
+    let bucket = backup.bucket().map_err(BackupError::unavailable)?;
+    let elsewhere =
+        || BackupError::Unavailable(format!("{} has another --bucket", backup.name_of(backup.broker.node())));
+    match read_point(bucket, spec.manifest).await {
+        Ok(read) if read.damage.is_none() && read.id.checksum != spec.checksum => Err(BackupError::damaged(
+            &manifest_name(spec.manifest),
+            "is not the expected one",
+        )),
+        Err(BackupError::Damaged { .. }) if bucket.list(MANIFESTS).await?.is_empty() => Err(elsewhere()),
+        read => read?.undamaged(),
+    }
+}
+
+/// Stores records and positions. Returns the command that ends the restore.
+async fn fill(backup: &Backup, restore: &Restore) -> Result<BackupCommand> {
+    let spec = &restore.spec;
+    let point = &backup.repeat(|| read_source(backup, spec)).await?;
+    let skipped = records::restore(backup, restore, point).await?;
+    let groups = backup.repeat(|| readers::restore(backup, restore, point)).await?;
+    let saved = match spec.topic {
+        None => point.declarations.with_topics(std::iter::empty()),
+        Some(_) => SavedCatalog::default(),
+    };
+    Ok(BackupCommand::FinishRestore {
+        id: spec.id,
+        saved,
+        groups,
+        skipped,
+    })
+}

@@ -1,0 +1,180 @@
+//! What the backup needs of the broker: logs and readers as their leader has them, and a way to put them back.
+
+use super::command::{RangeAnswer, RangeCommand, RestoreBatches};
+use super::positions::store::changed;
+use super::ranges::{LocalRange, Ranges, not_leader};
+use super::{Position, PositionError, ReaderChange, StoredReader};
+use cluster::catalog::Account;
+use cluster::raft::ProposeError;
+use partition_log::{Offset, PartitionLog, StampedBatch};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage::ids::{DatabaseId, PartitionId, RangeId};
+use storage::machine::Payload;
+
+/// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, the backup reads all readers of the range.
+const MAX_JOURNAL_BYTES: usize = 4 << 20;
+
+/// The readers of a range that have changed since the backup last read them.
+#[derive(Default)]
+pub(super) struct ReaderJournal {
+    /// Names that read. `None`: changes are not noted.
+    token: Option<u64>,
+    changed: BTreeSet<(DatabaseId, String)>,
+    bytes: usize,
+}
+
+impl ReaderJournal {
+    pub(super) fn note(&mut self, database: DatabaseId, reader: String) {
+        let bytes = size_of::<(DatabaseId, String)>() + reader.len();
+        if self.token.is_some() && self.changed.insert((database, reader)) {
+            self.bytes += bytes;
+            if self.bytes > MAX_JOURNAL_BYTES {
+                *self = Self::default();
+            }
+        }
+    }
+}
+
+/// The result of [`LedRange::changed_readers`].
+pub struct ChangedReaders {
+    /// Whether these are all readers of the range.
+    pub is_all: bool,
+    /// Without members. A deleted reader has no positions. The drop of a topic does not count as a change.
+    pub readers: Vec<(DatabaseId, String, StoredReader)>,
+}
+
+/// A range that this node leads. It has all that was acknowledged before [`ArchiveAccess::lead`] was called.
+pub struct LedRange {
+    held: Arc<LocalRange>,
+    /// The term of the lead.
+    pub term: u64,
+}
+
+impl LedRange {
+    /// The log of a partition, if it has stored a record. It looks empty once the partition has left this copy of the
+    /// range. So believe its offsets only if [`Self::still_has`] holds afterwards.
+    pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
+        self.held.view.logs.lock().get(&id).cloned()
+    }
+
+    /// Whether the lead lasts, and the partition was neither dropped nor split off.
+    pub fn still_has(&self, id: PartitionId) -> bool {
+        let view = &self.held.view;
+        let now = self.held.leadership();
+        let has_left = view.moved.load().contains(&id) || view.dropped.lock().contains(&id.topic);
+        now.serves_here && now.term == self.term && !has_left
+    }
+
+    /// The readers that have changed since the last call, if its `token` was `since`. Otherwise all readers.
+    pub fn changed_readers(&self, since: u64, token: u64) -> ChangedReaders {
+        let positions = self.held.view.positions.lock();
+        let next = ReaderJournal {
+            token: Some(token),
+            ..ReaderJournal::default()
+        };
+        let journal = std::mem::replace(&mut *self.held.view.journal.lock(), next);
+        let is_all = journal.token != Some(since);
+        let names = if is_all {
+            positions.all()
+        } else {
+            Vec::from_iter(journal.changed)
+        };
+        let readers = names.into_iter().map(|(database, name)| {
+            let reader = positions.reader(database, &name).map(|reader| StoredReader {
+                positions: reader.positions.clone(),
+                account: reader.account,
+                ..StoredReader::default()
+            });
+            (database, name, reader.unwrap_or_default())
+        });
+        ChangedReaders {
+            is_all,
+            readers: readers.collect(),
+        }
+    }
+}
+
+/// Reads and writes ranges for the backup. The caller must limit the time of each call.
+pub struct ArchiveAccess {
+    pub(super) ranges: Arc<Ranges>,
+}
+
+impl ArchiveAccess {
+    /// Confirms that this node leads a range.
+    ///
+    /// # Errors
+    /// It does not.
+    pub async fn lead(&self, range: RangeId) -> Result<LedRange, ProposeError> {
+        let held = self.ranges.get(range).ok_or_else(|| not_leader(range, None))?;
+        let term = held.leadership().term;
+        held.range.read_barrier().await?;
+        Ok(LedRange { held, term })
+    }
+
+    /// Submits saved batches to a partition that is being restored, behind those of earlier calls. `start`: its log
+    /// start. The future gives the partition's end. Batches that do not begin at the end are skipped.
+    ///
+    /// # Errors
+    /// As for any command. `NotLeader` also while the range's term is not above `min_term`.
+    pub async fn restore_batches(
+        &self,
+        id: PartitionId,
+        start: Offset,
+        min_term: u64,
+        batches: Vec<StampedBatch>,
+    ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
+        let range = self
+            .ranges
+            .current(id)
+            .ok_or(ProposeError::Unknown("the topic was dropped"))?;
+        let command = RangeCommand::Restore(RestoreBatches {
+            topic: id.topic.0,
+            index: id.index,
+            start: start.0,
+            min_term,
+            append_ms: batches.iter().map(|batch| batch.append_ms).collect(),
+        });
+        let parts: Vec<_> = batches.into_iter().flat_map(|batch| [batch.head, batch.rest]).collect();
+        let answer = self.ranges.submit(range, Payload::new(command.encode(), parts)).await?;
+        Ok(async move {
+            RangeAnswer::decode(&answer.await?)
+                .restored_end
+                .ok_or_else(|| not_leader(range, None))
+        })
+    }
+
+    /// Gives a reader its first positions in restored partitions, even if its account has no room. Does nothing if it has
+    /// one of them, so a late repeat can't undo a commit.
+    ///
+    /// # Errors
+    /// As for any command, or the database was dropped.
+    pub async fn restore_positions(
+        &self,
+        database: DatabaseId,
+        reader: String,
+        account: Account,
+        positions: Vec<(PartitionId, Position)>,
+    ) -> Result<(), PositionError> {
+        let range = self
+            .ranges
+            .catalog
+            .view()
+            .coordinator_range(database)
+            .ok_or(PositionError::NoDatabase)?;
+        let changes = positions
+            .into_iter()
+            .map(|(id, position)| ReaderChange::SetIf(id, None, position));
+        let command = RangeCommand::ChangePositions {
+            database,
+            reader,
+            changes: changes.chain([ReaderChange::ChargeTo(account)]).collect(),
+            max_bytes: u64::MAX,
+            term: None,
+        };
+        match changed(&self.ranges.propose(range, command).await?) {
+            Err(PositionError::Moved) => Ok(()),
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Applies batches from a backup. They keep their offsets, leader epochs and append times.
+
+use super::append::IncomingBatch;
+use super::{Partition, PartitionMachine};
+use crate::command::{AppendItem, RestoreBatches};
+use bytes::BytesMut;
+use partition_log::{Offset, StampedBatch};
+use record::HEADER_LEN;
+use storage::ids::PartitionId;
+use storage::machine::{EntryPosition, Payload};
+
+impl PartitionMachine {
+    /// Returns the end of the partition. `None` if the range does not have it, or if its term is too low: later batches
+    /// must not get a lower leader epoch.
+    pub(super) fn restore_batches(
+        &mut self,
+        at: EntryPosition,
+        restore: &RestoreBatches,
+        payload: &Payload,
+    ) -> Option<Offset> {
+        let id = PartitionId::new(restore.topic, restore.index);
+        if at.term <= restore.min_term || self.has_given_away(id) || self.view.dropped.lock().contains(&id.topic) {
+            return None;
+        }
+        let batches = take_batches(payload, restore.append_ms.len())?;
+        let start = Offset(restore.start);
+        let first = batches.first().map_or(start, |batch| batch.header.base_offset);
+        let end = self.partitions.get(&id).map_or(Offset(0), |partition| partition.end);
+        let is_query = batches.is_empty() && start <= end;
+        if is_query || first > start.max(end) {
+            return Some(end);
+        }
+
+        let partition = self
+            .partitions
+            .entry(id)
+            .or_insert_with(|| Partition::create(id, &self.parts.logs, &self.view));
+        partition.log.skip_to(first);
+        partition.end = end.max(first);
+        let mut heads = BytesMut::with_capacity(HEADER_LEN * batches.len());
+        for (batch, append_ms) in batches.into_iter().zip(&restore.append_ms) {
+            let header = batch.header;
+            if header.base_offset != partition.end {
+                continue;
+            }
+            partition.end += header.offset_count();
+            // A log that was fetched from another member may have the batch already.
+            let missing = partition.log.log_end()..partition.end;
+            if missing.start == header.base_offset {
+                partition
+                    .log
+                    .append(batch.stamp(header.base_offset, header.leader_epoch, *append_ms, &mut heads));
+            } else {
+                // Its last filler may end within this one.
+                StampedBatch::fillers(missing, *append_ms).for_each(|filler| partition.log.append(filler));
+            }
+        }
+        partition.log.trim(start.min(partition.end));
+        self.unsaved.partitions.entry(id).or_default();
+        Some(partition.end)
+    }
+}
+
+/// Each batch has two parts: its header, and its records.
+fn take_batches(payload: &Payload, count: usize) -> Option<Vec<IncomingBatch>> {
+    let item = AppendItem {
+        has_separate_header: true,
+        ..AppendItem::default()
+    };
+    let mut parts = payload.parts.iter();
+    let mut stored = payload.stored;
+    (0..count)
+        .map(|_| IncomingBatch::take(&item, &mut parts, &mut stored))
+        .collect()
+}

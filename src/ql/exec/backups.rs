@@ -1,0 +1,277 @@
+//! The statements about the backup. All need an owner of the store: the bucket has every tenant's records.
+
+use super::info::duration;
+use super::rights::Rights;
+use super::start::epoch_ms;
+use super::{Engine, Outcome, ScriptRun, audited, check_writable};
+use crate::ast::{BackupStatement, PointInTime, RestoreStatement, TopicName};
+use crate::error::ErrorKind;
+use crate::parser::MAX_WAIT;
+use crate::value::Value;
+use auth::{AccessTarget, Action};
+use backup::{Backup, IfDiverged, RestoreProgress, RestoreRequest, Status, TopicRestore};
+use cluster::catalog::{BackupCommand, BackupSchedule, CatalogCommand, CatalogState, Requester, Restore, RestoreState};
+use futures::FutureExt;
+use std::time::Duration;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+/// The shortest `EVERY`.
+const MIN_EVERY_MS: u64 = 100;
+
+type Fields = Vec<(&'static str, Value)>;
+
+fn authorize<'e>(engine: &'e Engine, rights: &Rights<'_>) -> Result<&'e Backup, ErrorKind> {
+    rights.may(Action::Administer, AccessTarget::Store, "the store")?;
+    engine
+        .backup
+        .as_deref()
+        .ok_or_else(|| ErrorKind::Backup("this node has no backup".to_owned()))
+}
+
+impl ScriptRun<'_> {
+    pub(super) async fn backup(&self, statement: BackupStatement, rights: &Rights<'_>) -> Result<Outcome, ErrorKind> {
+        let backup = authorize(self.engine, rights)?;
+        let line = statement.to_string();
+        let command = match statement {
+            BackupStatement::Start { every_ms, keep_ms } => {
+                let before = rights.state.last_backup_schedule();
+                let schedule = BackupSchedule {
+                    every_ms: every_ms.unwrap_or(before.every_ms),
+                    keep_ms: keep_ms.unwrap_or(before.keep_ms),
+                };
+                if !(MIN_EVERY_MS..=schedule.keep_ms).contains(&schedule.every_ms) {
+                    return Err(ErrorKind::InvalidValue(format!(
+                        "EVERY must be at least {MIN_EVERY_MS}ms, and at most KEEP"
+                    )));
+                }
+                check_writable(&self.engine.broker)?;
+                self.while_wanted(backup.claim().boxed()).await??;
+                BackupCommand::Schedule(Some(schedule)).into()
+            }
+            BackupStatement::Stop => BackupCommand::Schedule(None).into(),
+            BackupStatement::CancelRestore => {
+                let abort = |id| BackupCommand::AbortRestore {
+                    id,
+                    why: "it was cancelled".to_owned(),
+                };
+                CatalogCommand::Batch(
+                    rights
+                        .state
+                        .running_restores()
+                        .map(|restore| abort(restore.spec.id).into())
+                        .collect(),
+                )
+            }
+            BackupStatement::Save { is_forced } => {
+                let if_diverged = if is_forced {
+                    IfDiverged::Overwrite
+                } else {
+                    IfDiverged::Refuse
+                };
+                let save = async { Ok(self.while_wanted(backup.save(if_diverged)).await??) };
+                let point_ms = audited(is_forced.then(|| self.begin_audit(line)), save.boxed()).await?;
+                return Ok(Outcome::Value(Value::object([("point", Value::from_millis(point_ms))])));
+            }
+            BackupStatement::Check => {
+                let report = self.while_wanted(backup.check().boxed()).await??;
+                return Ok(Outcome::Value(Value::object([
+                    ("bytes", report.bytes.into()),
+                    ("objects", report.objects.into()),
+                    ("point", Value::from_millis(report.point_ms)),
+                ])));
+            }
+            BackupStatement::Restore(restore) => {
+                return self.restore(backup, restore, rights).boxed().await.map(Outcome::Value);
+            }
+        };
+        self.change(command, line, rights).await?;
+        Ok(Outcome::Done)
+    }
+
+    async fn change(&self, command: CatalogCommand, audit_line: String, rights: &Rights<'_>) -> Result<(), ErrorKind> {
+        check_writable(&self.engine.broker)?;
+        self.propose(Requester::from(rights.access.user()), command, vec![audit_line])
+            .await
+    }
+
+    /// Gives up if the client disconnects or the node stops.
+    async fn while_wanted<T>(&self, work: impl Future<Output = T>) -> Result<T, ErrorKind> {
+        let work = self.caller.disconnected.run_until_cancelled(work);
+        let result = self.engine.stopping.run_until_cancelled(work).await.flatten();
+        result.ok_or_else(|| ErrorKind::Unavailable("the node is stopping".to_owned()))
+    }
+
+    async fn restore(
+        &self,
+        backup: &Backup,
+        mut statement: RestoreStatement,
+        rights: &Rights<'_>,
+    ) -> Result<Value, ErrorKind> {
+        let request = RestoreRequest {
+            topic: resolve_names(&mut statement, rights)?,
+            at_ms: statement.at.map(|time| epoch_ms(&self.engine.broker, time)),
+            lifts_retention: statement.lifts_retention,
+            skips_damaged: statement.skips_damaged,
+        };
+        let plan = self.while_wanted(backup.plan_restore(&request).boxed()).await??;
+        match self
+            .change(
+                plan.command.into(),
+                BackupStatement::Restore(statement).to_string(),
+                rights,
+            )
+            .await
+        {
+            Err(taken @ ErrorKind::AlreadyExists { .. }) => {
+                let earlier = plan
+                    .earlier_topic_ms
+                    .map(|ms| format!(". The dropped topic of this name needs AT {}", Value::from_millis(ms)));
+                Err(ErrorKind::Backup(format!(
+                    "{taken}; drop it, or give another name with AS{}",
+                    earlier.unwrap_or_default()
+                )))
+            }
+            Err(error) => Err(error),
+            Ok(()) => {
+                let mut fields = self.wait_for_restore(backup, plan.id).await?;
+                fields.push(("earlier_topic_at", plan.earlier_topic_ms.map(Value::from_millis).into()));
+                Ok(Value::object(fields))
+            }
+        }
+    }
+
+    /// Waits for the end of a restore, at most [`MAX_WAIT`]. Then it goes on in the background.
+    async fn wait_for_restore(&self, backup: &Backup, id: Uuid) -> Result<Fields, ErrorKind> {
+        let broker = &self.engine.broker;
+        let find = |catalog: &CatalogState| catalog.restores().find(|restore| restore.spec.id == id).cloned();
+        let ended = broker
+            .catalog()
+            .wait_for(|catalog| find(catalog).filter(|restore| restore.state != RestoreState::Running));
+        let _ = self.while_wanted(timeout(MAX_WAIT, ended)).await;
+        let catalog = broker.catalog().view();
+        let restore =
+            find(&catalog).ok_or_else(|| ErrorKind::OutcomeUnknown("this node's catalog lags behind".to_owned()))?;
+        let mut progress = RestoreProgress::default();
+        match &restore.state {
+            RestoreState::Failed(why) => return Err(ErrorKind::Backup(format!("the restore has failed: {why}"))),
+            RestoreState::Running => progress = backup.status().await.unwrap_or_default().restore,
+            // As after any declaration, the other members should know the topics.
+            RestoreState::Done(_) => drop(
+                timeout(
+                    MAX_WAIT,
+                    broker.declarations.declare(CatalogCommand::ReadBarrier).boxed(),
+                )
+                .await,
+            ),
+        }
+        Ok(describe_restore(&restore, &catalog, &progress))
+    }
+}
+
+/// Completes the names in a statement. Their databases need not exist. A short new name stays in the topic's database.
+fn resolve_names(statement: &mut RestoreStatement, rights: &Rights<'_>) -> Result<Option<TopicRestore>, ErrorKind> {
+    let Some(topic) = &mut statement.topic else {
+        return Ok(None);
+    };
+    let home = match topic.database.clone() {
+        Some(home) => home,
+        None => rights
+            .database_of(topic)
+            .map(|(namespace, database)| (namespace.name.clone(), database.name.clone()))?,
+    };
+    let complete = |name: &mut TopicName| {
+        let (namespace, database) = name.database.get_or_insert_with(|| home.clone()).clone();
+        [namespace, database, name.name.clone()]
+    };
+    let from = complete(topic);
+    let to = statement.new_name.as_mut().map_or_else(|| from.clone(), complete);
+    rights.check_reachable(&to[2])?;
+    Ok(Some(TopicRestore { from, to }))
+}
+
+pub(super) async fn info_backup(
+    engine: &Engine,
+    at: Option<PointInTime>,
+    rights: &Rights<'_>,
+) -> Result<Value, ErrorKind> {
+    let backup = authorize(engine, rights)?;
+    let catalog = rights.state;
+    let schedule = catalog.backup_schedule();
+    let mut status = backup.status_with_topics().await?;
+    if let Some(time) = at {
+        status.contents = backup.contents(Some(epoch_ms(&engine.broker, time))).boxed().await?;
+    } else if schedule.is_none() {
+        match timeout(MAX_WAIT, backup.contents(None).boxed()).await {
+            Ok(Ok(contents)) => status.contents = contents,
+            Ok(Err(error)) => status.why = Some(error.to_string()),
+            Err(_) => status.why = Some("the bucket does not answer".to_owned()),
+        }
+    }
+    let state = match schedule {
+        None => "off",
+        Some(_) if status.is_late => "late",
+        Some(_) if status.why.is_some() => "retrying",
+        Some(_) if status.contents.newest_ms.is_none() => "starting",
+        Some(_) => "ok",
+    };
+    let slow = status
+        .is_late
+        .then(|| "a round is still waiting for the bucket".to_owned());
+    let restores = catalog
+        .restores()
+        .map(|restore| Value::object(describe_restore(restore, catalog, &status.restore)));
+    let contents = &status.contents;
+    let dropped = contents.dropped.iter().map(|topic| {
+        Value::object([
+            ("at", Value::from_millis(topic.time_ms)),
+            ("topic", topic.name.as_str().into()),
+        ])
+    });
+    Ok(Value::object([
+        ("bytes", contents.bytes.into()),
+        ("dropped", Value::Array(dropped.collect())),
+        ("every", duration(schedule.map(|schedule| schedule.every_ms))),
+        ("keep", duration(schedule.map(|schedule| schedule.keep_ms))),
+        ("lag", schedule.map(|_| lag(&status)).into()),
+        ("newest", contents.newest_ms.map(Value::from_millis).into()),
+        ("oldest", contents.oldest_ms.map(Value::from_millis).into()),
+        ("restores", Value::Array(restores.collect())),
+        ("state", state.into()),
+        ("topics", texts(&contents.topics)),
+        ("why", status.why.clone().or(slow).into()),
+    ]))
+}
+
+/// The age of the newest point, in whole seconds.
+pub(super) fn lag(status: &Status) -> Value {
+    Value::Duration(Duration::from_secs(status.lag_ms / 1000))
+}
+
+/// `progress`: of the oldest restore that runs.
+fn describe_restore(restore: &Restore, catalog: &CatalogState, progress: &RestoreProgress) -> Fields {
+    let is_first = catalog
+        .running_restores()
+        .next()
+        .is_some_and(|first| first.spec.id == restore.spec.id);
+    let mut fields = match &restore.state {
+        RestoreState::Running if is_first => vec![
+            ("state", "running".into()),
+            ("bytes", progress.bytes.into()),
+            ("bytes_done", progress.done_bytes.into()),
+            ("why", progress.why.clone().into()),
+        ],
+        RestoreState::Running => vec![("state", "waiting".into())],
+        RestoreState::Done(skipped) if skipped.is_empty() => vec![("state", "done".into())],
+        RestoreState::Done(skipped) => vec![("state", "done".into()), ("skipped", texts(skipped))],
+        RestoreState::Failed(why) => vec![("state", "failed".into()), ("why", why.as_str().into())],
+    };
+    fields.push(("point", Value::from_millis(restore.spec.point_ms)));
+    fields.push(("topic", restore.spec.topic.clone().into()));
+    fields.push(("partial_until", restore.spec.partial_ms.map(Value::from_millis).into()));
+    fields
+}
+
+fn texts(texts: &[String]) -> Value {
+    Value::Array(texts.iter().map(|text| text.as_str().into()).collect())
+}

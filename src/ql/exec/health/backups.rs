@@ -1,0 +1,28 @@
+//! A backup that is late or damaged.
+
+use super::{Problem, WARNING};
+use crate::exec::Engine;
+use crate::exec::backups::lag;
+use backup::Status;
+use cluster::catalog::CatalogState;
+
+/// `None` if the backup is off, or if the catalog's leader does not answer. Other problems report that.
+pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<Status> {
+    catalog.backup_schedule()?;
+    engine.backup.as_ref()?.status().await.ok()
+}
+
+pub(super) fn problems(status: &Status) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if status.is_late {
+        let what = format!("the backup is {} behind", lag(status));
+        let advice = "INFO FOR BACKUP says why. Clients are not affected.";
+        problems.push(Problem::new(WARNING, "backup", what, advice));
+    }
+    if let Some(object) = &status.damaged {
+        let what = format!("the object {object} of the backup is lost or damaged");
+        let advice = "The members upload its records again. Find out what else changes the bucket.";
+        problems.push(Problem::new(WARNING, "backup", what, advice));
+    }
+    problems
+}

@@ -1,0 +1,160 @@
+//! What the backup costs producers, and how fast a restore is. One node, and a line of JSON for each step.
+
+use crate::compare::subject::run_load;
+use crate::meter::{Meter, round};
+use crate::peer::{Brokers, declare_database, script, tessaridb_command};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use harness::process::http_get;
+use harness::seaweedfs::SeaweedFs;
+use serde_json::{Map, Value, json};
+use std::fs;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const KAFKA: u16 = 23_000;
+const HTTP: u16 = 23_010;
+const RECORD_BYTES: u64 = 1000;
+const SAMPLE: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Debug, Args)]
+pub struct Backup {
+    /// The tessaridb binary (a release build).
+    #[arg(long, default_value = "target/release/tessaridb")]
+    tessaridb: PathBuf,
+    /// Scratch folder of the node; emptied.
+    #[arg(long, default_value = "target/bench")]
+    dir: PathBuf,
+    /// The program `weed`, for a bucket in S3 that also hangs in one step. Default: a folder. Both are in TMPDIR.
+    #[arg(long)]
+    seaweedfs: Option<PathBuf>,
+    /// Records of 1,000 bytes in each step.
+    #[arg(long, default_value_t = 5_000_000)]
+    records: u64,
+}
+
+impl Backup {
+    pub fn run(&self) -> Result<()> {
+        let folder = tempfile::tempdir()?;
+        let server = self.seaweedfs.as_deref().map(SeaweedFs::start).transpose()?;
+        let bucket = |prefix| match &server {
+            Some(server) => server.variables(prefix),
+            None => vec![(
+                "TESSARIDB_BUCKET",
+                format!("file://{}/{prefix}", folder.path().display()),
+            )],
+        };
+        let full = self.produce("full rate", &self.start(Vec::new())?, f64::MAX)?;
+        let half = full["mb_s"].as_f64().context("no rate")? / 2.0;
+        self.produce("half the rate", &self.start(Vec::new())?, half)?;
+        {
+            let node = self.start(bucket("bulk"))?;
+            self.script("ALTER STORE BACKUP; BACKUP STORE")?;
+            self.produce("with a backup", &node, half)?;
+            self.script("BACKUP STORE")?;
+        }
+        self.restore(&self.start(bucket("bulk"))?)?;
+        if let Some(server) = &server {
+            let node = self.start(bucket("hung"))?;
+            self.script("ALTER STORE BACKUP; BACKUP STORE")?;
+            server.process.signal(libc::SIGSTOP);
+            self.produce("while the bucket hangs", &node, half)?;
+            server.process.signal(libc::SIGCONT);
+        }
+        self.quiet_round(&self.start(bucket("few"))?, 20)?;
+        self.quiet_round(&self.start(bucket("many"))?, 20_000)?;
+        Ok(fs::remove_dir_all(&self.dir)?)
+    }
+
+    fn start(&self, variables: Vec<(&str, String)>) -> Result<Brokers> {
+        let _ = fs::remove_dir_all(&self.dir);
+        fs::create_dir_all(&self.dir)?;
+        let mut command = tessaridb_command(&self.tessaridb, &self.dir, KAFKA, HTTP);
+        command.envs(variables);
+        let mut node = Brokers::default();
+        node.start(command, &self.dir.join("log"), KAFKA)?;
+        node.wait()?;
+        declare_database(&self.tessaridb, HTTP)?;
+        Ok(node)
+    }
+
+    fn script(&self, text: &str) -> Result<String> {
+        script(&self.tessaridb, HTTP, text)
+    }
+
+    fn produce(&self, step: &str, node: &Brokers, mb_s: f64) -> Result<Value> {
+        let options = format!(
+            "--partitions=12 --size={RECORD_BYTES} --records={} --max-mb-s={mb_s:e}",
+            self.records
+        );
+        std::thread::scope(|scope| {
+            let producer = scope.spawn(|| load(node, &options));
+            let mut lag = 0;
+            while !producer.is_finished() {
+                lag = lag.max(metric("tessaridb_backup_lag_seconds"));
+                sleep(SAMPLE);
+            }
+            let mut result = producer.join().ok().context("the producer panicked")??;
+            result["longest_lag_s"] = json!(lag);
+            println!("{step}: {result}");
+            Ok(result)
+        })
+    }
+
+    fn restore(&self, node: &Brokers) -> Result<()> {
+        let meter = Meter::start(&node.pids());
+        let start = Instant::now();
+        let mut answer = self.script("RESTORE STORE")?;
+        while answer.contains("'running'") {
+            sleep(SAMPLE);
+            answer = self.script("INFO FOR BACKUP")?;
+        }
+        ensure!(answer.contains("'done'"), "{answer}");
+        let bytes = (self.records * RECORD_BYTES) as f64;
+        let mut result = Map::new();
+        result.insert(
+            "mb_s".into(),
+            json!(round(bytes / 1e6 / start.elapsed().as_secs_f64(), 1)),
+        );
+        meter.report(bytes, &mut result);
+        println!("restore: {}", Value::Object(result));
+        Ok(())
+    }
+
+    /// Counts the requests of a round in which each partition has one new record.
+    fn quiet_round(&self, node: &Brokers, partitions: u32) -> Result<()> {
+        self.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE")?;
+        load(
+            node,
+            &format!("--partitions={partitions} --size=100 --records={partitions}"),
+        )?;
+        let before = metric("tessaridb_bucket_requests_total");
+        let start = Instant::now();
+        self.script("BACKUP STORE")?;
+        let result = json!({
+            "seconds": round(start.elapsed().as_secs_f64(), 2),
+            "requests": metric("tessaridb_bucket_requests_total") - before,
+        });
+        println!("a round with {partitions} quiet partitions: {result}");
+        Ok(())
+    }
+}
+
+fn load(node: &Brokers, options: &str) -> Result<Value> {
+    let target = format!(
+        "--bootstrap={} --pid={} --topic=bench.bench.saved",
+        node.bootstrap(),
+        node.pids()[0]
+    );
+    run_load(format!("--mode=produce --spread=round-robin --seconds=600 {target} {options}").split(' '))
+}
+
+/// The sum of a metric's series.
+fn metric(name: &str) -> u64 {
+    let (_, text) = http_get(HTTP, "/metrics").unwrap_or_default();
+    let series = text.lines().filter(|line| line.starts_with(name));
+    series
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
+        .sum()
+}
