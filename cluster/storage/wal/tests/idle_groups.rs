@@ -66,3 +66,23 @@ fn a_group_that_is_copied_in_pieces_stays_idle() {
     wal.close();
     assert!(wal.span() <= 18 * (64 << 10), "{} bytes held", wal.span());
 }
+
+#[test]
+fn a_group_that_was_busy_is_copied_only_if_it_never_purges() {
+    let wal = Wal::open(Arc::new(MemoryFs::new(9)), Path::new("/wal"), small()).unwrap();
+    let quiet = wal.group(RangeId(1));
+    let busy = wal.group(RangeId(2));
+    append(&quiet, vec![entry(1, 2, 1 << 20)]).unwrap();
+    let first = wal.shared.segments.newest();
+    let mut next = 0;
+    let mut is_moved_after = |segments| {
+        while wal.shared.segments.newest() < first + segments {
+            append(&busy, vec![entry(2, next, 4000)]).unwrap();
+            busy.purge(id(2, next));
+            next += 1;
+        }
+        quiet.last_up_to_segment(first).is_none()
+    };
+    assert!(!is_moved_after(15));
+    assert!(is_moved_after(30));
+}

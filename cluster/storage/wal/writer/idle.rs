@@ -2,9 +2,14 @@
 
 use super::Writer;
 use crate::wal::format::RecordKind;
-use crate::wal::memory_log::EntryRecord;
+use crate::wal::memory_log::{EntryRecord, MemoryLog};
 use crate::wal::read::{StoredEntry, read_bodies};
 use std::io;
+
+/// Groups with more in one segment were busy a moment ago. Their next checkpoints purge these entries without a copy.
+const MAX_COPY_BYTES: u64 = 1 << 20;
+/// They are copied only once the log is this many times as long as it should be. They may lack a majority.
+const OVERLONG: usize = 4;
 
 impl Writer {
     /// If the log is long, copies the entries of idle groups out of the oldest segment, so that it can be released.
@@ -14,6 +19,7 @@ impl Writer {
         if before == self.tail.seq || self.shared.segments.live_count() <= self.shared.config.live_segments {
             return Ok(());
         }
+        let is_overlong = self.shared.segments.live_count() > OVERLONG * self.shared.config.live_segments;
         let oldest = self.oldest_needed();
         let busy_from = self.tail.seq - (self.tail.seq - oldest) / 2;
         let idle = self.groups.iter().filter(|(_, group)| group.last_append < busy_from);
@@ -21,6 +27,10 @@ impl Writer {
         let holders: Vec<_> = holders
             .map(|(id, group)| (*id, group.log.clone(), group.state))
             .collect();
+        let held: u64 = holders.iter().map(|(_, log, _)| bytes_in(&log.lock(), oldest)).sum();
+        if held > MAX_COPY_BYTES && !is_overlong {
+            return Ok(());
+        }
         for (id, log, on_disk) in holders {
             let entries: Vec<StoredEntry> = {
                 let log = log.lock();
@@ -54,4 +64,9 @@ impl Writer {
         self.last_copy = self.tail.seq;
         Ok(())
     }
+}
+
+fn bytes_in(log: &MemoryLog, segment: u64) -> u64 {
+    let records = log.records_from(0).filter(|record| record.seq == segment);
+    records.map(|record| u64::from(record.len)).sum()
 }
