@@ -174,7 +174,7 @@ pub struct WalConfig {
     pub headroom: u64,
     /// The node's other folders, which may be on other disks. The least free space counts. Default: none.
     pub other_dirs: Vec<PathBuf>,
-    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 32 KiB.
+    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 8 KiB.
     pub extent_bytes: usize,
 }
 
@@ -187,7 +187,7 @@ impl Default for WalConfig {
             cache_bytes: 16 << 20,
             headroom: 256 << 20,
             other_dirs: Vec::new(),
-            extent_bytes: 32 << 10,
+            extent_bytes: 8 << 10,
         }
     }
 }

@@ -22,6 +22,9 @@ pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
 /// Bytes per read while an extent is verified. They stay in the processor's cache.
 const VERIFY_STEP: usize = 128 << 10;
 
+/// Smaller extents are sent from the buffer in which they were verified. That costs less than two system calls for each.
+const MIN_SENDFILE_BYTES: usize = 32 << 10;
+
 /// A batch's checksum covers everything from this byte on.
 const CHECKED_FROM: usize = 21;
 
@@ -54,13 +57,6 @@ impl Reference {
         };
         Some(Self { head, extent })
     }
-
-    /// The batch as readers get it.
-    pub fn pieces(&self, file: Arc<dyn File>) -> [Piece; 2] {
-        let (position, len) = (self.extent.position.into(), self.extent.len as usize);
-        let head = Bytes::copy_from_slice(&self.head);
-        [Piece::Memory(head), Piece::File { file, position, len }]
-    }
 }
 
 impl PartitionLog {
@@ -74,31 +70,35 @@ impl PartitionLog {
         file.map_err(|error| self.damaged_extent(extent, &error))
     }
 
-    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns `false` if that needs
-    /// the disk, and the caller must avoid it.
-    pub(super) fn try_verify_extent(
-        &self,
-        reference: &Reference,
-        file: &dyn File,
-        disk: DiskAccess,
-    ) -> Result<bool, ReadError> {
-        let Extent { position, len, .. } = reference.extent;
+    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns the batch as readers get
+    /// it. `None` if that needs the disk, and the caller must avoid it.
+    pub(super) fn read_extent(&self, reference: &Reference, disk: DiskAccess) -> Result<Option<[Piece; 2]>, ReadError> {
+        let Some(file) = self.open_extent(reference.extent, disk)? else {
+            return Ok(None);
+        };
+        let position = u64::from(reference.extent.position);
+        let len = reference.extent.len as usize;
         let verify = || {
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);
-            let mut buffer = vec![0; VERIFY_STEP.min(len as usize)];
-            for done in (0..len as usize).step_by(VERIFY_STEP) {
-                let step = &mut buffer[..VERIFY_STEP.min(len as usize - done)];
-                let at = u64::from(position) + done as u64;
+            let mut buffer = vec![0; VERIFY_STEP.min(len)];
+            for done in (0..len).step_by(VERIFY_STEP) {
+                let step = &mut buffer[..VERIFY_STEP.min(len - done)];
+                let at = position + done as u64;
                 match disk {
                     DiskAccess::Wait => file.read_exact_at(step, at)?,
                     DiskAccess::Avoid if file.read_cached_at(step, at)? => {}
-                    DiskAccess::Avoid => return Ok(false),
+                    DiskAccess::Avoid => return Ok(None),
                 }
                 digest.update(step);
             }
             compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)?;
-            Ok(true)
+            let records = if len < MIN_SENDFILE_BYTES {
+                Piece::Memory(buffer.into())
+            } else {
+                Piece::File { file, position, len }
+            };
+            Ok(Some([Piece::Memory(Bytes::copy_from_slice(&reference.head)), records]))
         };
         verify().map_err(|error| self.damaged_extent(reference.extent, &error))
     }

@@ -8,15 +8,19 @@ use super::partition::PartitionLog;
 use super::reader::SegmentView;
 use super::scan::BatchScanner;
 use super::{DiskAccess, Offset};
+use storage::wal::Extent;
 
 /// For a sequential reader, a prefetch covers this many of its reads.
-const READS_AHEAD: usize = 8;
+const READS_AHEAD: usize = 16;
 
 /// Most bytes of batches in one prefetch.
 const MAX_BYTES: usize = 16 << 20;
 
 /// Most bytes of a segment file in which a prefetch looks for references. They hold 3,500.
 const MAX_SCAN: u64 = 256 << 10;
+
+/// Extents that are at most this far apart are requested as one. A sync leaves up to a page between them.
+const MAX_GAP: u32 = 4608;
 
 impl PartitionLog {
     /// Loads what a read with [`DiskAccess::Avoid`] then returns. Blocks on the disk.
@@ -38,7 +42,7 @@ impl PartitionLog {
     }
 
     /// Requests the extents of the next `max_bytes` at `from`, all at once. If an earlier read has ended at `from`, it
-    /// requests eight times as much. It stops at the end of the segment, and at damage, which a read then reports.
+    /// requests 16 times as much. It stops at the end of the segment, and at damage, which a read then reports.
     /// Blocks on the disk, but does not wait for the extents.
     pub fn prefetch(&self, from: Offset, max_bytes: usize) {
         if let Some(view) = self.file_view(from) {
@@ -54,6 +58,7 @@ impl PartitionLog {
             return end;
         };
         let mut scanner = BatchScanner::new(&*segment, start, view.end);
+        let mut spans = Vec::new();
         while left > 0
             && let Ok(Some(batch)) = scanner.next()
             && batch.position < start.0 + MAX_SCAN
@@ -62,10 +67,13 @@ impl PartitionLog {
                 continue;
             }
             (left, end) = (left.saturating_sub(batch.size), batch.last + 1);
-            if let Some(reference) = batch.reference
-                && let Ok(Some(file)) = self.open_extent(reference.extent, DiskAccess::Wait)
-            {
-                file.prefetch(reference.extent.position.into(), reference.extent.len.into());
+            if let Some(reference) = batch.reference {
+                add_span(&mut spans, reference.extent);
+            }
+        }
+        for span in spans {
+            if let Ok(Some(file)) = self.open_extent(span, DiskAccess::Wait) {
+                file.prefetch(span.position.into(), span.len.into());
             }
         }
         end
@@ -76,5 +84,18 @@ impl PartitionLog {
         let state = self.state.lock();
         let end = state.tail.first().unwrap_or(state.log_end);
         (state.log_start..end).contains(&at).then(|| state.view(at))?
+    }
+}
+
+/// Adds an extent to the last span if it follows closely, or else begins a new one.
+fn add_span(spans: &mut Vec<Extent>, next: Extent) {
+    if let Some(last) = spans.last_mut()
+        && last.segment == next.segment
+        && let Some(distance) = next.position.checked_sub(last.position)
+        && distance.saturating_sub(last.len) <= MAX_GAP
+    {
+        last.len = distance.saturating_add(next.len);
+    } else {
+        spans.push(next);
     }
 }

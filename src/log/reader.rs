@@ -234,13 +234,10 @@ impl PartitionLog {
             return Err(damaged(Damage { position, why }));
         }
         if let Some(reference) = &batch.reference {
-            let Some(file) = self.open_extent(reference.extent, disk)? else {
+            let Some(pieces) = self.read_extent(reference, disk)? else {
                 return Ok(false);
             };
-            if !self.try_verify_extent(reference, &*file, disk)? {
-                return Ok(false);
-            }
-            reference.pieces(file).into_iter().for_each(|piece| slice.push(piece));
+            pieces.into_iter().for_each(|piece| slice.push(piece));
             return Ok(true);
         }
         scanner.verify(batch).map_err(damaged)?;

@@ -216,7 +216,7 @@ fn only_a_read_that_continues_another_one_reads_ahead() {
     let (_memory, store, read) = with_cold_extents();
     let next = store.log(0).read(Offset(0), SIZE).unwrap().next;
     store.log(0).read(next, SIZE).unwrap();
-    assert_eq!(read(&store), Some((Offset(9), true)));
+    assert_eq!(read(&store), Some((Offset(17), true)));
     store.log(0).read(Offset(20), SIZE).unwrap();
     let limit = ReadLimit::at_least_one(SIZE);
     assert!(
