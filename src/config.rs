@@ -292,7 +292,7 @@ pub struct Storage {
 
     /// Batches of at least this many bytes stay in the files of the write-ahead log, so that they are written once. 0:
     /// copy all batches, for a write-ahead log on a small disk of its own.
-    #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES", default_value_t = 8_192)]
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES", default_value_t = 12_288)]
     pub extent_bytes: usize,
 
     /// Bytes per second that the scrubber reads while it looks for damage.

@@ -17,7 +17,6 @@ mod change;
 mod checkpoint;
 mod config;
 mod disk;
-mod distance;
 mod headroom;
 mod heartbeats;
 mod host;

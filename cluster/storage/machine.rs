@@ -13,7 +13,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// A command for the log: a small head in the machine's own encoding, and bulk parts by reference.
 ///
@@ -31,32 +30,7 @@ pub struct Payload {
     /// differs between replicas.
     #[serde(skip)]
     pub stored: Option<StoredParts>,
-    #[serde(skip)]
-    pub(crate) share: WindowShare,
 }
-
-/// A large command's share of the write-ahead log's window, held until the leader has the command on disk. Dropping the
-/// share frees it. All shares are equal, so that commands are compared by their content only.
-#[derive(Clone, Default)]
-pub(crate) struct WindowShare {
-    pub permit: Option<Arc<OwnedSemaphorePermit>>,
-    /// Closes when the share is dropped.
-    pub on_drop: Option<Arc<oneshot::Sender<()>>>,
-}
-
-impl WindowShare {
-    pub fn is_empty(&self) -> bool {
-        self.permit.is_none()
-    }
-}
-
-impl PartialEq for WindowShare {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for WindowShare {}
 
 /// The location of a command's parts in the write-ahead log. They follow each other without gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +53,6 @@ impl Payload {
             head: head.into(),
             parts: parts.into(),
             stored: None,
-            share: WindowShare::default(),
         }
     }
 

@@ -13,14 +13,14 @@
 //! A group's log exists twice: in memory, where each call takes effect at once, and on disk, which follows in the order
 //! of the queue. Each job has the group's state after it. Recovery therefore finds the state at some point of that
 //! order, which is not before any job that was reported as durable. Only appends of records to different groups may
-//! change places (`priority`).
+//! change places.
 //!
 //! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for
 //! the disk. They are read back as slices of one buffer, unless it holds mostly entries of other groups. Large parts of
 //! payloads may stay in their segment for good: see [`Extents`].
 //!
 //! * A lone small append may run on the caller's thread. This saves two wake-ups. See [`GroupLog::append_inline`].
-//! * Large commands wait for their turn, so that small ones find a short queue. See [`Wal::enter_window`].
+//! * Large commands wait for their turn, so that small ones find a short queue. See [`WriteScheduler`].
 //! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`] for work
 //!   that was admitted before. An append that meets a full disk nevertheless waits for space.
 //! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
@@ -31,22 +31,21 @@ mod extents;
 mod format;
 mod group;
 mod memory_log;
-mod priority;
 mod queue;
 mod read;
 mod recover;
+mod schedule;
 mod segment;
 #[cfg(test)]
 mod tests;
 mod verify;
-mod window;
 mod writer;
 
 pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::{reset_anchor, salvage_extents};
+pub use schedule::{Turn, WriteScheduler};
 pub use segment::Space;
-pub use window::{ReplicationHold, hold_for_replication};
 
 use crate::anchor::{Anchor, AnchorPoint};
 use crate::fs::{self, FileSystem, WriteTimer};
@@ -67,7 +66,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use window::WriteWindow;
 use writer::Writer;
 
 /// The longest entry, in bytes.
@@ -174,8 +172,10 @@ pub struct WalConfig {
     pub headroom: u64,
     /// The node's other folders, which may be on other disks. The least free space counts. Default: none.
     pub other_dirs: Vec<PathBuf>,
-    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 8 KiB.
+    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 12 KiB.
     pub extent_bytes: usize,
+    /// Commands and writes from this size on are large for the [`WriteScheduler`]. Default 64 KiB.
+    pub large_bytes: usize,
 }
 
 impl Default for WalConfig {
@@ -187,7 +187,8 @@ impl Default for WalConfig {
             cache_bytes: 16 << 20,
             headroom: 256 << 20,
             other_dirs: Vec::new(),
-            extent_bytes: 8 << 10,
+            extent_bytes: 12 << 10,
+            large_bytes: 64 << 10,
         }
     }
 }
@@ -249,7 +250,7 @@ struct WalShared {
     writer: Mutex<Option<Writer>>,
     /// Number of jobs in the last write, and its duration.
     last_write: Mutex<(usize, Duration)>,
-    window: WriteWindow,
+    scheduler: Arc<WriteScheduler>,
     /// Notified after each sync.
     synced: Notify,
     times: WalTimes,
@@ -293,6 +294,7 @@ impl Wal {
             groups,
         } = recover::recover(files, dir, &config)?;
         let shared = Arc::new(WalShared {
+            scheduler: Arc::new(WriteScheduler::new(config.large_bytes)),
             config,
             segments: Arc::new(segments),
             groups: RwLock::new(groups.iter().map(|(id, group)| (*id, group.log.clone())).collect()),
@@ -302,7 +304,6 @@ impl Wal {
             writer: Mutex::new(None),
             // The disk counts as slow until it was measured.
             last_write: Mutex::new((0, Duration::MAX)),
-            window: WriteWindow::new(),
             synced: Notify::new(),
             times: WalTimes::default(),
             timer: WriteTimer::default(),
@@ -348,10 +349,9 @@ impl Wal {
         self.shared.segments.full_space()
     }
 
-    /// Waits until a leader may propose a command, at most half a second. Only a large command waits, and only while
-    /// small records are written, too. Cancel-safe.
-    pub async fn enter_window(&self, command: &mut Payload) {
-        self.shared.window.enter(command).await;
+    /// Decides when large commands are proposed.
+    pub fn scheduler(&self) -> &Arc<WriteScheduler> {
+        &self.shared.scheduler
     }
 
     /// The free space of the disk.

@@ -16,14 +16,17 @@ use std::io;
 use std::sync::Arc;
 use storage::fs::File;
 use storage::wal::Extent;
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
 
 /// Bytes per read while an extent is verified. They stay in the processor's cache.
 const VERIFY_STEP: usize = 128 << 10;
 
-/// Smaller extents are sent from the buffer in which they were verified. That costs less than two system calls for each.
+/// Smaller extents are sent from the buffer in which they were verified. That costs less than system calls for each.
 const MIN_SENDFILE_BYTES: usize = 32 << 10;
+/// The limit on all these buffers. While readers hold that much, further extents are sent from their files.
+pub(super) const BUFFERED_BYTES: usize = 32 << 20;
 
 /// A batch's checksum covers everything from this byte on.
 const CHECKED_FROM: usize = 21;
@@ -59,6 +62,18 @@ impl Reference {
     }
 }
 
+/// The records of an extent, and their part of [`BUFFERED_BYTES`].
+struct Buffer {
+    bytes: Vec<u8>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 impl PartitionLog {
     /// The file with an extent. `None` if it is not open, and the caller must avoid the disk.
     pub(super) fn open_extent(&self, extent: Extent, disk: DiskAccess) -> Result<Option<Arc<dyn File>>, ReadError> {
@@ -81,9 +96,9 @@ impl PartitionLog {
         let verify = || {
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);
-            let mut buffer = vec![0; VERIFY_STEP.min(len)];
+            let mut bytes = vec![0; VERIFY_STEP.min(len)];
             for done in (0..len).step_by(VERIFY_STEP) {
-                let step = &mut buffer[..VERIFY_STEP.min(len - done)];
+                let step = &mut bytes[..VERIFY_STEP.min(len - done)];
                 let at = position + done as u64;
                 match disk {
                     DiskAccess::Wait => file.read_exact_at(step, at)?,
@@ -93,8 +108,10 @@ impl PartitionLog {
                 digest.update(step);
             }
             compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)?;
-            let records = if len < MIN_SENDFILE_BYTES {
-                Piece::Memory(buffer.into())
+            let records = if len < MIN_SENDFILE_BYTES
+                && let Ok(_permit) = self.shared.buffers.clone().try_acquire_many_owned(len as u32)
+            {
+                Piece::Buffered(Bytes::from_owner(Buffer { bytes, _permit }))
             } else {
                 Piece::File { file, position, len }
             };

@@ -46,6 +46,7 @@ pub use compaction::Compaction;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
 pub use piece::{DiskAccess, Piece, ReadLimit, Slice};
+pub use prefetch::PlannedRead;
 pub use record::Offset;
 pub use repair::{Repair, RepairStart};
 pub use rewrite::{OnRead, RewriteError, RewriteResult};

@@ -14,6 +14,8 @@ const MAX_PIECES: usize = 2048;
 pub enum Piece {
     /// From memory.
     Memory(Bytes),
+    /// From memory that the logs pay for, within a limit of their own.
+    Buffered(Bytes),
     /// From a file. The kernel can send it directly.
     File {
         /// The file. It stays readable while held, even after retention has deleted it.
@@ -29,16 +31,16 @@ impl Piece {
     /// Number of bytes that readers get.
     pub fn size(&self) -> usize {
         match self {
-            Self::Memory(bytes) => bytes.len(),
+            Self::Memory(bytes) | Self::Buffered(bytes) => bytes.len(),
             Self::File { len, .. } => *len,
         }
     }
 
-    /// Number of bytes in memory.
+    /// Bytes of memory that its holder must reserve.
     pub fn memory(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
-            Self::File { .. } => 0,
+            Self::Buffered(_) | Self::File { .. } => 0,
         }
     }
 
@@ -48,7 +50,7 @@ impl Piece {
     /// I/O errors.
     pub fn load_into(&self, out: &mut Vec<u8>) -> io::Result<()> {
         match self {
-            Self::Memory(bytes) => out.extend_from_slice(bytes),
+            Self::Memory(bytes) | Self::Buffered(bytes) => out.extend_from_slice(bytes),
             Self::File { file, position, len } => {
                 let from = out.len();
                 out.resize(from + len, 0);

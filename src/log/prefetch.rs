@@ -1,20 +1,25 @@
 //! Brings batches into the page cache before they are read.
 //!
 //! The system reads ahead in a segment file by itself. A partition's extents lie between those of other partitions, so
-//! only the references tell what comes next.
+//! only the references tell what comes next. The partitions of one fetch were often written together, so their extents are
+//! requested together, in the order of the files.
 
 use super::format::FileKind;
 use super::partition::PartitionLog;
 use super::reader::SegmentView;
 use super::scan::BatchScanner;
-use super::{DiskAccess, Offset};
+use super::shared::LogContext;
+use super::{Logs, Offset};
+use storage::fs::File;
+use storage::ids::PartitionId;
 use storage::wal::Extent;
 
 /// For a sequential reader, a prefetch covers this many of its reads.
 const READS_AHEAD: usize = 16;
 
-/// Most bytes of batches in one prefetch.
+/// Most bytes of batches in one prefetch, for one partition and for all.
 const MAX_BYTES: usize = 16 << 20;
+const MAX_TOTAL_BYTES: usize = 128 << 20;
 
 /// Most bytes of a segment file in which a prefetch looks for references. They hold 3,500.
 const MAX_SCAN: u64 = 256 << 10;
@@ -22,8 +27,60 @@ const MAX_SCAN: u64 = 256 << 10;
 /// Extents that are at most this far apart are requested as one. A sync leaves up to a page between them.
 const MAX_GAP: u32 = 4608;
 
+/// A read that will follow.
+#[derive(Clone, Copy, Debug)]
+pub struct PlannedRead {
+    /// Its partition.
+    pub partition: PartitionId,
+    /// Its first offset.
+    pub offset: Offset,
+    /// Its limit.
+    pub max_bytes: usize,
+}
+
+impl Logs {
+    /// Requests the extents of these reads, all at once. For a read that continues an earlier one, it requests 16 times as
+    /// much. It stops at the end of a segment, and at damage, which the read then reports. Blocks on the disk, but does not
+    /// wait for the extents.
+    pub fn prefetch(&self, reads: &[PlannedRead]) {
+        let spans = self.spans(reads, |view, max_bytes| {
+            bytes_ahead(view, max_bytes).min(MAX_TOTAL_BYTES / reads.len())
+        });
+        each_span(&self.shared, &spans, <dyn File>::prefetch);
+    }
+
+    /// Loads what these reads then return with [`DiskAccess::Avoid`](crate::DiskAccess::Avoid). Blocks on the disk.
+    pub fn warm(&self, reads: &[PlannedRead]) {
+        let spans = self.spans(reads, |_, max_bytes| max_bytes);
+        each_span(&self.shared, &spans, <dyn File>::prefetch);
+        each_span(&self.shared, &spans, <dyn File>::preload);
+        for read in reads {
+            if let Some(log) = self.get(read.partition) {
+                log.warm(read.offset, read.max_bytes);
+            }
+        }
+    }
+
+    fn spans(&self, reads: &[PlannedRead], bytes: impl Fn(&SegmentView, usize) -> usize) -> Vec<Extent> {
+        let mut extents = Vec::new();
+        for read in reads {
+            if let Some(log) = self.get(read.partition)
+                && let Some(view) = log.file_view(read.offset)
+            {
+                log.find_extents(&view, log.seek(&view), bytes(&view, read.max_bytes), &mut extents);
+            }
+        }
+        merged(extents)
+    }
+}
+
+fn bytes_ahead(view: &SegmentView, max_bytes: usize) -> usize {
+    let reads = if view.continues_read { READS_AHEAD } else { 1 };
+    max_bytes.saturating_mul(reads).min(MAX_BYTES)
+}
+
 impl PartitionLog {
-    /// Loads what a read with [`DiskAccess::Avoid`] then returns. Blocks on the disk.
+    /// Loads what a read with [`DiskAccess::Avoid`](crate::DiskAccess::Avoid) then returns. Blocks on the disk.
     pub fn warm(&self, from: Offset, max_bytes: usize) {
         // On an error, the next read meets it again and reports it.
         let _ = self.read(from, max_bytes);
@@ -41,24 +98,29 @@ impl PartitionLog {
         load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
-    /// Requests the extents of the next `max_bytes` at `from`, all at once. If an earlier read has ended at `from`, it
-    /// requests 16 times as much. It stops at the end of the segment, and at damage, which a read then reports.
-    /// Blocks on the disk, but does not wait for the extents.
-    pub fn prefetch(&self, from: Offset, max_bytes: usize) {
-        if let Some(view) = self.file_view(from) {
-            self.prefetch_from(&view, self.seek(&view), max_bytes);
-        }
+    /// Prefetches for a read from the batch with this position and offset on. Returns the offset after the last batch that
+    /// it met.
+    pub(super) fn prefetch_from(&self, view: &SegmentView, start: (u64, Offset), max_bytes: usize) -> Offset {
+        let mut extents = Vec::new();
+        let end = self.find_extents(view, start, bytes_ahead(view, max_bytes), &mut extents);
+        each_span(&self.shared, &merged(extents), <dyn File>::prefetch);
+        end
     }
 
-    /// The same, from the batch with this position and offset on. Returns the offset after the last batch that it met.
-    pub(super) fn prefetch_from(&self, view: &SegmentView, start: (u64, Offset), max_bytes: usize) -> Offset {
-        let reads = if view.continues_read { READS_AHEAD } else { 1 };
-        let (mut left, mut end) = (max_bytes.saturating_mul(reads).clamp(1, MAX_BYTES), start.1);
+    /// Adds the extents among the next `bytes` to `extents`. Returns the offset after the last batch that it met.
+    fn find_extents(
+        &self,
+        view: &SegmentView,
+        start: (u64, Offset),
+        bytes: usize,
+        extents: &mut Vec<Extent>,
+    ) -> Offset {
+        let mut left = bytes.max(1);
+        let mut end = start.1;
         let Ok(segment) = self.open_segment(view.id) else {
             return end;
         };
         let mut scanner = BatchScanner::new(&*segment, start, view.end);
-        let mut spans = Vec::new();
         while left > 0
             && let Ok(Some(batch)) = scanner.next()
             && batch.position < start.0 + MAX_SCAN
@@ -67,14 +129,7 @@ impl PartitionLog {
                 continue;
             }
             (left, end) = (left.saturating_sub(batch.size), batch.last + 1);
-            if let Some(reference) = batch.reference {
-                add_span(&mut spans, reference.extent);
-            }
-        }
-        for span in spans {
-            if let Ok(Some(file)) = self.open_extent(span, DiskAccess::Wait) {
-                file.prefetch(span.position.into(), span.len.into());
-            }
+            extents.extend(batch.reference.map(|reference| reference.extent));
         }
         end
     }
@@ -87,15 +142,29 @@ impl PartitionLog {
     }
 }
 
-/// Adds an extent to the last span if it follows closely, or else begins a new one.
-fn add_span(spans: &mut Vec<Extent>, next: Extent) {
-    if let Some(last) = spans.last_mut()
-        && last.segment == next.segment
-        && let Some(distance) = next.position.checked_sub(last.position)
-        && distance.saturating_sub(last.len) <= MAX_GAP
-    {
-        last.len = distance.saturating_add(next.len);
-    } else {
-        spans.push(next);
+/// Calls `action` with the file, the position and the length of each span. A read reports a file that is missing.
+fn each_span(context: &LogContext, spans: &[Extent], action: fn(&(dyn File + 'static), u64, u64)) {
+    for span in spans {
+        if let Some(extents) = &context.config.extents
+            && let Ok(file) = extents.open(span.segment)
+        {
+            action(&*file, span.position.into(), span.len.into());
+        }
     }
+}
+
+fn merged(mut extents: Vec<Extent>) -> Vec<Extent> {
+    extents.sort_by_key(|extent| (extent.segment, extent.position));
+    extents.dedup_by(|next, span| try_merge(span, *next));
+    extents
+}
+
+/// Extends a span by an extent that begins later, if that follows closely.
+fn try_merge(span: &mut Extent, next: Extent) -> bool {
+    let distance = next.position.wrapping_sub(span.position);
+    let is_close = span.segment == next.segment && distance.saturating_sub(span.len) <= MAX_GAP;
+    if is_close {
+        span.len = span.len.max(distance.saturating_add(next.len));
+    }
+    is_close
 }

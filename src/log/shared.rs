@@ -56,6 +56,8 @@ pub(super) struct LogContext {
     pub damage_found: AtomicU64,
     /// How often records were deleted since the start.
     pub deletions: AtomicU64,
+    /// The bytes that are left for [`Piece::Buffered`](crate::Piece::Buffered).
+    pub buffers: Arc<tokio::sync::Semaphore>,
     /// The topics that are compacted.
     pub compacted: ArcSwap<HashSet<TopicId>>,
     /// Measures the writer thread.
@@ -118,6 +120,7 @@ impl LogContext {
             damaged: Mutex::default(),
             damage_found: AtomicU64::default(),
             deletions: AtomicU64::default(),
+            buffers: Arc::new(tokio::sync::Semaphore::new(crate::extent::BUFFERED_BYTES)),
             compacted: ArcSwap::default(),
             timer: Arc::default(),
             syncing: Mutex::default(),

@@ -1,7 +1,6 @@
 //! Schedules the checkpoints of a range: after a number of bytes, or some time after the first change. Purges the log
 //! behind them.
 
-use super::distance::FollowerDistance;
 use super::headroom::Headroom;
 use super::store::durable;
 use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
@@ -44,8 +43,6 @@ pub(super) struct ReplicaState {
     pub started: AtomicBool,
     /// Whether the range has a single voter, according to the entries applied so far.
     pub sole_voter: Arc<AtomicBool>,
-    /// Measured while this node leads.
-    pub distance: FollowerDistance,
     /// The last periodic digest, and that of the last checkpoint.
     pub digests: parking_lot::Mutex<[Option<StateDigest>; 2]>,
     /// Cancelled when the range stops. The machine's data is not written any more.
@@ -84,7 +81,6 @@ impl ReplicaState {
             has_heartbeat: AtomicBool::default(),
             started: AtomicBool::default(),
             sole_voter: Arc::default(),
-            distance: FollowerDistance::default(),
             digests: parking_lot::Mutex::default(),
             stop,
             fatal,

@@ -22,7 +22,6 @@ pub(super) use fetch::Fetcher;
 pub(super) use heartbeat_streams::HeartbeatStreams;
 pub(super) use pace::FetchPace;
 
-use super::distance::FollowerDistance;
 use super::{MAX_COMMAND, Types};
 use crate::peer::proto::raft_client::RaftClient;
 use crate::peer::{Class, PeerChannel, PeerError, Peers, proto};
@@ -38,7 +37,9 @@ use openraft::raft::{
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::error::Error;
 use std::future::{Future, ready};
+use std::sync::Arc;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use storage::wal::WriteScheduler;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -54,7 +55,7 @@ pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
-    pub distance: FollowerDistance,
+    pub scheduler: Arc<WriteScheduler>,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Receiver<u64>,
 }
@@ -78,7 +79,6 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, _node: &EmptyNode) -> RangeClient {
-        self.distance.reset();
         RangeClient {
             network: self.clone(),
             target,
@@ -130,7 +130,7 @@ impl RaftNetworkV2<Types> for RangeClient {
         let begin = Instant::now();
         let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
         let answer = within(option, sent).await?;
-        self.network.distance.note_round_trip(begin.elapsed());
+        self.network.scheduler.note_round_trip(begin.elapsed());
         Ok(convert::appended_from(answer).map_err(invalid_message)?.into())
     }
 

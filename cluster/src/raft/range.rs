@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
-use storage::wal::{ReplicationHold, Space, hold_for_replication};
+use storage::wal::{Space, Turn};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
@@ -86,7 +86,7 @@ pub struct Applied {
 pub(super) struct ReplySender<T> {
     to: oneshot::Sender<T>,
     _bytes: OwnedSemaphorePermit,
-    _hold: Option<ReplicationHold>,
+    _turn: Option<Turn>,
 }
 
 impl<T: OptionalSend + 'static> Responder<Types, T> for ReplySender<T> {
@@ -257,7 +257,7 @@ impl Range {
     /// producers can't: the state machine checks their sequences.
     pub async fn submit(
         &self,
-        mut command: Payload,
+        command: Payload,
     ) -> Result<impl Future<Output = Result<Applied, ProposeError>> + Send + use<>, ProposeError> {
         let inner = &self.inner;
         let size = command.size();
@@ -269,15 +269,12 @@ impl Range {
             return Err(ProposeError::NoSpace);
         }
         let bytes = inner.acquire_capacity(size).await?;
-        inner.log.wal.enter_window(&mut command).await;
-        // A wait for distant followers would only leave the disks idle.
-        let holds = !inner.state.sole_voter.load(Relaxed) && inner.state.distance.is_near();
-        let hold = holds.then(|| hold_for_replication(&mut command)).flatten();
+        let turn = inner.log.wal.scheduler().take_turn(&command).await;
         let (to, answer) = oneshot::channel();
         let reply = ReplySender {
             to,
             _bytes: bytes,
-            _hold: hold,
+            _turn: turn,
         };
         if let Err(fatal) = inner.raft.client_write_ff(command, Some(reply)).await {
             // openraft refuses a command only if its core has stopped. The command was not taken.

@@ -4,7 +4,7 @@ use super::format::{self, EncodedEntry, RECORD_HEADER_LEN};
 use super::memory_log::{MemoryLog, SharedLog};
 use super::queue::{Job, LogOperation};
 use super::read::read_bodies;
-use super::{Body, Entry, GroupLogState, LogId, OnDurable, Vote, WalError, WalShared};
+use super::{Entry, GroupLogState, LogId, OnDurable, Vote, WalError, WalShared};
 use crate::ids::RangeId;
 use crate::machine::{Payload, StoredParts};
 use std::io;
@@ -60,8 +60,7 @@ impl GroupLog {
     }
 
     /// Returns whether nothing else was queued.
-    fn queue_entries(&self, mut entries: Vec<Entry>, done: OnDurable) -> Result<bool, WalError> {
-        let done = self.holding_shares(&mut entries, done);
+    fn queue_entries(&self, entries: Vec<Entry>, done: OnDurable) -> Result<bool, WalError> {
         let encoded: Option<Vec<_>> = entries.into_iter().map(EncodedEntry::new).collect();
         let Some(encoded) = encoded else {
             return Err(WalError::Invalid("an entry is too long"));
@@ -80,22 +79,6 @@ impl GroupLog {
         }
         encoded.iter().for_each(|entry| log.append(entry));
         Ok(self.queue(&log, LogOperation::Append(encoded), Some(done)))
-    }
-
-    /// Takes the entries' shares of the window, and holds them until `done` is called.
-    fn holding_shares(&self, entries: &mut [Entry], done: OnDurable) -> OnDurable {
-        let shares = entries.iter_mut().filter_map(|entry| match &mut entry.body {
-            Body::Normal(command) => Some(self.shared.window.note_append(command)),
-            Body::Blank | Body::Membership(_) => None,
-        });
-        let shares: Vec<_> = shares.filter(|share| !share.is_empty()).collect();
-        if shares.is_empty() {
-            return done;
-        }
-        Box::new(move |result| {
-            drop(shares);
-            done(result);
-        })
     }
 
     /// Queues an operation that `log` already has the effect of. The caller holds its lock, so that the queue has the

@@ -70,7 +70,7 @@ impl WalShared {
         let (jobs, duration) = *self.last_write.lock();
         // Another worker must read requests meanwhile. Else none would ever be queued, and each would have its own sync.
         let is_only_worker = Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() == 1);
-        if is_only_worker || jobs > 1 || duration >= threads::spin_time(QUICK_WRITE) {
+        if is_only_worker || jobs > 1 || duration >= threads::spin_time(QUICK_WRITE) || self.scheduler.is_gathering() {
             return false;
         }
         let Some(mut writer) = self.writer.try_lock() else {
@@ -87,6 +87,7 @@ impl WalShared {
     pub(super) fn run_writer(&self) {
         self.segments.prepare(Blocks::Zeroed);
         while self.wait_for_jobs() {
+            self.scheduler.wait_until_due(|| self.queue.lock().jobs.len());
             let mut writer = self.writer.lock();
             *writer = writer.take().and_then(Writer::write_queue);
         }
@@ -104,11 +105,11 @@ impl WalShared {
             std::hint::spin_loop();
         }
         let (last_jobs, duration) = *self.last_write.lock();
-        let gather_time = threads::spin_time(MAX_LINGER.min(duration / 8));
+        let linger = threads::spin_time(MAX_LINGER.min(duration / 8));
         let mut queue = self.queue.lock();
         loop {
             if !queue.jobs.is_empty() {
-                if queue.jobs.len() < last_jobs && !queue.closed && begin.elapsed() < gather_time {
+                if queue.jobs.len() < last_jobs && !queue.closed && begin.elapsed() < linger {
                     drop(queue);
                     std::thread::yield_now();
                     queue = self.queue.lock();

@@ -15,6 +15,7 @@ use std::sync::mpsc;
 fn small() -> WalConfig {
     WalConfig {
         extent_bytes: 3000,
+        large_bytes: 3000,
         segment_bytes: 64 << 10,
         spare_segments: 2,
         live_segments: 6,

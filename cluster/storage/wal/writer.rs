@@ -12,7 +12,6 @@ mod records;
 use super::disk_group::DiskGroup;
 use super::format::{PAGE, RECORD_HEADER_LEN, RecordKind, STATE_LEN, Salt};
 use super::memory_log::{EntryRecord, SharedLog};
-use super::priority::take_small_appends;
 use super::queue::{Job, LogOperation};
 use super::segment::{Segments, WalSegment};
 use super::{OnDurable, WalError, WalShared};
@@ -131,10 +130,7 @@ impl Writer {
             self.shared.ready.store(false, Ordering::Release);
             std::mem::take(&mut queue.jobs)
         };
-        let large = self.shared.window.bytes_worth_a_sync();
-        let small = take_small_appends(&mut jobs, large.max(self.shared.config.extent_bytes));
-        let others = jobs.len();
-        jobs.splice(..0, small);
+        let others = jobs.len() - self.shared.scheduler.order(&mut jobs);
         let mut jobs = jobs.into_iter();
         while let Some(mut job) = jobs.next() {
             // A job with large parts writes before the flush.
@@ -271,7 +267,9 @@ impl Writer {
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
-            self.shared.window.note_write(duration);
+            self.shared
+                .scheduler
+                .note_write(self.written.len(), (end - begin) as usize, duration);
             *self.shared.last_write.lock() = (self.done.len(), duration);
         }
         let cache_bytes = self.shared.config.cache_bytes;

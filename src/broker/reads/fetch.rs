@@ -14,8 +14,7 @@
 use crate::reads::local::ServedPartition;
 use crate::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
-use partition_log::{DiskAccess, Offset, PartitionLog, ReadLimit, Slice};
-use std::sync::Arc;
+use partition_log::{DiskAccess, Offset, PlannedRead, ReadLimit, Slice};
 use storage::ids::PartitionId;
 
 /// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
@@ -27,17 +26,6 @@ pub(crate) const MAX_READ_AHEADS: usize = 4;
 /// Maximal number of passes that find cold data. More are needed only if the system evicts pages as fast as they are
 /// read. The last pass then waits for the disk on its worker.
 const MAX_WARM_PASSES: usize = 4;
-
-/// A read that was skipped because it would block on the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ColdRead {
-    /// The partition to read.
-    pub partition: PartitionId,
-    /// The first offset.
-    pub offset: Offset,
-    /// Maximal bytes to read.
-    pub max_bytes: usize,
-}
 
 /// The parameters of a fetch from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +68,11 @@ impl Fetched {
 pub struct ReadPass {
     left: ReadLimit,
     disk: DiskAccess,
-    cold: Vec<ColdRead>,
+    cold: Vec<PlannedRead>,
+    /// The reads that the next fetch will make, in partitions that have more.
+    next: Vec<PlannedRead>,
+    /// Whether any of those begins on the disk.
+    is_next_cold: bool,
 }
 
 impl ReadPass {
@@ -89,6 +81,8 @@ impl ReadPass {
             left,
             disk,
             cold: Vec::new(),
+            next: Vec::new(),
+            is_next_cold: false,
         }
     }
 
@@ -104,16 +98,23 @@ impl ReadPass {
         fetch: impl FnOnce(ReadLimit, DiskAccess) -> Result<Option<Fetched>, AccessError>,
     ) -> Result<Option<Fetched>, AccessError> {
         let fetched = fetch(self.left, self.disk)?;
+        let max_bytes = from.max_bytes.min(self.left.max_bytes);
+        let planned = |offset| PlannedRead {
+            partition,
+            offset,
+            max_bytes,
+        };
         let bytes = match &fetched {
-            Some(fetched) => fetched.slice.bytes,
+            Some(Fetched { slice, offsets, .. }) => {
+                if slice.bytes > 0 && slice.next < offsets.high_watermark {
+                    self.next.push(planned(slice.next));
+                }
+                self.is_next_cold |= slice.is_next_cold;
+                slice.bytes
+            }
             // A skipped read counts, so that no more is loaded than fits into the response.
             None => {
-                let max_bytes = from.max_bytes.min(self.left.max_bytes);
-                self.cold.push(ColdRead {
-                    partition,
-                    offset: from.offset,
-                    max_bytes,
-                });
+                self.cold.push(planned(from.offset));
                 max_bytes
             }
         };
@@ -150,13 +151,6 @@ impl LocalReader {
     ) -> Result<Option<Fetched>, AccessError> {
         limit.max_bytes = limit.max_bytes.min(from.max_bytes);
         let read = self.read_within(partition, from.offset, limit, disk)?;
-        let first_cold = match &read {
-            Some((_, slice)) => slice.is_next_cold.then_some(slice.next),
-            None => Some(from.offset),
-        };
-        if let (Some(offset), Some(log)) = (first_cold, &partition.log) {
-            self.read_ahead(log.clone(), offset, limit.max_bytes);
-        }
         Ok(read.map(|(offsets, slice)| Fetched {
             offsets,
             diverging: None,
@@ -164,11 +158,12 @@ impl LocalReader {
         }))
     }
 
-    /// Prefetches what the next fetches of `max_bytes` will read. Returns at once.
-    fn read_ahead(&self, log: Arc<PartitionLog>, from: Offset, max_bytes: usize) {
+    /// Prefetches what the next fetches will read. Returns at once.
+    fn read_ahead(&self, reads: Vec<PlannedRead>) {
         if let Ok(turn) = self.read_aheads.clone().try_acquire_owned() {
+            let logs = self.logs.clone();
             storage::threads::blocking(move || {
-                log.prefetch(from, max_bytes);
+                logs.prefetch(&reads);
                 drop(turn);
             });
         }
@@ -180,30 +175,27 @@ impl LocalReader {
         for _ in 0..MAX_WARM_PASSES {
             let mut reads = ReadPass::new(limit, DiskAccess::Avoid);
             let result = pass(&mut reads);
+            if reads.is_next_cold || !reads.cold.is_empty() {
+                self.read_ahead([&reads.cold[..], &reads.next].concat());
+            }
             if reads.cold.is_empty() {
                 return result;
             }
+            drop(result);
             self.warm(reads.cold).await;
         }
         pass(&mut ReadPass::new(limit, DiskAccess::Wait))
     }
 
     /// Loads the data of these reads into the page cache, on a blocking thread.
-    async fn warm(&self, reads: Vec<ColdRead>) {
+    async fn warm(&self, reads: Vec<PlannedRead>) {
         // The semaphore is never closed.
         let Ok(_turn) = self.cold_reads.acquire().await else {
             return;
         };
         let logs = self.logs.clone();
-        let read = move || {
-            for read in reads {
-                if let Some(log) = logs.get(read.partition) {
-                    log.warm(read.offset, read.max_bytes);
-                }
-            }
-        };
         // The panic hook has logged a panic; the next read runs into the same fault.
-        let _ = storage::threads::blocking(read).await;
+        let _ = storage::threads::blocking(move || logs.warm(&reads)).await;
     }
 }
 

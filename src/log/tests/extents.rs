@@ -200,14 +200,39 @@ fn an_extent_is_cold_although_it_shares_pages_with_cached_ones() {
     assert_eq!(read(&store), None);
 }
 
+fn prefetch(store: &Store, partition: u32, from: i64, max_bytes: usize) {
+    store.logs.prefetch(&[crate::PlannedRead {
+        partition: store.log(partition).id(),
+        offset: Offset(from),
+        max_bytes,
+    }]);
+}
+
+#[test]
+fn small_extents_are_buffered_only_within_the_limit() {
+    let (_memory, mut store) = Store::in_memory(6, 16 << 20);
+    store.append(0, &numbered(Offset(0), 16_000), 0);
+    store.checkpoint();
+    let log = store.log(0);
+    let read = || log.read(Offset(0), 1).unwrap();
+    log.shared
+        .buffers
+        .forget_permits(crate::extent::BUFFERED_BYTES - 20_000);
+    let held = read();
+    assert!(matches!(held.pieces[1], Piece::Buffered(_)));
+    assert!(matches!(read().pieces[1], Piece::File { .. }));
+    drop(held);
+    assert!(matches!(read().pieces[1], Piece::Buffered(_)));
+}
+
 #[test]
 fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
     let (_memory, store, read) = with_cold_extents();
-    store.log(1).prefetch(Offset(0), usize::MAX);
+    prefetch(&store, 1, 0, usize::MAX);
     assert_eq!(read(&store), None);
-    store.log(0).prefetch(Offset(0), 5 * SIZE);
+    prefetch(&store, 0, 0, 5 * SIZE);
     assert_eq!(read(&store), Some((Offset(5), true)));
-    store.log(0).prefetch(Offset(5), usize::MAX);
+    prefetch(&store, 0, 5, usize::MAX);
     assert_eq!(read(&store), Some((Offset(30), false)));
 }
 

@@ -166,6 +166,7 @@ fn host_config(plan: &Plan) -> HostConfig {
             headroom: HEADROOM,
             other_dirs: Vec::new(),
             extent_bytes: 400,
+            large_bytes: 400,
         },
         heartbeat: Duration::from_millis(300),
         election: (Duration::from_millis(600), Duration::from_millis(1200)),

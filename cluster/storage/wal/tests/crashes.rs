@@ -169,7 +169,7 @@ proptest! {
         for (life, (ops, power)) in lives.into_iter().enumerate() {
             let wal = Wal::open(files.for_process(), dir, small()).unwrap();
             prop_assert_eq!(&observed(&wal), &now);
-            wal.shared.window.set_quickest_write(Duration::ZERO);
+            wal.shared.scheduler.set_least_write(Duration::ZERO);
             files.power_off_at_sync(power);
             let (history, acked) = drive(&wal, now, &ops, life as u64 + 1);
             if seed % 2 == 0 {

@@ -11,7 +11,7 @@ const NO_RECORDS: Option<usize> = None;
 fn syncs(commands: &[(u32, Option<usize>)], quickest_write: Duration) -> Vec<Vec<usize>> {
     let files = MemoryFs::new(1);
     let wal = Wal::open(files.for_process(), Path::new("/wal"), without_spares()).unwrap();
-    wal.shared.window.set_quickest_write(quickest_write);
+    wal.shared.scheduler.set_least_write(quickest_write);
     let (reported, durable) = mpsc::channel();
     let writer = wal.shared.writer.lock();
     for (number, &(group, bytes)) in commands.iter().enumerate() {

@@ -3,8 +3,8 @@
 //! Each group's jobs keep their order. So do all jobs that are not appends of records, such as votes and splits: one
 //! range's may depend on another's.
 
-use super::Body;
-use super::queue::{Job, LogOperation};
+use crate::wal::Body;
+use crate::wal::queue::{Job, LogOperation};
 use smallvec::SmallVec;
 
 /// Removes the small appends that get a write of their own before the other jobs, and returns them. Appends from

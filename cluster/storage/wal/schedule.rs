@@ -1,0 +1,263 @@
+//! Decides when commands are proposed, and when and in which order the log writes them.
+//!
+//! | rule | applies | gains |
+//! |---|---|---|
+//! | [`window`]: large commands take turns | while small records arrive | small ones find short queues, on all members |
+//! | [`priority`]: small appends get a write of their own | if that saves time | they wait for no other range |
+//! | [`gather`]: writes keep a least interval | while many small appends arrive independently | fewer writes |
+//!
+//! docs/internals/storage.md has the measurements.
+
+mod gather;
+mod priority;
+mod window;
+
+pub use window::Turn;
+
+use super::Body;
+use super::queue::{Job, LogOperation};
+use crate::machine::Payload;
+use crate::threads;
+use gather::Gather;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use window::Window;
+
+/// Records below this size switch the window on. The last batches of a bulk producer are rarely that small.
+const SMALL_BYTES: usize = 12 << 10;
+/// The window applies for this long after such records.
+const APPLIES_FOR: Duration = Duration::from_secs(1);
+/// The least size of the window. It holds one request of 1 MiB.
+const MIN_WINDOW_BYTES: usize = 1_100_000;
+/// A write is worth a sync of its own if it takes this many times as long as the smallest one.
+const SYNC_RATIO: f64 = 8.0;
+/// A minimum rises only after this many durations.
+const MIN_SAMPLES: u32 = 16;
+/// A turn lasts at most as long as this many large writes. So slow or stalled followers can't stop the window.
+const TURN_WRITES: u32 = 8;
+/// If no follower answers sooner, a turn lasts only one write. To wait for the commit would leave the disks idle.
+const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
+
+/// The policy of one node's log.
+pub struct WriteScheduler {
+    /// See [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
+    large_bytes: usize,
+    window: Arc<Window>,
+    measured: Mutex<Measured>,
+    gather: Mutex<Gather>,
+}
+
+struct Measured {
+    last_small: Option<Instant>,
+    /// What a write and its sync cost, however small they are.
+    least_write: RecentMinimum,
+    /// The moving averages of the duration and the size of large writes.
+    large_write: Duration,
+    large_write_bytes: usize,
+    round_trip: RecentMinimum,
+}
+
+impl WriteScheduler {
+    pub(super) fn new(large_bytes: usize) -> Self {
+        let measured = Measured {
+            last_small: None,
+            least_write: RecentMinimum::over(Duration::from_secs(1)),
+            large_write: Duration::from_millis(2),
+            large_write_bytes: 1_000_000,
+            round_trip: RecentMinimum::over(Duration::from_secs(60)),
+        };
+        Self {
+            large_bytes,
+            window: Arc::default(),
+            measured: Mutex::new(measured),
+            gather: Mutex::default(),
+        }
+    }
+
+    /// Waits until a leader may propose a command, at most half a second. Drop the result once that is committed or
+    /// refused. Only a large command waits, and only while small records are written, too. Cancel-safe.
+    pub async fn take_turn(&self, command: &Payload) -> Option<Turn> {
+        let bytes = command.size();
+        if bytes < self.large_bytes {
+            return None;
+        }
+        let (limit, lasts) = self.measured.lock().window()?;
+        self.window.enter(bytes, limit, lasts).await
+    }
+
+    /// Reports the time from a heartbeat to its answer.
+    pub fn note_round_trip(&self, duration: Duration) {
+        self.measured.lock().round_trip.note(duration, Instant::now());
+    }
+
+    /// Puts queued jobs into the order of their writes. Returns how many of the first get a write of their own.
+    pub(super) fn order(&self, jobs: &mut Vec<Job>) -> usize {
+        let mut measured = self.measured.lock();
+        if jobs.iter().any(has_small_records) {
+            measured.last_small = Some(Instant::now());
+        }
+        let small = priority::take_small_appends(jobs, measured.bytes_worth_a_sync().max(self.large_bytes));
+        let count = small.len();
+        jobs.splice(..0, small);
+        count
+    }
+
+    /// Reports a write that has just been synced, with the number of its entries.
+    pub(super) fn note_write(&self, entries: usize, bytes: usize, duration: Duration) {
+        let now = Instant::now();
+        let mut measured = self.measured.lock();
+        if bytes < self.large_bytes {
+            measured.least_write.note(duration, now);
+            self.gather.lock().note_small_write(entries, now - duration);
+        } else {
+            measured.least_write.lower(duration);
+            measured.large_write = (7 * measured.large_write + duration) / 8;
+            measured.large_write_bytes = (7 * measured.large_write_bytes + bytes) / 8;
+            self.gather.lock().stop();
+        }
+    }
+
+    /// Whether writes wait for each other, so that no caller should write on its own thread.
+    pub(super) fn is_gathering(&self) -> bool {
+        self.gather.lock().is_on()
+    }
+
+    /// Blocks until the next write is due. `queued` counts the jobs that wait.
+    pub(super) fn wait_until_due(&self, queued: impl Fn() -> usize) {
+        let half = threads::spin_time(self.gather.lock().delay(Instant::now())) / 2;
+        if !half.is_zero() {
+            threads::sleep(half);
+            let before = queued();
+            threads::sleep(half);
+            let late_jobs = queued().saturating_sub(before);
+            self.gather.lock().note_wait(late_jobs, Instant::now());
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn set_least_write(&self, duration: Duration) {
+        self.measured.lock().least_write.value = Some(duration);
+    }
+}
+
+impl Measured {
+    /// See [`SYNC_RATIO`]. Slow syncs raise it. A disk that is only busy does not, because its rate falls, too.
+    fn bytes_worth_a_sync(&self) -> usize {
+        let least = threads::spin_time(self.least_write.value.unwrap_or_default());
+        (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
+    }
+
+    /// The size of the window and the longest turn, if the window applies.
+    fn window(&self) -> Option<(usize, Duration)> {
+        self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
+        let is_distant = self.round_trip.value.is_some_and(|least| least >= NEAR_ROUND_TRIP);
+        let writes = if is_distant { 1 } else { TURN_WRITES };
+        Some((
+            MIN_WINDOW_BYTES.max(self.bytes_worth_a_sync()),
+            writes * self.large_write,
+        ))
+    }
+}
+
+fn has_small_records(job: &Job) -> bool {
+    let LogOperation::Append(entries) = &job.operation else {
+        return false;
+    };
+    entries
+        .iter()
+        .any(|entry| matches!(&entry.body, Body::Normal(command) if is_small(command)))
+}
+
+fn is_small(command: &Payload) -> bool {
+    command.has_records() && command.size() < SMALL_BYTES
+}
+
+/// The shortest of the durations in this period and the last. Load lengthens the others.
+struct RecentMinimum {
+    value: Option<Duration>,
+    period: Duration,
+    period_begun: Instant,
+    of_period: Duration,
+    samples: u32,
+}
+
+impl RecentMinimum {
+    fn over(period: Duration) -> Self {
+        Self {
+            value: None,
+            period,
+            period_begun: Instant::now(),
+            of_period: Duration::MAX,
+            samples: 0,
+        }
+    }
+
+    fn note(&mut self, duration: Duration, now: Instant) {
+        self.lower(duration);
+        self.samples += 1;
+        if self.samples >= MIN_SAMPLES && now >= self.period_begun + self.period {
+            self.samples = 0;
+            self.value = Some(std::mem::replace(&mut self.of_period, Duration::MAX));
+            self.period_begun = now;
+        }
+    }
+
+    /// For a duration that is only an upper bound: it ends no period.
+    fn lower(&mut self, duration: Duration) {
+        self.of_period = self.of_period.min(duration);
+        self.value = Some(self.value.unwrap_or(duration).min(duration));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn beside_small_records() -> Measured {
+        let mut measured = WriteScheduler::new(64 << 10).measured.into_inner();
+        assert_eq!(measured.window(), None);
+        measured.last_small = Some(Instant::now() + 3_600_000 * MS);
+        measured
+    }
+
+    #[test]
+    fn the_last_batch_of_a_bulk_producer_does_not_switch_the_window_on() {
+        let records = |size| Payload::new("", [vec![0; size].into()]);
+        assert!(is_small(&records(300)));
+        assert!(!is_small(&records(29_000)) && !is_small(&Payload::head("a commit")));
+    }
+
+    #[test]
+    fn the_window_widens_when_the_disk_becomes_slow_and_narrows_again() {
+        let mut measured = beside_small_records();
+        let mut now = Instant::now();
+        let sizes = [MS / 10, 5 * MS, MS / 10].map(|write| {
+            now += 1000 * MS;
+            (0..MIN_SAMPLES).for_each(|_| measured.least_write.note(write, now));
+            measured.window().unwrap().0
+        });
+        assert_eq!(sizes, [MIN_WINDOW_BYTES, 20_000_000, MIN_WINDOW_BYTES]);
+    }
+
+    #[test]
+    fn the_window_stays_narrow_on_a_disk_that_others_keep_busy() {
+        let mut measured = beside_small_records();
+        measured.least_write.lower(2 * MS);
+        measured.large_write = 20 * MS;
+        assert_eq!(measured.window().unwrap().0, MIN_WINDOW_BYTES);
+    }
+
+    #[test]
+    fn a_turn_does_not_wait_for_distant_followers() {
+        let mut measured = beside_small_records();
+        measured.large_write = MS;
+        let turns = [20, 1, 20].map(|round_trip| {
+            measured.round_trip.note(round_trip * MS, Instant::now());
+            measured.window().unwrap().1
+        });
+        assert_eq!(turns, [MS, TURN_WRITES * MS, TURN_WRITES * MS]);
+    }
+}

@@ -1,0 +1,94 @@
+//! Keeps a least interval between small writes. Each costs a page and several requests to the device.
+//!
+//! That helps only if appends arrive independently of the answers. Producers that wait for their answers send their next
+//! records right after a write, and then nothing. So gathering goes on only while jobs arrive late in the waits.
+
+use std::time::{Duration, Instant};
+
+/// From the begin of one write to that of the next.
+const INTERVAL: Duration = Duration::from_micros(1500);
+/// Gathering pauses after this many waits in vain. Each useful wait makes up for two.
+const PATIENCE: u32 = 8;
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Gather {
+    /// How many more waits may be in vain; 0 while gathering is off.
+    credit: u32,
+    paused_until: Option<Instant>,
+    last_begun: Option<Instant>,
+}
+
+impl Gather {
+    pub fn is_on(&self) -> bool {
+        self.credit > 0
+    }
+
+    pub fn stop(&mut self) {
+        self.credit = 0;
+    }
+
+    /// A lone producer that waits never has two entries in a write, so it never starts the gathering.
+    pub fn note_small_write(&mut self, entries: usize, begun: Instant) {
+        let is_frequent = self
+            .last_begun
+            .replace(begun)
+            .is_some_and(|last| begun < last + INTERVAL);
+        if !self.is_on() && entries > 1 && is_frequent && self.paused_until.is_none_or(|end| begun >= end) {
+            self.credit = PATIENCE;
+        }
+    }
+
+    /// How long the next write waits.
+    pub fn delay(&self, now: Instant) -> Duration {
+        match self.last_begun {
+            Some(last) if self.is_on() => (last + INTERVAL).saturating_duration_since(now),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// `late_jobs`: those that arrived in the second half of the wait.
+    pub fn note_wait(&mut self, late_jobs: usize, now: Instant) {
+        self.credit = if late_jobs > 0 {
+            PATIENCE.min(self.credit + 2)
+        } else {
+            self.credit.saturating_sub(1)
+        };
+        if !self.is_on() {
+            self.paused_until = Some(now + PAUSE);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of a hundred quick writes are delayed.
+    fn delayed(entries: usize, late_jobs: usize) -> u32 {
+        let mut gather = Gather::default();
+        let mut now = Instant::now();
+        let mut count = 0;
+        for _ in 0..100 {
+            let delay = gather.delay(now);
+            now += delay;
+            if !delay.is_zero() {
+                gather.note_wait(late_jobs, now);
+                count += 1;
+            }
+            gather.note_small_write(entries, now);
+            now += INTERVAL / 5;
+        }
+        count
+    }
+
+    #[test]
+    fn a_lone_producer_is_never_delayed() {
+        assert_eq!(delayed(1, 0), 0);
+    }
+
+    #[test]
+    fn only_appends_that_arrive_independently_keep_the_gathering_on() {
+        assert_eq!([delayed(4, 0), delayed(4, 1)], [PATIENCE, 98]);
+    }
+}
