@@ -1,6 +1,7 @@
 //! tessaridb and Apache Kafka, the same workloads, in alternating rounds of one run. `docs/reference/performance.md` describes the
 //! method. Tables go to standard output, and a line for each round to standard error.
 
+mod access;
 mod fresh_node;
 mod machine;
 mod report;
@@ -11,13 +12,14 @@ mod workloads;
 
 use crate::apache::{kafka_home, start_kafka};
 use crate::disk::DiskProbe;
-use crate::peer::start_tessaridb;
+use crate::peer::{Brokers, start_tessaridb};
 use crate::workload::Mode;
+use access::Access;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use rounds::Rounds;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 use subject::{Kind, Subject};
 use workloads::{WORKLOADS, Workload};
@@ -111,12 +113,22 @@ impl Compare {
         }
         let mut outcomes = Vec::new();
         for workload in WORKLOADS.iter().filter(|workload| self.runs(workload)) {
+            let mut own = Vec::new();
+            if workload.access != Access::Direct {
+                own = kinds
+                    .iter()
+                    .map(|kind| self.start_with_access(*kind, workload))
+                    .collect::<Result<_>>()?;
+            }
             let series = Rounds {
                 options: self,
                 workload,
-                subjects: &mut subjects,
+                subjects: if own.is_empty() { &mut subjects } else { &mut own },
             }
             .run();
+            drop(own);
+            // Only such subjects have this folder.
+            let _ = std::fs::remove_dir_all(self.dir.join(workload.id));
             failures += series.iter().filter(|series| series.error.is_some()).count();
             let outcome = [(workload, series)];
             report::print_medians(&kinds, &outcome);
@@ -153,7 +165,12 @@ impl Compare {
 
     fn runs(&self, workload: &Workload) -> bool {
         // Fewer than three nodes have no majority after a kill.
-        self.is_chosen(workload.id, workload.default_for) && (workload.mode != Mode::Failover || self.nodes >= 3)
+        let fits = if workload.mode == Mode::Failover {
+            self.nodes >= 3
+        } else {
+            workload.access == Access::Direct || self.nodes == 1
+        };
+        fits && self.is_chosen(workload.id, workload.default_for)
     }
 
     fn binary(&self, kind: Kind) -> Result<PathBuf> {
@@ -167,13 +184,32 @@ impl Compare {
 
     fn start(&self, kind: Kind) -> Result<Subject> {
         let dir = self.dir.canonicalize()?.join(format!("{kind:?}").to_lowercase());
-        let (nodes, port) = (self.nodes, kind.port());
-        let kafka = |settings| start_kafka(&kafka_home(&std::env::current_dir()?)?, &dir, nodes, port, settings);
+        let port = kind.port();
         let brokers = match kind {
-            Kind::Tessaridb | Kind::Baseline => start_tessaridb(&self.binary(kind)?, &dir, nodes, port, port + 10),
-            Kind::Kafka => kafka(""),
-            Kind::KafkaSync => kafka("log.flush.interval.messages=1\n"),
+            Kind::Tessaridb | Kind::Baseline => start_tessaridb(&self.binary(kind)?, &dir, self.nodes, port, port + 10),
+            Kind::Kafka | Kind::KafkaSync => self.start_kafka(kind, &dir, port, ""),
         }?;
-        Ok(Subject { kind, brokers, dir })
+        Ok(Subject {
+            kind,
+            brokers,
+            dir,
+            client_args: Vec::new(),
+            _balancer: None,
+        })
+    }
+
+    fn start_kafka(&self, kind: Kind, dir: &Path, port: u16, settings: &str) -> Result<Brokers> {
+        let sync = if kind == Kind::KafkaSync {
+            "log.flush.interval.messages=1\n"
+        } else {
+            ""
+        };
+        start_kafka(
+            &kafka_home(&std::env::current_dir()?)?,
+            dir,
+            self.nodes,
+            port,
+            &format!("{settings}{sync}"),
+        )
     }
 }

@@ -1,14 +1,14 @@
-//! What the disk itself can do: one appended 4 KiB pwrite + fdatasync at a time.
+//! What the disk itself can do, and what it has written.
 
 use crate::client::now_ns;
 use crate::meter::percentiles;
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
 
-/// The probe.
+/// One appended 4 KiB pwrite + fdatasync at a time.
 #[derive(Clone, Debug, Args)]
 pub struct DiskProbe {
     /// Folder on the disk to measure.
@@ -38,5 +38,43 @@ impl DiskProbe {
         out.insert("mode".into(), json!("disk"));
         percentiles(times, &mut out);
         Ok(Value::Object(out))
+    }
+}
+
+/// The megabytes a second that the disk takes in writes of 4 MiB, each with a sync.
+pub fn synced_mb_s(dir: &Path) -> anyhow::Result<f64> {
+    const WRITES: u64 = 128;
+    let file = tempfile::tempfile_in(dir)?;
+    let block = vec![0x5a; 4 << 20];
+    let start = now_ns();
+    for number in 0..WRITES {
+        file.write_all_at(&block, number * block.len() as u64)?;
+        file.sync_data()?;
+    }
+    Ok((WRITES * block.len() as u64) as f64 * 1e3 / (now_ns() - start) as f64)
+}
+
+/// What the block device of a folder has written since the machine started.
+pub struct DeviceWrites {
+    pub requests: f64,
+    pub bytes: f64,
+}
+
+impl DeviceWrites {
+    /// `None` if the folder is on no block device.
+    pub fn of(dir: &Path) -> Option<Self> {
+        const SECTOR_BYTES: f64 = 512.0;
+        let device = dir.metadata().ok()?.dev();
+        let stat = std::fs::read_to_string(format!(
+            "/sys/dev/block/{}:{}/stat",
+            libc::major(device),
+            libc::minor(device)
+        ))
+        .ok()?;
+        let field = |number| stat.split_whitespace().nth(number)?.parse::<f64>().ok();
+        Some(Self {
+            requests: field(4)?,
+            bytes: field(6)? * SECTOR_BYTES,
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Route, TopicHandle, consumer, now_ns, producer};
 use crate::meter::{Meter, percentiles, round};
-use crate::workload::Load;
+use crate::workload::{Load, topic_name};
 use anyhow::{Result, anyhow, ensure};
 use serde_json::{Map, Value, json};
 use std::thread::JoinHandle;
@@ -73,6 +73,7 @@ impl<'a> Probe<'a> {
         out.insert("mode".into(), json!("e2e"));
         out.insert("records".into(), json!(times.len()));
         out.insert("failed".into(), json!(load.records - times.len() as u64));
+        out.insert("seconds".into(), json!(round(seconds, 3)));
         out.insert("rate".into(), json!(load.rate));
         out.insert("size".into(), json!(body.len()));
         percentiles(times, &mut out);
@@ -84,6 +85,22 @@ impl<'a> Probe<'a> {
     }
 }
 
+/// Runs a probe on each topic. The times are those of the first.
 pub fn run(load: &Load) -> Result<Value> {
-    Probe::new(load)?.measure().map(Value::Object)
+    let loads = Vec::from_iter((0..load.topics).map(|number| Load {
+        topic: topic_name(&load.topic, number),
+        topics: 1,
+        ..load.clone()
+    }));
+    let mut results = std::thread::scope(|scope| {
+        let probes = Vec::from_iter(loads.iter().map(|load| scope.spawn(|| Probe::new(load)?.measure())));
+        probes
+            .into_iter()
+            .map(|probe| probe.join().map_err(|_| anyhow!("a probe panicked"))?)
+            .collect::<Result<Vec<_>>>()
+    })?;
+    for key in ["records", "failed"] {
+        results[0][key] = json!(results.iter().filter_map(|result| result[key].as_u64()).sum::<u64>());
+    }
+    Ok(results.swap_remove(0).into())
 }

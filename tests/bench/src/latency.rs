@@ -38,6 +38,7 @@ pub fn run(load: &Load) -> Result<Value> {
     out.insert("records".into(), json!(times.len()));
     out.insert("failed".into(), json!(failed));
     out.insert("size".into(), json!(load.size));
+    out.insert("seconds".into(), json!(round(seconds, 3)));
     out.insert("records_s".into(), json!((records / seconds).round()));
     percentiles(times, &mut out);
     meter.report(0.0, &mut out);

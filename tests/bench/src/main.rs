@@ -21,6 +21,7 @@ mod failover;
 mod groups;
 mod growth;
 mod hop;
+mod java;
 mod latency;
 mod meter;
 mod neighbour;

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Route, TopicHandle, producer};
 use crate::meter::{Meter, round};
-use crate::workload::{Load, Spread};
+use crate::workload::{Load, Mode, Spread};
 use anyhow::Result;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, Instant};
@@ -31,6 +31,18 @@ impl<'a> BulkProducer<'a> {
 
     /// Sends `records` to each topic, or fewer if it must give up. Returns their total number.
     pub fn send(&self, records: u64, must_give_up: impl Fn() -> bool) -> Result<u64> {
+        let together = if self.load.mode == Mode::Turns {
+            1
+        } else {
+            self.topics.len()
+        };
+        self.topics
+            .chunks(together)
+            .map(|topics| self.send_to(topics, records, &must_give_up))
+            .sum()
+    }
+
+    fn send_to(&self, topics: &[TopicHandle], records: u64, must_give_up: impl Fn() -> bool) -> Result<u64> {
         let mut sent = 0;
         let start = Instant::now();
         for number in 0..records {
@@ -40,7 +52,7 @@ impl<'a> BulkProducer<'a> {
                 Spread::Keyed => Route::Key(&key),
                 Spread::Any => Route::Any,
             };
-            for topic in &self.topics {
+            for topic in topics {
                 while !self.client.send(*topic, route, value, false)? {
                     self.client.poll(5);
                     if must_give_up() {

@@ -10,6 +10,10 @@ use serde_json::Value;
 pub enum Mode {
     /// As fast as the broker takes records.
     Produce,
+    /// The same with Kafka's `kafka-producer-perf-test`.
+    Java,
+    /// Like produce, but to one topic after another.
+    Turns,
     /// As fast as it gives them.
     Consume,
     /// Each producer has one record in flight at a time.
@@ -22,6 +26,13 @@ pub enum Mode {
     Startup,
     /// From `kill -9` of a leader to the next acknowledged record. Needs a `--pid` for each address of `--bootstrap`.
     Failover,
+}
+
+impl Mode {
+    /// Whether it writes as fast as it can.
+    pub fn is_bulk(self) -> bool {
+        matches!(self, Self::Produce | Self::Java | Self::Turns | Self::Neighbour)
+    }
 }
 
 /// How a producer at full speed spreads its records over the partitions.
@@ -55,7 +66,7 @@ pub struct Load {
     /// Topic.
     #[arg(long, default_value = "load")]
     pub topic: String,
-    /// So many topics are written together (produce). The others have a number after the name.
+    /// So many topics are written together (produce), or have a producer and a consumer each (e2e). The others have a number after the name.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub topics: u32,
     /// Number of producers, which share the records (latency).
@@ -91,6 +102,9 @@ pub struct Load {
     /// Command to start the broker with (startup).
     #[arg(long)]
     pub spawn: Option<String>,
+    /// A file with properties of the producer (java).
+    #[arg(long)]
+    pub java_config: Option<String>,
     /// Any librdkafka property as key=value, last word.
     #[arg(short = 'X', value_name = "KEY=VALUE")]
     pub properties: Vec<String>,
@@ -100,7 +114,8 @@ impl Load {
     /// Does the work and says how it went.
     pub fn run(&self) -> anyhow::Result<Value> {
         match self.mode {
-            Mode::Produce => produce::run(self),
+            Mode::Java => crate::java::run(self),
+            Mode::Produce | Mode::Turns => produce::run(self),
             Mode::Consume => consume::run(self),
             Mode::Latency => latency::run(self),
             Mode::E2e => e2e::run(self),

@@ -1,11 +1,13 @@
 //! One workload on all subjects: the warm-up, the measured rounds, and the clean-up.
 
 use super::Compare;
+use super::access::Access;
 use super::machine::{await_deletions, disk_gb, evict, settle, total_cpu, touch};
 use super::report::{OTHERS, Series};
 use super::subject::{Kind, Subject};
 use super::warm_up::is_warm;
-use super::workloads::Workload;
+use super::workloads::{DISK_SHARE, Workload};
+use crate::disk::{DeviceWrites, synced_mb_s};
 use crate::meter::round;
 use crate::workload::Mode;
 use anyhow::{Result, ensure};
@@ -62,7 +64,10 @@ impl Rounds<'_> {
                 }
             }
         }
-        for (index, series) in all.iter().filter(|_| self.workload.mode != Mode::Neighbour) {
+        for (index, series) in all
+            .iter()
+            .filter(|_| !self.workload.deletes_each_round() && self.workload.access == Access::Direct)
+        {
             if let Err(error) = self.subjects[*index].delete(self.workload) {
                 eprintln!("{}: the topic was not deleted: {error:#}", series.kind.title());
             }
@@ -87,7 +92,7 @@ impl Rounds<'_> {
         let subject = &self.subjects[index];
         match self.workload.mode {
             Mode::Failover => return Ok(()),
-            Mode::Consume => drop(subject.load(self.workload, Mode::Produce, self.records())?),
+            Mode::Consume => drop(subject.load(self.workload, self.workload.filled_by, self.records())?),
             _ => {}
         }
         let (start, gb_before) = (Instant::now(), disk_gb(&subject.dir));
@@ -123,6 +128,9 @@ impl Rounds<'_> {
             settle(&self.pids(|_| true));
             evict(&subject.dir, 0);
         }
+        let wants_disk = workload.figures.iter().any(|figure| figure.key == DISK_SHARE.key) && phase == "measured";
+        let disk_mb_s = wants_disk.then(|| synced_mb_s(&self.options.dir)).transpose()?;
+        let device_before = DeviceWrites::of(&self.options.dir);
         touch(self.options.touch_mib << 20);
         let (start, cpu_before) = (Instant::now(), total_cpu(&others));
         let result = subject.load(workload, workload.mode, self.records());
@@ -130,17 +138,29 @@ impl Rounds<'_> {
         if workload.mode == Mode::Failover {
             self.subjects[index].recover(workload)?;
         }
-        if workload.mode == Mode::Neighbour {
-            // The busy topics of all rounds would not fit on the disk.
-            self.subjects[index].delete(workload)?;
-        }
         settle(&self.pids(|_| true));
+        let device = device_before.zip(DeviceWrites::of(&self.options.dir));
+        if workload.deletes_each_round() {
+            self.subjects[index].delete(workload)?;
+            settle(&self.pids(|_| true));
+        }
         let subject = &self.subjects[index];
-        if matches!(workload.mode, Mode::Produce | Mode::Neighbour) {
+        if workload.mode.is_bulk() {
             // No later round must have to reclaim these pages.
             evict(&subject.dir, LARGE_FILE);
         }
         let mut result = result?;
+        let [records, seconds, mb_s] = ["records", "seconds", "mb_s"].map(|key| result[key].as_f64());
+        if let Some((before, after)) = device {
+            let bytes = records.map(|records| records * f64::from(workload.size));
+            result["device_per_byte"] = json!(bytes.map(|bytes| round((after.bytes - before.bytes) / bytes, 3)));
+            result["device_writes_s"] =
+                json!(seconds.map(|seconds| round((after.requests - before.requests) / seconds, 0)));
+        }
+        result[DISK_SHARE.key] = json!(
+            mb_s.zip(disk_mb_s)
+                .map(|(own, disk)| round(own * f64::from(self.options.nodes) / disk, 2))
+        );
         result[OTHERS] = json!(round(cores.abs(), 3));
         result["disk_gb"] = json!(round(used, 1));
         let seconds = start.elapsed().as_secs_f64();

@@ -6,6 +6,7 @@ use crate::peer::Brokers;
 use crate::workload::Mode;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use harness::daemon::Daemon;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::process::Command;
@@ -53,13 +54,21 @@ pub struct Subject {
     pub brokers: Brokers,
     /// The folder with its data and logs.
     pub dir: PathBuf,
+    /// Further arguments of `bench load`.
+    pub client_args: Vec<String>,
+    /// The process that clients connect through, if any.
+    pub _balancer: Option<Daemon>,
 }
 
 impl Subject {
     /// Runs `bench load` on the workload's topic.
     pub fn load(&self, workload: &Workload, mode: Mode, records: u64) -> Result<Value> {
         let pids: Vec<String> = self.brokers.pids().iter().map(u32::to_string).collect();
-        let topics = if mode == Mode::Produce { workload.topics } else { 1 };
+        let topics = if matches!(mode, Mode::Produce | Mode::Turns | Mode::E2e) {
+            workload.topics
+        } else {
+            1
+        };
         let mode = mode.to_possible_value().context("the mode has no name")?;
         let args = [
             format!("--mode={}", mode.get_name()),
@@ -72,7 +81,12 @@ impl Subject {
             format!("--records={records}"),
             "--seconds=60".to_owned(),
         ];
-        run_load(args.iter().map(String::as_str).chain(workload.args.iter().copied()))
+        run_load(
+            args.iter()
+                .chain(&self.client_args)
+                .map(String::as_str)
+                .chain(workload.args.iter().copied()),
+        )
     }
 
     /// Starts a killed broker again, and waits until it has caught up.

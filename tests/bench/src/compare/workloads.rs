@@ -1,5 +1,6 @@
 //! The workloads of a comparison. To add one, add an entry to [`WORKLOADS`].
 
+use super::access::Access;
 use crate::workload::{Mode, topic_name};
 use serde_json::Value;
 
@@ -39,6 +40,10 @@ const RATE: Figure = figure("records_s", "records/s", 0);
 const CPU_PER_RECORD: Figure = figure("broker_cpu_us_per_record", "CPU us/record", 0);
 const BUSY: Figure = figure("busy_mb_s", "busy topic, MB/s", 0);
 const READ_PER_BYTE: Figure = figure("read_per_byte", "bytes read per byte", 2);
+const WRITTEN: Figure = figure("device_per_byte", "bytes written per byte", 2);
+const WRITES: Figure = figure("device_writes_s", "disk writes/s", 0);
+/// The rate of all copies, divided by what the disk synced just before the round.
+pub const DISK_SHARE: Figure = figure("disk_share", "share of the disk's synced rate", 2);
 const MEMORY: Figure = figure("peak_rss_mb", "memory, MB", 0);
 const P50: Figure = figure("p50_us", "p50, us", 0);
 const P99: Figure = figure("p99_us", "p99, us", 0);
@@ -70,12 +75,21 @@ pub struct Workload {
     pub default_for: &'static [u16],
     /// Whether Kafka runs it too.
     pub with_kafka: bool,
+    /// How its clients reach the brokers.
+    pub access: Access,
+    /// What writes the records that it consumes.
+    pub filled_by: Mode,
 }
 
 impl Workload {
     /// The first topic.
     pub fn topic(&self) -> String {
         format!("bench.bench.{}", self.id)
+    }
+
+    /// Whether the records of all rounds would not fit on the disk.
+    pub fn deletes_each_round(&self) -> bool {
+        matches!(self.mode, Mode::Neighbour | Mode::Turns)
     }
 
     /// All topics.
@@ -89,7 +103,7 @@ const BULK: Workload = Workload {
     title: "",
     mode: Mode::Produce,
     size: 1024,
-    figures: &[THROUGHPUT, CPU_PER_GB, MEMORY],
+    figures: &[THROUGHPUT, CPU_PER_GB, MEMORY, WRITTEN],
     topics: 1,
     is_cold: false,
     partitions: 1,
@@ -97,6 +111,8 @@ const BULK: Workload = Workload {
     args: &["--spread=round-robin"],
     default_for: &[],
     with_kafka: true,
+    access: Access::Direct,
+    filled_by: Mode::Produce,
 };
 const SMALL: Workload = Workload {
     size: 100,
@@ -111,6 +127,14 @@ const END_TO_END: Workload = Workload {
 const CONSUME: Workload = Workload {
     mode: Mode::Consume,
     records: (1_500_000, 700_000),
+    ..BULK
+};
+
+const JAVA: Workload = Workload {
+    mode: Mode::Java,
+    partitions: 12,
+    records: (400_000, 200_000),
+    default_for: &[1],
     ..BULK
 };
 
@@ -130,7 +154,7 @@ pub const WORKLOADS: &[Workload] = &[
         id: "producers-32",
         title: "32 producers that wait, 200 B",
         mode: Mode::Latency,
-        figures: &[RATE, CPU_PER_RECORD],
+        figures: &[RATE, CPU_PER_RECORD, WRITES, WRITTEN],
         size: 200,
         partitions: 12,
         records: (24_000, 8000),
@@ -154,6 +178,16 @@ pub const WORKLOADS: &[Workload] = &[
         ..END_TO_END
     },
     Workload {
+        id: "ordinary-day",
+        title: "4 producers and 4 consumers, 300 B at 1,000/s each",
+        figures: &[P50, WRITES, WRITTEN],
+        size: 300,
+        topics: 4,
+        records: (3000, 3000),
+        default_for: &[1],
+        ..END_TO_END
+    },
+    Workload {
         id: "produce-1",
         title: "produce 1 KiB, 1 partition",
         default_for: &[1],
@@ -162,6 +196,7 @@ pub const WORKLOADS: &[Workload] = &[
     Workload {
         id: "produce-12",
         title: "produce 1 KiB, 12 partitions",
+        figures: &[THROUGHPUT, DISK_SHARE, CPU_PER_GB, MEMORY, WRITTEN],
         partitions: 12,
         default_for: &[1, 3],
         ..BULK
@@ -184,6 +219,40 @@ pub const WORKLOADS: &[Workload] = &[
         records: (150_000, 50_000),
         args: &["--spread=keyed", "-Xbatch.size=16384", "-Xenable.idempotence=true"],
         default_for: &[1, 3],
+        ..BULK
+    },
+    Workload {
+        id: "java",
+        title: "Java's producer with its defaults, 12 partitions",
+        ..JAVA
+    },
+    Workload {
+        id: "java-1",
+        title: "Java's producer, 1 partition",
+        partitions: 1,
+        default_for: &[],
+        ..JAVA
+    },
+    Workload {
+        id: "tls",
+        title: "Java's producer, SASL over TLS",
+        access: Access::Tls,
+        ..JAVA
+    },
+    Workload {
+        id: "balancer",
+        title: "Java's producer, through haproxy",
+        access: Access::Balancer,
+        ..JAVA
+    },
+    Workload {
+        id: "turns",
+        title: "1 GB to each of three topics in turn",
+        mode: Mode::Turns,
+        figures: &[THROUGHPUT, WRITTEN],
+        topics: 3,
+        records: (1_000_000, 300_000),
+        default_for: &[1],
         ..BULK
     },
     Workload {
@@ -219,13 +288,22 @@ pub const WORKLOADS: &[Workload] = &[
     Workload {
         id: "cold-read",
         title: "cold read of one of 8 topics",
-        figures: &[THROUGHPUT, READ_PER_BYTE],
+        figures: &[THROUGHPUT, CPU_PER_GB, READ_PER_BYTE],
         topics: 8,
         is_cold: true,
         records: (300_000, 100_000),
         args: &["-Xbatch.size=65536"],
         default_for: &[1, 3],
         ..CONSUME
+    },
+    Workload {
+        id: "cold-java",
+        title: "cold read of Java's batches, 12 partitions",
+        mode: Mode::Consume,
+        filled_by: Mode::Java,
+        figures: &[THROUGHPUT, CPU_PER_GB, READ_PER_BYTE],
+        is_cold: true,
+        ..JAVA
     },
     // Late, because the memory that it needs would count for the workloads after it.
     Workload {
