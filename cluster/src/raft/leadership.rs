@@ -27,7 +27,7 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
         // Clients are sent to this node only once it can answer.
         feed.publish(LeaderReport {
             range: range.id(),
-            term,
+            term: reported_term(leader, term, applied.map_or(0, |last| last.term)),
             leader: leader.filter(|leader| *leader != me || serves_here),
         });
         range.publish(Leadership {
@@ -45,6 +45,16 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
     }
     range.publish(Leadership::default());
     state.fail("a range stopped unexpectedly");
+}
+
+/// The term that other members learn. They ignore the leaders of earlier terms. A term without a leader may be on this
+/// node alone, so that the others never reach it if the node ends.
+fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
+    if leader.is_some() {
+        term
+    } else {
+        term.min(applied_term + 1)
+    }
 }
 
 /// The leader, if known, and the term.
@@ -86,6 +96,12 @@ mod tests {
             membership_config: Arc::default(),
             committed_membership_config: Arc::default(),
         }
+    }
+
+    #[test]
+    fn a_raised_term_is_reported_only_once_it_has_a_leader() {
+        assert_eq!(reported_term(None, 1004, 3), 4);
+        assert_eq!(reported_term(Some(NodeId(1)), 1005, 3), 1005);
     }
 
     /// Regression test: node 2 claimed to lead term 5, which node 1 had led.

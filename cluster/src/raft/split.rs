@@ -7,7 +7,7 @@ use super::host::RangeHost;
 use super::state_machine::encode_marker;
 use super::store::durable;
 use super::succession::ElectionOrder;
-use super::synthetic::skip_to_term;
+use super::synthetic::elect_above;
 use super::{SnapshotMeta, StoredMembership, to_raft};
 use openraft::Membership;
 use std::collections::BTreeSet;
@@ -60,7 +60,7 @@ impl RangeHost {
     /// Lets a range that this node leads continue in a term above `term`. That takes an election.
     pub async fn raise_term(&self, id: RangeId, term: u64) {
         if let Some(range) = self.range(id)
-            && skip_to_term(range.raft(), term + 1, NodeId::default()).await.is_ok()
+            && let Ok(false) = elect_above(range.raft(), term).await
         {
             self.elect(id).await;
         }

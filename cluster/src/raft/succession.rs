@@ -154,6 +154,14 @@ mod tests {
         takes(&cluster, leader).await;
     }
 
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_raised_term_does_not_wait_for_the_leases() {
+        let cluster = slow_cluster().await;
+        let raised = until("a later term", || cluster.leader().is_some_and(|(_, term)| term > 500));
+        tokio::join!(cluster.host(1).raise_term(RANGE, 500), raised);
+        takes(&cluster, 1).await;
+    }
+
     /// Regression test: such a follower kept the leader's lease, and refused the vote that the other one needed.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_follower_that_has_not_heard_of_its_promotion_votes_at_once() {

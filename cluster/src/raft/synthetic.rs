@@ -67,6 +67,20 @@ pub(super) async fn skip_to_term(raft: &Raft, term: u64, candidate: NodeId) -> R
     }
 }
 
+/// Lets a leader stand for election in a term above `term`. The followers do not wait for the end of its lease. Returns
+/// whether the election has begun.
+///
+/// Message: after [`skip_to_term`], a leader transfer to this node.
+///
+/// Assumption: openraft accepts a transfer from the vote that it holds, even if that vote has elected no leader.
+///
+/// Test: `a_raised_term_does_not_wait_for_the_leases`.
+pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Types>> {
+    skip_to_term(raft, term + 1, NodeId::default()).await?;
+    let transfer = TransferLeaderRequest::new(Vote::new(term + 1, NodeId::default()), *raft.node_id(), None);
+    Ok(raft.handle_transfer_leader(transfer).await?.is_ok())
+}
+
 /// Lets a follower apply its log up to an entry that another member knows to be committed. A member that installs a
 /// snapshot does not vote until it has fetched the records. If the snapshot's sender has ended, there may thus be no
 /// leader to report the commit to the only member that has them.
