@@ -11,8 +11,8 @@
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
 use broker::{PositionError, ReaderChange, StoredReader};
-use cluster::catalog::CatalogCommand;
 use cluster::catalog::Scope;
+use cluster::catalog::{CatalogCommand, CatalogFailure, GroupRecord};
 use futures::future::join_all;
 use partition_log::Offset;
 use std::collections::BTreeMap;
@@ -173,35 +173,48 @@ impl Coordinator {
     }
 
     /// Deletes the catalog's records of those groups that are not in use. If this fails, the next check does it.
+    ///
+    /// They are marked first. A commit before that shows in the second look, and a later one takes the mark away. So this
+    /// node may end at any step.
     pub(super) async fn remove_records(&self, database: DatabaseId, groups: &[Arc<str>]) {
-        let (catalog, mut records) = (self.broker.catalog(), Vec::new());
-        let Ok(term) = self.confirm(database).await else { return };
-        for group in groups.iter().filter(|group| !self.is_in_use(database, group)) {
-            records.extend(
+        let catalog = self.broker.catalog();
+        let remove = async {
+            if let Some(groups) = self.unused_groups(database, groups, |record| !record.is_ending).await {
                 catalog
-                    .view()
-                    .records_of_group(group)
-                    .filter(|record| record.database == database)
-                    .cloned(),
-            );
-        }
-        // Only the leader's copy proves that a group has no offsets.
-        if records.is_empty() || self.placement.term(Scope::Database(database)) != Ok(term) {
-            return;
-        }
-        let groups = records.iter().map(|record| record.group.to_string()).collect();
-        if let Err(error) = catalog.propose(CatalogCommand::ForgetGroups { database, groups }).await {
+                    .propose(CatalogCommand::MarkEndingGroups { database, groups })
+                    .await?;
+            }
+            if let Some(groups) = self.unused_groups(database, groups, |record| record.is_ending).await {
+                catalog
+                    .propose(CatalogCommand::ForgetGroups { database, groups })
+                    .await?;
+            }
+            Ok::<_, CatalogFailure>(())
+        };
+        if let Err(error) = remove.await {
             tracing::info!(%error, "can't remove the catalog's records of deleted groups");
         }
-        // A group may have been created again while its old record still existed. An unneeded record is harmless.
-        let is_sure = self.confirm(database).await == Ok(term);
-        records.retain(|record| !is_sure || self.is_in_use(database, &record.group));
-        if !records.is_empty() && !catalog.view().has_ended(database) {
-            let commands = records.into_iter().map(CatalogCommand::RecordGroup).collect();
-            if let Err(error) = catalog.propose(CatalogCommand::Batch(commands)).await {
-                tracing::warn!(%error, "can't record the databases of groups; their next commits will");
-            }
-        }
+    }
+
+    /// Those of the groups that have such a record, and are not in use. `None` if there are none.
+    async fn unused_groups(
+        &self,
+        database: DatabaseId,
+        groups: &[Arc<str>],
+        matches: fn(&GroupRecord) -> bool,
+    ) -> Option<Vec<String>> {
+        let view = self.broker.catalog().view();
+        let term = self.confirm(database).await.ok()?;
+        let has_record = |group: &str| {
+            view.records_of_group(group)
+                .any(|record| record.database == database && matches(record))
+        };
+        let unused = groups
+            .iter()
+            .filter(|group| has_record(group) && !self.is_in_use(database, group));
+        let unused: Vec<_> = unused.map(|group| group.to_string()).collect();
+        // Only the leader's copy proves that a group has no offsets.
+        (!unused.is_empty() && self.placement.term(Scope::Database(database)) == Ok(term)).then_some(unused)
     }
 
     /// Whether the group is in memory, is committing, or is stored in this node's copy.

@@ -103,7 +103,8 @@ impl GroupPlacement {
     pub async fn record_home(&self, address: &GroupAddress) -> Result<Scope, GroupError> {
         let view = self.broker.catalog().view();
         let home = address.home_with_topics(&view);
-        let is_new = address.topic_database.is_some() && view.group_database(address.scope, &address.group).is_none();
+        let known = view.group_record(address.scope, &address.group);
+        let is_new = address.topic_database.is_some() && known.is_none_or(|record| record.is_ending);
         let Some(database) = home.database().filter(|_| is_new) else {
             return Ok(home);
         };
@@ -115,8 +116,9 @@ impl GroupPlacement {
             scope: address.scope,
             database,
             account: address.account,
+            is_ending: false,
         };
-        let recorded = if view.has_room_for_group(&record) {
+        let recorded = if known.is_some() || view.has_room_for_group(&record) {
             Box::pin(self.broker.catalog().propose(CatalogCommand::RecordGroup(record))).await
         } else {
             Err(CatalogError::NoRoom.into())

@@ -205,7 +205,9 @@ pub enum CatalogCommand {
     DropTopic { topic: TopicId },
     /// Records the database of a group. The first record for its scope wins.
     RecordGroup(GroupRecord),
-    /// Removes the records of deleted groups, as far as they name this database.
+    /// Marks the records of unused groups as ending, as far as they name this database.
+    MarkEndingGroups { database: DatabaseId, groups: Vec<String> },
+    /// Removes those of them that are still marked.
     ForgetGroups { database: DatabaseId, groups: Vec<String> },
     /// Sets or removes settings of a group.
     AlterGroup {

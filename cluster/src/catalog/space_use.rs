@@ -18,6 +18,7 @@ impl CatalogCommand {
             | Self::DropNamespace { .. }
             | Self::DropDatabase { .. }
             | Self::DropTopic { .. }
+            | Self::MarkEndingGroups { .. }
             | Self::ForgetGroups { .. } => SpaceUse::Deletion,
             Self::InitializeStore { .. }
             | Self::JoinNode { .. }

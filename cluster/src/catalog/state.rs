@@ -380,6 +380,7 @@ impl CatalogState {
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
             CatalogCommand::RecordGroup(record) => return self.record_group(record),
             CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(scope, group, changes)?,
+            CatalogCommand::MarkEndingGroups { database, groups } => self.mark_ending_groups(database, &groups),
             CatalogCommand::ForgetGroups { database, groups } => self.forget_groups(database, &groups),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
                 return self.apply_command(*command);

@@ -128,6 +128,7 @@ impl Mapping<'_> {
             scope,
             database,
             account: self.account(account),
+            is_ending: false,
         }));
         database
     }

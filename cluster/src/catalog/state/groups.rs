@@ -9,6 +9,7 @@ use super::{CatalogState, unknown};
 use crate::catalog::accounts::{Account, Charge, Charges};
 use crate::catalog::command::CatalogReply;
 use crate::catalog::error::{CatalogError, ObjectKind};
+use crate::catalog::model::is_default;
 use crate::catalog::model::{Database, Scope};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,9 @@ pub struct GroupRecord {
     pub database: DatabaseId,
     /// Who pays for the record.
     pub account: Account,
+    /// Set while its coordinator is about to remove it. Recording the group again keeps it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_ending: bool,
 }
 
 impl GroupRecord {
@@ -75,6 +79,11 @@ impl GroupRecords {
         self.by_id.insert((record.group.clone(), record.scope), record);
     }
 
+    pub(super) fn set_ending(&mut self, record: GroupRecord, is_ending: bool) {
+        self.remove(&record);
+        self.insert(GroupRecord { is_ending, ..record });
+    }
+
     fn remove(&mut self, record: &GroupRecord) {
         self.charges.remove(record.charge());
         self.by_id.remove(&(record.group.clone(), record.scope));
@@ -98,10 +107,12 @@ impl From<GroupRecords> for Vec<GroupRecord> {
 impl CatalogState {
     /// The recorded database of the group that the users of `scope` mean by this id.
     pub fn group_database(&self, scope: Scope, group: &str) -> Option<DatabaseId> {
-        self.groups
-            .by_id
-            .get(&(group.into(), scope))
-            .map(|record| record.database)
+        self.group_record(scope, group).map(|record| record.database)
+    }
+
+    /// That record.
+    pub fn group_record(&self, scope: Scope, group: &str) -> Option<&GroupRecord> {
+        self.groups.by_id.get(&(group.into(), scope))
     }
 
     /// The records of all groups.
@@ -160,8 +171,10 @@ impl CatalogState {
 
     pub(super) fn record_group(&mut self, record: GroupRecord) -> Result<CatalogReply, CatalogError> {
         let database = record.database;
-        if let Some(known) = self.group_database(record.scope, &record.group) {
-            return Ok(CatalogReply::Database(known));
+        if let Some(known) = self.group_record(record.scope, &record.group).cloned() {
+            let reply = CatalogReply::Database(known.database);
+            self.groups.set_ending(known, false);
+            return Ok(reply);
         }
         if self.coordinator_range(database).is_none() {
             return Err(unknown(ObjectKind::Database, database));
@@ -173,14 +186,26 @@ impl CatalogState {
         Ok(CatalogReply::Database(database))
     }
 
+    /// The records of these groups that name this database.
+    fn records_in(&self, database: DatabaseId, groups: &[String]) -> Vec<GroupRecord> {
+        let distinct: std::collections::BTreeSet<_> = groups.iter().collect();
+        let records = distinct.into_iter().flat_map(|group| self.records_of_group(group));
+        records.filter(|record| record.database == database).cloned().collect()
+    }
+
+    pub(super) fn mark_ending_groups(&mut self, database: DatabaseId, groups: &[String]) {
+        for record in self.records_in(database, groups) {
+            self.groups.set_ending(record, true);
+        }
+    }
+
     pub(super) fn forget_groups(&mut self, database: DatabaseId, groups: &[String]) {
-        for group in groups {
-            let named = self
-                .records_of_group(group)
-                .filter(|record| record.database == database);
-            for record in named.cloned().collect::<Vec<_>>() {
-                self.groups.remove(&record);
-            }
+        for record in self
+            .records_in(database, groups)
+            .iter()
+            .filter(|record| record.is_ending)
+        {
+            self.groups.remove(record);
         }
         self.release_if_unused(database);
     }

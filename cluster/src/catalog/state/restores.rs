@@ -225,7 +225,9 @@ impl CatalogState {
     fn restore_groups(&mut self, records: Vec<GroupRecord>) {
         for record in records {
             let has_place = self.has_scope(record.scope) && self.coordinator_range(record.database).is_some();
-            if has_place && self.group_database(record.scope, &record.group).is_none() {
+            if let Some(known) = self.group_record(record.scope, &record.group).cloned() {
+                self.groups.set_ending(known, false);
+            } else if has_place {
                 self.groups.insert(record);
             }
         }

@@ -193,14 +193,34 @@ fn record(group: &str, scope: Scope, database: DatabaseId) -> CatalogCommand {
         scope,
         database,
         account: Account::default(),
+        is_ending: false,
     })
 }
 
 fn forget(group: &str, database: DatabaseId) -> CatalogCommand {
-    CatalogCommand::ForgetGroups {
-        database,
-        groups: vec![group.into()],
-    }
+    CatalogCommand::Batch(steps_to_forget(database, group).into())
+}
+
+fn steps_to_forget(database: DatabaseId, group: &str) -> [CatalogCommand; 2] {
+    let groups = vec![group.to_owned()];
+    [
+        CatalogCommand::MarkEndingGroups {
+            database,
+            groups: groups.clone(),
+        },
+        CatalogCommand::ForgetGroups { database, groups },
+    ]
+}
+
+#[test]
+fn a_group_that_commits_while_it_is_being_forgotten_keeps_its_record() {
+    let mut s = with_database();
+    let database = s.database("shop", "orders").unwrap().id;
+    let commit = record("g", Scope::Store, database);
+    let [mark, forget] = steps_to_forget(database, "g");
+    s.apply(CatalogCommand::Batch(vec![commit.clone(), mark, commit, forget]))
+        .unwrap();
+    assert_eq!(s.group_database(Scope::Store, "g"), Some(database));
 }
 
 fn stored(state: &CatalogState) -> CatalogState {
