@@ -50,7 +50,10 @@ impl SavedPartition {
     fn apply(&mut self, update: &PartitionUpdate) {
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        if let Some(overlapped) = self.runs.get_mut(kept) {
+        // A run begins with a batch. If all replaced offsets are deleted, they end at the start, which may be within one.
+        if update.replaces_to > update.start
+            && let Some(overlapped) = self.runs.get_mut(kept)
+        {
             overlapped.from = overlapped.from.max(update.replaces_to);
         }
         self.runs.splice(first..kept, update.runs.iter().copied());
@@ -236,5 +239,12 @@ mod tests {
         assert_eq!(apply(partition, 3, i64::MIN, &[3, 8]), [(3, 8), (8, 10)]);
         assert_eq!(apply(partition, 15, 10, &[15]), []);
         assert_eq!((partition.end(), partition.replacements), (15, 1));
+    }
+
+    #[test]
+    fn a_rewrite_of_deleted_offsets_does_not_cut_a_batch_of_the_next_run() {
+        let partition = &mut SavedPartition::default();
+        apply(partition, 0, 0, &[0, 4, 10]);
+        assert_eq!(apply(partition, 7, 0, &[7]), [(4, 10)]);
     }
 }
