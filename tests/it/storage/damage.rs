@@ -90,11 +90,14 @@ fn a_member_with_a_file_in_place_of_a_folder_is_copied_again() {
 fn the_last_sound_batches_are_read_from_a_folder_that_does_not_open() {
     let mut store = Store::with_records(3).stopped(2);
     fs::remove_file(store.nodes()[2].data().join("meta.redb")).expect("the checkpoint");
+    // Otherwise one could repair its copy before the other is damaged.
+    store.nodes()[..2].iter().for_each(|node| node.signal(libc::SIGSTOP));
     for member in 0..2 {
         // The first batch is in the segment. The third is large, so it is in the write-ahead log.
         flip(&store.segment(member), 64 + 61 + 9);
         flip_in_log(&store.nodes()[member], &2_usize.to_be_bytes().repeat(100));
     }
+    store.nodes()[..2].iter().for_each(|node| node.signal(libc::SIGCONT));
     for node in &store.nodes()[..2] {
         until("both know of the damage on both", || {
             node.script("INFO FOR HEALTH").matches("has damaged segments").count() == 2
