@@ -47,7 +47,7 @@ pub enum LeaderLocation {
 
 /// Knows which ranges this node holds and who leads each range, and sends commands to the leaders.
 pub struct Ranges {
-    node: NodeId,
+    pub(super) node: NodeId,
     pub(super) catalog: Catalog,
     routes: Routes,
     forward: Forward,

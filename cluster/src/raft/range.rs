@@ -298,6 +298,13 @@ impl Range {
         let _ = self.raft().trigger().snapshot().await;
     }
 
+    /// Purges the first entries of this copy's log, if a checkpoint covers them. When this node leads, new copies then
+    /// begin with a snapshot.
+    pub async fn purge_first_entries(&self) {
+        // It fails only if the range has stopped.
+        let _ = self.raft().trigger().purge_log(1).await;
+    }
+
     /// The free space of this node's disk.
     pub fn space(&self) -> Space {
         self.inner.log.wal.space()

@@ -102,7 +102,8 @@ impl MemberServer {
                 )
             }
             Request::Compaction(query) => {
-                let ends = from_columns(query.topics, query.indexes).map(|id| compacted_end(&self.local.logs, id));
+                let ends = from_columns(query.topics, query.indexes)
+                    .map(|id| compacted_end(&self.local.logs, &self.local.ranges, id));
                 Part::Compacted(CompactedEnds {
                     offsets: ends.map(|end| end.0).collect(),
                 })

@@ -1,7 +1,9 @@
 //! The broker over real ranges.
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
+use crate::upkeep::compaction::compacted_end;
 use crate::{
+
     AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionError,
     ReaderChange,
 };
@@ -607,4 +609,13 @@ async fn a_retry_is_recognised_while_clocks_disagree() {
         store.broker.parts.clock.compare(&[own_ms() + month]);
     }
     assert_eq!(offsets, [Offset(0), Offset(0)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_may_still_replay_a_partition_holds_back_its_tombstones() {
+    let store = Store::new().await;
+    let topic = store.topic("t", partitions(1)).await;
+    let id = PartitionId::new(topic.id.0, 0);
+    assert!(store.logs.get(id).is_none());
+    assert_eq!(compacted_end(&store.logs, &store.broker.ranges, id), Offset(0));
 }

@@ -5,6 +5,9 @@
 //! key for ever. So a tombstone stays until every copy is compacted past it. That includes the copy of a member
 //! that has left the range and not yet deleted it, because that member may return.
 //!
+//! Raft logs have old records, too. A copy that replays a key, and then continues with a snapshot, would lack its
+//! tombstone. So a member that may still replay counts as a copy, and new copies begin with a snapshot.
+//!
 //! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
 //! they were written, which a read barrier on the catalog proves.
 //!
@@ -83,7 +86,7 @@ impl Compactor {
                 rules.min_dirty_ratio = 0.0;
             }
             if planted::has(Bug::DeletesAlone) {
-                rules.compacted_everywhere = compacted_end(&self.logs, id);
+                rules.compacted_everywhere = compacted_end(&self.logs, &self.ranges, id);
             }
             Some(rules)
         };
@@ -142,6 +145,7 @@ impl Compactor {
     }
 
     async fn compact(&self, log: Arc<PartitionLog>, rules: Compaction, held: &LocalRange) -> RewriteResult<u64> {
+        held.range.purge_first_entries().await;
         let pace = self.pace.yielding(held);
         threads::blocking(move || log.compact(&rules, &pace)).await?
     }
@@ -213,7 +217,8 @@ impl Compactor {
         }
         let replicas = self.ranges.other_replicas(held);
         let queried = &replicas | &self.ranges.other_members();
-        let mut least: Vec<Offset> = partitions.iter().map(|id| compacted_end(&self.logs, *id)).collect();
+        let own = partitions.iter().map(|id| compacted_end(&self.logs, &self.ranges, *id));
+        let mut least: Vec<Offset> = own.collect();
         for node in queried {
             let Some(ends) = self.remote.compacted_ends(node, &partitions).await else {
                 return HashMap::new();
@@ -232,7 +237,28 @@ impl Compactor {
     }
 }
 
-/// See [`PartitionLog::compacted_end`]. [`NO_COPY`] without a log.
-pub(crate) fn compacted_end(logs: &Logs, id: PartitionId) -> Offset {
-    logs.get(id).map_or(NO_COPY, |log| log.compacted_end())
+/// See [`PartitionLog::compacted_end`]. [`NO_COPY`] if this member can get the records only from a snapshot.
+pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
+    match logs.get(id) {
+        Some(log) => log.compacted_end(),
+        None if may_replay(ranges, id) => Offset(0),
+        None => NO_COPY,
+    }
+}
+
+/// Whether this member has a Raft log that may continue with the first records of a partition.
+fn may_replay(ranges: &Ranges, id: PartitionId) -> bool {
+    let catalog = ranges.catalog.view();
+    let topic = catalog.topic_by_id(id.topic);
+    let Some(row) = topic.and_then(|topic| catalog.range(*topic.partitions.get(id.index as usize)?)) else {
+        return true;
+    };
+    let runs = |range: RangeId| ranges.get(range).is_some();
+    // A member that has left a range may not have applied its split.
+    let has_left = |range: RangeId| {
+        !catalog
+            .range(range)
+            .is_some_and(|row| row.voters.contains(&ranges.node))
+    };
+    runs(row.id) || row.ancestors.iter().any(|range| runs(*range) && has_left(*range))
 }
