@@ -167,6 +167,15 @@ groups:
           description: Look at its consumers. INFO FOR GROUP shows its members and the lag of each partition.
           runbook: docs/operate/operations.md#find-out-why-a-consumer-is-slow
 
+      - alert: TessaridbDeadLettersStuck
+        expr: tessaridb_queue_unwritten_dead_letters > 0 and changes(tessaridb_queue_dead_letters[5m]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The group {{ $labels.group }} can't write the dead letters of {{ $labels.topic }}."
+          description: The log of the partition's leader says why. Create their topic, or restore the rights to it.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbBackupLate
         expr: max by (job) (tessaridb_backup_lag_seconds and tessaridb_backup_late == 1)
         for: 5m

@@ -39,11 +39,13 @@ use crate::config::Config;
 use auth::{Auth, AuthConfig};
 use broker::Broker;
 use consumer_groups::Coordinator;
+use dead_letters::DeadLetterWriter;
 use http_api::NotReadyReason;
 use monitoring::load::LoadMeter;
 use ql::exec::{Engine, Settings};
 use std::io;
 use std::sync::Arc;
+use tokio::task::JoinSet;
 
 /// Runs a node until SIGTERM, SIGINT, or a fatal error.
 pub fn run(config: &Config) -> anyhow::Result<()> {
@@ -58,6 +60,7 @@ struct Node {
     engine: Arc<Engine>,
     groups: Arc<Coordinator>,
     load: Arc<LoadMeter>,
+    tasks: JoinSet<()>,
 }
 
 impl Node {
@@ -82,6 +85,14 @@ impl Node {
             max_message_bytes: config.kafka.max_message_bytes,
             kafka_names: settings::names(config),
         };
+        let dead_letters = DeadLetterWriter {
+            broker: broker.clone(),
+            auth: auth.clone(),
+            names: settings.kafka_names.clone(),
+            max_message_bytes: settings.max_message_bytes,
+        };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(dead_letters.run());
         let load = LoadMeter::start(
             store.host.clone(),
             &store.logs,
@@ -103,11 +114,13 @@ impl Node {
             engine: Arc::new(engine.with_members(membership, load.source())),
             groups,
             load,
+            tasks,
         })
     }
 
     /// Stops everything below the protocol servers. Acknowledged data is already durable.
-    async fn close(self) {
+    async fn close(mut self) {
+        self.tasks.shutdown().await;
         self.groups.close();
         self.store.close().await;
     }

@@ -13,6 +13,7 @@ mod cleanup;
 mod command;
 mod error;
 mod grants;
+mod group_settings;
 mod handle;
 pub mod identifier;
 mod lag;
@@ -21,6 +22,7 @@ mod member;
 mod model;
 mod moves;
 mod names;
+mod queues;
 mod quotas;
 mod sign_ins;
 mod space_use;
@@ -34,6 +36,7 @@ pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};
 pub use grants::{Grant, Grants, Operation, Resource, ResourceKind};
+pub use group_settings::{GroupSetting, GroupSettings, SettingValue};
 pub use handle::{Catalog, CatalogSource};
 pub use lag::{CatalogLags, CatalogProgress};
 pub use machine::CatalogMachine;
@@ -46,11 +49,11 @@ pub use model::{
 };
 pub use moves::{MoveChange, MoveSettings};
 pub use names::{MAX_GROUP_ID, MAX_NAME, MAX_TOPIC_NAME, check_name};
+pub use queues::{DeadLetterTopic, Queue, QueueKind, QueueRules};
 pub use quotas::{QuotaEntity, QuotaKind, QuotaName, QuotaRates};
 pub use sign_ins::{Guess, KnownClient, MAX_NAMES as MAX_SIGN_IN_NAMES, WrongPasswords};
 pub use state::{
-    CatalogState, GroupRecord, GroupSetting, GroupSettings, MAX_DECLARED_BYTES, MAX_GROUP_RECORD_BYTES, MAX_PARTITIONS,
-    MAX_REPLICAS, SavedCatalog,
+    CatalogState, GroupRecord, MAX_DECLARED_BYTES, MAX_GROUP_RECORD_BYTES, MAX_PARTITIONS, MAX_REPLICAS, SavedCatalog,
 };
 
 pub(crate) use state::Candidate;

@@ -54,6 +54,10 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
+/// One declaration of a queue. They count from 1.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct QueueId(pub u64);
+
 /// One Raft group. 0 is the system range; data ranges count from 1.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct RangeId(pub u32);

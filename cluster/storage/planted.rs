@@ -65,6 +65,10 @@ pub enum Bug {
     SkipsFence,
     /// A round of the backup reads the positions after the records.
     ReadsPositionsLast,
+    /// A queue takes a record whose lock has expired for finished.
+    SkipsExpired,
+    /// The child of a split begins without the progress of its queues.
+    SplitForgetsWindows,
 }
 
 /// Whether this process has the bug.

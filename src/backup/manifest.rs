@@ -8,6 +8,7 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
+use broker::queues::QueuePartition;
 use bytes::Bytes;
 use crc_fast::crc32_iscsi;
 use partition_log::{StampedBatch, decode_chunk};
@@ -37,6 +38,17 @@ pub(crate) struct Manifest {
     /// Only in a full manifest.
     #[prost(message, repeated, tag = "6")]
     pub dropped: Vec<DroppedTopic>,
+    #[prost(message, repeated, tag = "7")]
+    pub queue_starts: Vec<QueueStart>,
+}
+
+/// The first unfinished offset of a queue in a partition.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct QueueStart {
+    #[prost(message, required, tag = "1")]
+    pub target: QueuePartition,
+    #[prost(int64, tag = "2")]
+    pub offset: i64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

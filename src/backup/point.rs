@@ -2,13 +2,15 @@
 
 use crate::error::{BackupError, Result};
 use crate::manifest::{
-    DroppedTopic, FullManifest, Header, Manifest, ObjectId, PartitionUpdate, Run, SavedReader, manifest_name,
+    DroppedTopic, FullManifest, Header, Manifest, ObjectId, PartitionUpdate, QueueStart, Run, SavedReader,
+    manifest_name,
 };
 use crate::messages::UploadTask;
 use crate::status::Contents;
 use broker::StoredReader;
+use broker::queues::QueuePartition;
 use bytes::Bytes;
-use cluster::catalog::{SavedCatalog, Topic};
+use cluster::catalog::{Queue, SavedCatalog, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{DatabaseId, PartitionId};
 
@@ -23,6 +25,8 @@ pub(crate) struct Point {
     pub partitions: BTreeMap<PartitionId, SavedPartition>,
     /// They may have positions in topics that the point lacks.
     pub readers: BTreeMap<(DatabaseId, String), StoredReader>,
+    /// Queues that are not listed still have the starts of their declarations.
+    pub queue_starts: BTreeMap<QueuePartition, i64>,
     /// The oldest first.
     pub kept: Vec<FullManifest>,
     /// The oldest first.
@@ -97,8 +101,18 @@ impl Point {
                 self.readers.insert(key, reader);
             }
         }
+        self.queue_starts
+            .extend(manifest.queue_starts.iter().map(|start| (start.target, start.offset)));
         self.header = manifest.header.clone();
         Ok(())
+    }
+
+    /// The first unfinished offset of a queue in a partition.
+    pub fn queue_start(&self, queue: &Queue, index: u32) -> i64 {
+        self.queue_starts
+            .get(&QueuePartition::new(queue, index))
+            .copied()
+            .unwrap_or_else(|| queue.start(index))
     }
 
     /// Replaces the declarations, and forgets what belongs to dropped topics and databases.
@@ -107,6 +121,11 @@ impl Point {
         let gone: Vec<_> = before.topics().filter(|topic| !self.has_topic(topic)).collect();
         let ids: BTreeSet<_> = gone.iter().map(|topic| topic.id).collect();
         self.partitions.retain(|id, _| !ids.contains(&id.topic));
+        self.queue_starts.retain(|target, _| {
+            let topic = target.partition().topic;
+            let queue = self.declarations.queue(topic, target.queue());
+            queue.is_some() && queue == before.queue(topic, target.queue())
+        });
         self.readers.retain(|(database, _), reader| {
             reader.positions.retain(|id, _| !ids.contains(&id.topic));
             !reader.is_empty() && self.declarations.coordinator_range(*database).is_some()
@@ -186,6 +205,11 @@ impl Point {
             declarations: Some(encode_declarations(&self.declarations)?),
             partitions: partitions.collect(),
             readers: readers.collect(),
+            queue_starts: self
+                .queue_starts
+                .iter()
+                .map(|(&target, &offset)| QueueStart { target, offset })
+                .collect(),
             kept: self.kept.clone(),
             dropped: self.dropped.clone(),
         })

@@ -5,15 +5,16 @@
 
 use crate::chain::Chain;
 use crate::error::{BackupError, Result, within};
-use crate::manifest::{Manifest, SavedReader};
+use crate::manifest::{Manifest, QueueStart, SavedReader};
 use crate::messages::{BackupRequest, ReaderList, ReaderQuery, UploadRequest, UploadTask, Uploaded};
 use crate::peers::SILENCE_TIMEOUT;
 use crate::point::{Point, encode_declarations};
 use crate::{Backup, IfDiverged, blocking};
 use broker::StoredReader;
+use broker::queues::{Inspection, QueueError, QueuePartition};
 use bytes::Bytes;
 use cluster::catalog::CatalogState;
-use futures::future::{join_all, try_join_all};
+use futures::future::{join_all, try_join, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{DatabaseId, NodeId, RangeId};
@@ -40,7 +41,7 @@ impl Round {
         let point = &chain.point;
         let time_ms = backup.broker.now_ms();
         let token = rand::random();
-        let mut readers = changed_readers(backup, point, baseline.readers_token, token).await;
+        let mut readers = changed_positions(backup, point, baseline.readers_token, token).await;
 
         let catalog = current_catalog(backup).await?;
         let mut header = chain.next_header(&catalog, time_ms);
@@ -70,7 +71,7 @@ impl Round {
             )));
         }
         if planted::has(Bug::ReadsPositionsLast) {
-            readers = changed_readers(backup, point, 0, token).await;
+            readers = changed_positions(backup, point, 0, token).await;
         }
 
         header.term = header.term.max(uploaded.term);
@@ -90,8 +91,9 @@ impl Round {
         match readers {
             Err(error) => round.problem = Some(error.to_string()),
             Ok(_) if round.problem.is_some() => {}
-            Ok(readers) => {
+            Ok((readers, queue_starts)) => {
                 round.changes.readers = readers;
+                round.changes.queue_starts = queue_starts;
                 round.changes.header.complete_ms = Some(time_ms);
                 round.baseline.readers_token = token;
             }
@@ -103,7 +105,8 @@ impl Round {
     pub fn adds_to(&self, point: &Point) -> bool {
         let changes = &self.changes;
         let completes = self.problem.is_none() && point.header.complete_ms != Some(point.header.time_ms);
-        completes || changes.declarations.is_some() || !changes.partitions.is_empty() || !changes.readers.is_empty()
+        let has_positions = !changes.readers.is_empty() || !changes.queue_starts.is_empty();
+        completes || changes.declarations.is_some() || !changes.partitions.is_empty() || has_positions
     }
 }
 
@@ -123,9 +126,53 @@ async fn changed_declarations(point: &Point, catalog: Arc<CatalogState>) -> Resu
     .await
 }
 
-/// The readers that differ from those of the point.
-async fn changed_readers(backup: &Backup, point: &Point, since: u64, token: u64) -> Result<Vec<SavedReader>> {
+/// The positions of readers and queues that differ from those of the point.
+async fn changed_positions(
+    backup: &Backup,
+    point: &Point,
+    since: u64,
+    token: u64,
+) -> Result<(Vec<SavedReader>, Vec<QueueStart>)> {
     let catalog = current_catalog(backup).await?;
+    let queues = within(SILENCE_TIMEOUT, "a queue", changed_queues(backup, &catalog, point));
+    try_join(changed_readers(backup, &catalog, point, since, token), queues).await
+}
+
+async fn changed_queues(
+    backup: &Backup,
+    catalog: &CatalogState,
+    point: &Point,
+) -> std::result::Result<Vec<QueueStart>, QueueError> {
+    let mut targets = Vec::new();
+    let mut saved = Vec::new();
+    for queue in catalog.queues() {
+        for index in catalog
+            .topic_by_id(queue.topic)
+            .map_or(0..0, |topic| queue.partitions(topic))
+        {
+            targets.push(QueuePartition::new(queue, index));
+            saved.push(point.queue_start(queue, index));
+        }
+    }
+    let answers = backup.broker.queues.inspect(&targets, Inspection::default()).await;
+    let mut changed = Vec::new();
+    for ((target, saved), answer) in targets.into_iter().zip(saved).zip(answers) {
+        match answer.map(|answer| answer.summary.start) {
+            Ok(offset) if offset != saved => changed.push(QueueStart { target, offset }),
+            Ok(_) | Err(QueueError::Dropped) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(changed)
+}
+
+async fn changed_readers(
+    backup: &Backup,
+    catalog: &CatalogState,
+    point: &Point,
+    since: u64,
+    token: u64,
+) -> Result<Vec<SavedReader>> {
     let ranges: BTreeSet<RangeId> = catalog
         .group_databases()
         .filter_map(|id| catalog.coordinator_range(id))

@@ -6,6 +6,7 @@
 //!   partition_logs   range u32 | topic u64 | index u32        LogRow
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
 //!   positions        range u32 | database u32 | reader       ReaderRow
+//!   windows          range u32 | topic u64 | index u32 | queue u64   WindowRow of queues/window.rs
 //!   dropped_topics   range u32 | topic u64                    nothing
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
 //!   splits           range u32                                SplitRow
@@ -18,6 +19,7 @@
 use super::command::RangeCommand;
 use super::positions::{Positions, StoredReader};
 use super::producers::ProducerTable;
+use crate::queues::{QueuePartition, Window, WindowTable};
 use bytes::{Buf, Bytes};
 use cluster::peer::proto::{LogRow, RangeSnapshot, SplitRow, range_snapshot};
 use cluster::raft::RangeHost;
@@ -33,6 +35,7 @@ const MARKERS: &str = "range_markers";
 const LOGS: &str = "partition_logs";
 const PRODUCERS: &str = "producers";
 const POSITIONS: &str = "positions";
+const WINDOWS: &str = "windows";
 const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
 const SPLITS: &str = "splits";
@@ -40,7 +43,7 @@ const GIVEN_UP: &str = "given_up";
 const SNAPSHOT_VERSION: u32 = 1;
 
 /// The tables with a range's state, without its marker.
-const STATE: [&str; 6] = [LOGS, PRODUCERS, POSITIONS, DROPPED, APPLIED_ENDS, SPLITS];
+const STATE: [&str; 7] = [LOGS, PRODUCERS, POSITIONS, WINDOWS, DROPPED, APPLIED_ENDS, SPLITS];
 
 /// A range's state, from the rows of a checkpoint.
 #[derive(Default)]
@@ -48,6 +51,7 @@ pub(super) struct RangeState {
     /// Partitions that ever stored a record.
     pub(super) partitions: BTreeMap<PartitionId, (LogCheckpoint, ProducerTable)>,
     pub(super) positions: Positions,
+    pub(super) windows: WindowTable,
     pub(super) dropped: BTreeSet<TopicId>,
     /// The offset of the next append, for the partitions whose logs were fetched beyond it.
     pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
@@ -79,6 +83,14 @@ impl RangeState {
                 let database = DatabaseId(row.try_get_u32()?);
                 let name = String::from_utf8(row.to_vec()).map_err(io::Error::other)?;
                 self.positions.restore(database, name, StoredReader::decode(value)?);
+            }
+            WINDOWS => {
+                let target = QueuePartition {
+                    topic: row.try_get_u64()?,
+                    index: row.try_get_u32()?,
+                    queue: row.try_get_u64()?,
+                };
+                self.windows.insert(target, Window::decode(value)?);
             }
             SPLITS => self.splits = SplitRow::decode(value)?,
             _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
@@ -210,7 +222,7 @@ impl CheckpointRows {
     pub(super) fn replace_all(&mut self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<Vec<PartitionId>> {
         let mut partitions = Vec::new();
         let mut deletes = Vec::new();
-        for table in [LOGS, PRODUCERS, POSITIONS, APPLIED_ENDS] {
+        for table in [LOGS, PRODUCERS, POSITIONS, WINDOWS, APPLIED_ENDS] {
             let what = format_args!("range {}", self.range);
             for (key, _) in meta.scan_when_space(table, &self.range.0.to_be_bytes(), stop, &what)? {
                 if table == LOGS {
@@ -272,6 +284,16 @@ impl CheckpointRows {
         self.changes.push(match reader {
             Some(reader) => Change::put(POSITIONS, key, reader.encode()),
             None => Change::delete(POSITIONS, key),
+        });
+    }
+
+    /// `window`: `None` to delete it.
+    pub(super) fn window(&mut self, target: QueuePartition, window: Option<&Window>) {
+        let mut key = self.partition_key(target.partition());
+        key.extend(target.queue.to_be_bytes());
+        self.changes.push(match window {
+            Some(window) => Change::put(WINDOWS, key, window.encode()),
+            None => Change::delete(WINDOWS, key),
         });
     }
 

@@ -1,6 +1,7 @@
 //! A data range's commands and their answers. `proto/tessaridb/peer/v1/ranges.proto` has their encoding.
 
 use super::ReaderChange;
+use crate::queues::WindowCommand;
 use bytes::Bytes;
 use cluster::catalog::Account;
 use cluster::peer::proto::batch_verdict::Outcome;
@@ -16,7 +17,7 @@ use storage::ids::{NamespaceId, UserId};
 pub(super) use proto::{Append, AppendItem, PositionVerdict, RestoreBatches};
 
 /// The newest version of commands. A command has the oldest version that can express it.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +47,8 @@ pub(super) enum RangeCommand {
     ReleaseChild(RangeId),
     /// Appends batches from a backup.
     Restore(RestoreBatches),
+    /// Changes a queue in one partition.
+    Window(WindowCommand),
 }
 
 /// Partitions as messages list them: the topics, and the indexes.
@@ -71,6 +74,7 @@ impl RangeCommand {
             Self::ChangePositions { term: Some(_), .. } => 2,
             Self::SplitOff { .. } | Self::ReleaseChild(_) => 3,
             Self::Restore(_) => 4,
+            Self::Window(_) => 5,
             _ => 1,
         };
         let kind = Some(match self {
@@ -108,6 +112,7 @@ impl RangeCommand {
             }
             Self::ReleaseChild(child) => Kind::ReleaseChild(child.0),
             Self::Restore(restore) => Kind::Restore(restore),
+            Self::Window(command) => Kind::Window(command.encode_to_vec().into()),
         });
         proto::RangeCommand { version, kind }.encode_to_vec()
     }
@@ -142,6 +147,7 @@ impl RangeCommand {
                 },
                 Kind::ReleaseChild(child) => Self::ReleaseChild(RangeId(child)),
                 Kind::Restore(restore) => Self::Restore(restore),
+                Kind::Window(command) => Self::Window(WindowCommand::decode(command).ok()?),
             },
         )
     }

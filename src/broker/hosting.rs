@@ -53,14 +53,18 @@ impl Hosting {
     pub fn add_range(&self, id: RangeId, range: Range) {
         let view = self.starting.lock().remove(&id);
         let view = view.expect("a range is started with the broker's machine");
-        let (mut leadership, wakeups) = (range.leadership(), self.machines.wakeups.clone());
+        let mut leadership = range.leadership();
+        let wakeups = self.machines.wakeups.clone();
+        let window_changes = self.machines.window_changes.clone();
         tokio::spawn(self.machines.stop.clone().run_until_cancelled_owned(async move {
             // Waiting readers must look for the new leader.
             while leadership.changed().await.is_ok() {
                 wakeups.wake_all();
+                window_changes.send_replace(());
             }
         }));
         self.ranges.insert(range, view);
+        self.machines.window_changes.send_replace(());
     }
 
     /// Completes [`recover_child`](crate::recover_child). Call it before each start of a range.

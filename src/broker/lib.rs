@@ -31,6 +31,7 @@ mod machine;
 mod positions;
 mod producer_ids;
 mod producers;
+pub mod queues;
 mod ranges;
 mod reads;
 mod recovery;
@@ -54,6 +55,7 @@ use cluster::routes::Routes;
 use machine::MachineParts;
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, ReadError};
+use queues::Queues;
 use record::BatchHeader;
 use remote::MemberServer;
 use std::sync::Arc;
@@ -326,6 +328,7 @@ pub struct Broker {
     pub remote: RemoteReader,
     pub queries: Queries,
     pub positions: Arc<PositionStore>,
+    pub queues: Arc<Queues>,
     pub declarations: Arc<Declarations>,
     pub deleter: Deleter,
     pub archive: ArchiveAccess,
@@ -350,6 +353,7 @@ impl Broker {
             logs: parts.logs.clone(),
             meta: parts.meta.clone(),
             wakeups: Arc::default(),
+            window_changes: Default::default(),
             stored_ranges: Arc::default(),
             metrics: metrics.clone(),
             stop: stop.clone(),
@@ -385,6 +389,7 @@ impl Broker {
                 declarations: declarations.clone(),
             },
             archive: ArchiveAccess { ranges: ranges.clone() },
+            queues: Queues::open(&parts, &machines, local.clone()),
             hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),
             _server: server.open(&parts.forward),
@@ -402,7 +407,7 @@ impl Broker {
         Arc::new(broker)
     }
 
-    /// Starts the tasks that delete, compact, verify and repair records.
+    /// Starts the tasks that delete, compact, verify and repair records, and that end locks.
     fn start_upkeep(&self) {
         let BrokerParts {
             catalog,
@@ -448,6 +453,7 @@ impl Broker {
         self.spawn(self.retention().run(config.retention_interval, clock.clone()));
         self.spawn(compactor.run(config.retention_interval, repairer));
         self.spawn(scrubber.run());
+        self.spawn(self.queues.clone().run());
         self.spawn(space.run(config.retention_interval));
     }
 

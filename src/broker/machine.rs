@@ -1,5 +1,5 @@
-//! The state machine of a data range. It applies committed commands to partition logs, producer tables and reader
-//! positions.
+//! The state machine of a data range. It applies committed commands to partition logs, producer tables, reader
+//! positions and the windows of queues.
 //!
 //! ```text
 //!   apply(Append) --> check the producer --> stamp base offset and leader epoch --> PartitionLog::append
@@ -17,6 +17,7 @@ mod install;
 mod restore;
 mod space_use;
 mod split;
+mod windows;
 
 use super::archive::ReaderJournal;
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
@@ -26,6 +27,7 @@ use super::producers::ProducerTable;
 use super::snapshot::{BatchSource, CHUNK_BYTES};
 use super::stored_ranges::StoredRanges;
 use super::usage::UsageMeter;
+use crate::queues::WindowTable;
 use crate::reads::wakeups::Wakeups;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -54,6 +56,7 @@ pub(super) struct RangeView {
     pub(super) positions: Mutex<Positions>,
     /// Which of them the backup must read again. Lock it after `positions`.
     pub(super) journal: Mutex<ReaderJournal>,
+    pub(super) windows: Mutex<WindowTable>,
     /// The logs of the partitions that have stored a record.
     pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
     /// The partitions that splits have given to other ranges.
@@ -86,6 +89,8 @@ pub(super) struct MachineParts {
     pub(super) logs: Arc<Logs>,
     pub(super) meta: Arc<MetaStore>,
     pub(super) wakeups: Arc<Wakeups>,
+    /// Signals that a window or the lead of a range has changed.
+    pub(super) window_changes: watch::Sender<()>,
     pub(super) stored_ranges: Arc<StoredRanges>,
     pub(super) metrics: Arc<BrokerMetrics>,
     /// Cancelled when the node stops. Ends waits for a full disk.
@@ -210,6 +215,7 @@ impl PartitionMachine {
         *self.view.topics.lock() = self.partitions.keys().chain(moved.iter()).map(|id| id.topic).collect();
         *self.view.logs.lock() = logs.iter().map(|(id, log, _)| (*id, log.clone())).collect();
         *self.view.positions.lock() = state.positions;
+        *self.view.windows.lock() = state.windows;
         *self.view.journal.lock() = ReaderJournal::default();
         *self.view.dropped.lock() = state.dropped;
         logs
@@ -249,6 +255,7 @@ impl PartitionMachine {
         self.view.logs.lock().retain(|id, _| id.topic != topic);
         self.forget_moved(topic);
         self.view.positions.lock().drop_topic(topic);
+        self.view.windows.lock().extract(|id| id.topic == topic);
     }
 }
 
@@ -281,6 +288,7 @@ impl Machine for PartitionMachine {
             }) => self.split_off(at, child, voters, partitions),
             Some(RangeCommand::ReleaseChild(child)) => self.release_child(at, child),
             Some(RangeCommand::Restore(restore)) => answer.restored_end = self.restore_batches(at, &restore, &command),
+            Some(RangeCommand::Window(command)) => return Ok(self.change_window(at, &command)),
             None if RangeCommand::is_newer(&command.head) => return Err(NewerVersion("a range's command".into())),
             None => tracing::error!(range = %self.range, index = at.index.0, "malformed command in the log, skipped"),
         }
@@ -329,7 +337,8 @@ impl Machine for PartitionMachine {
             .iter()
             .map(|topic| hash([topic.0, 0, 0, 0]))
             .sum();
-        Some(partitions.sum::<u64>() + dropped + self.view.positions.lock().digest())
+        let windows = self.view.windows.lock().digest();
+        Some(partitions.sum::<u64>() + dropped + windows + self.view.positions.lock().digest())
     }
 
     fn recovered(&self) -> Option<Vec<u8>> {
@@ -347,6 +356,9 @@ impl Machine for PartitionMachine {
             .lock()
             .iter()
             .for_each(|topic| rows.drop_topic(*topic));
+        for (target, window) in self.view.windows.lock().iter() {
+            rows.window(target, Some(window));
+        }
         let positions = self.view.positions.lock();
         for (database, reader) in positions.all() {
             rows.reader(database, &reader, positions.reader(database, &reader));
@@ -393,6 +405,7 @@ impl Machine for PartitionMachine {
                 rows.reader(database, &reader, positions.reader(database, &reader));
             }
         }
+        self.save_windows(&mut rows);
         if std::mem::take(&mut self.splits.is_changed) {
             self.add_splits(&mut rows);
         }

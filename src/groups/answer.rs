@@ -29,6 +29,9 @@ pub enum GroupError {
     /// Invalid: the classic group has members that are no consumers, or whose assignments only they understand.
     #[error("the group can't change to the consumer protocol: it has a custom protocol or assignor")]
     NotConvertible,
+    /// Invalid: a request for share groups names another group, or the reverse.
+    #[error("a group of another type has this id: share groups and consumer groups need different ids")]
+    WrongType,
     /// Rejected: the group is rebalancing. The member must rejoin.
     #[error("a rebalance is in progress")]
     RebalanceInProgress,
@@ -188,34 +191,30 @@ pub enum GroupEffect {
 }
 
 /// The protocol of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum GroupType {
     /// JoinGroup and SyncGroup: a member assigns the partitions.
+    #[default]
     Classic,
     /// KIP-848: the coordinator assigns them.
     Consumer,
+    /// KIP-932: the members share partitions, and acknowledge single records.
+    Share,
 }
 
 impl GroupType {
     /// The name that Kafka's tools use.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Consumer => "consumer",
-        }
-    }
-
-    /// The type that a message between members names.
-    pub fn from_flag(is_consumer_type: bool) -> Self {
-        if is_consumer_type {
-            Self::Consumer
-        } else {
-            Self::Classic
-        }
+        self.into()
     }
 
     pub(crate) fn of(stored: &GroupMetadata) -> Self {
-        Self::from_flag(stored.assignment_epoch.is_some())
+        match stored.assignment_epoch {
+            _ if stored.is_share => Self::Share,
+            Some(_) => Self::Consumer,
+            None => Self::Classic,
+        }
     }
 }
 

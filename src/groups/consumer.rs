@@ -16,6 +16,7 @@ mod heartbeat;
 mod member;
 mod migration;
 mod reconcile;
+mod share;
 mod stored;
 mod subscriptions;
 
@@ -23,6 +24,7 @@ pub use assignor::Assignor;
 pub use describe::{ConsumerDescription, DescribedConsumer, NamedPartitions};
 pub use heartbeat::{ConsumerHeartbeat, HeartbeatAnswer, STATIC_LEAVE_EPOCH};
 pub(crate) use heartbeat::{SlowAnswers, Timing};
+pub(crate) use share::as_share;
 pub(crate) use subscriptions::ResolveJob;
 
 use crate::answer::{GroupEffect, GroupError, GroupState};

@@ -20,7 +20,7 @@ use super::consumer::ResolveJob;
 use super::expiry;
 use super::group::{Group, GroupLimits};
 use super::member::{Millis, NEVER, RemovedMember, Ticket};
-use super::placement::{GroupAddress, GroupPlacement, reader_name};
+use super::placement::{GroupAddress, GroupPlacement};
 use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
@@ -275,12 +275,11 @@ impl Coordinator {
         let Some(database) = home.database() else {
             return self.placement.term(home).map(|_| GroupLookup::Stored(None));
         };
-        let positions = &self.broker.positions;
-        positions.read_barrier(database).await?;
-        let metadata = positions.local_reader(database, &reader_name(&address.group), |reader| reader.group.clone());
+        self.broker.positions.read_barrier(database).await?;
+        let metadata = self.stored_metadata(database, &address.group);
         // A node that has given up its copy meanwhile finds nothing.
         self.placement.term(home)?;
-        Ok(GroupLookup::Stored(metadata.map(Option::unwrap_or_default)))
+        Ok(GroupLookup::Stored(metadata))
     }
 
     /// Approximate memory of all groups in bytes, and its limit.
@@ -335,7 +334,7 @@ impl Coordinator {
                 let _ = waiting.send((answer, durable.clone()));
             }
         }
-        if let Group::Consumer(group) = &mut live.group
+        if let Some(group) = live.group.with_subscriptions()
             && let Some(job) = group.subscriptions.take_job()
         {
             self.resolve(key, live.account, job);
@@ -368,7 +367,7 @@ impl Coordinator {
                 return;
             };
             me.run(&mut me.groups.lock(), &key, None, |live, _| {
-                if let Some(group) = live.group.as_consumer() {
+                if let Some(group) = live.group.with_subscriptions() {
                     group.finish_job(topics);
                 }
             });

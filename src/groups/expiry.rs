@@ -217,9 +217,10 @@ impl Coordinator {
         (!unused.is_empty() && self.placement.term(Scope::Database(database)) == Ok(term)).then_some(unused)
     }
 
-    /// Whether the group is in memory, is committing, or is stored in this node's copy.
+    /// Whether the group is in memory, has queues, is committing, or is stored in this node's copy.
     fn is_in_use(&self, database: DatabaseId, group: &Arc<str>) -> bool {
         self.is_in_memory(database, group)
+            || self.has_queues(database, group)
             || self.commits.has_any(database, group)
             || self
                 .broker

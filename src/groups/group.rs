@@ -1,6 +1,7 @@
-//! A group of either type. Requests of the classic protocol work on both, and change the type where they must.
+//! A group of any type. Requests of the classic protocol work on both types of consumer groups, and change the type where
+//! they must. A share group never changes its type.
 
-use super::answer::{GroupDescription, GroupEffect, GroupError, GroupState, GroupType};
+use super::answer::{GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinAnswer, SyncAnswer};
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerDescription, ConsumerGroup};
 use super::consumer_protocol::{self, CONSUMER};
@@ -31,6 +32,8 @@ pub(crate) struct GroupLimits {
 pub(crate) enum Group {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
+    /// It has the members and subscriptions of KIP-848, but they hold no partitions. See `consumer/share.rs`.
+    Share(ConsumerGroup),
 }
 
 /// A copy of a group for tools.
@@ -38,6 +41,7 @@ pub(crate) enum GroupSnapshot {
     /// With the members' subscriptions, if they are consumers.
     Classic(GroupDescription, Option<Vec<Bytes>>),
     Consumer(ConsumerDescription),
+    Share(ConsumerDescription),
 }
 
 impl GroupSnapshot {
@@ -49,16 +53,21 @@ impl GroupSnapshot {
                 ..description
             },
             Self::Consumer(description) => description.into(),
+            Self::Share(description) => GroupDescription {
+                group_type: GroupType::Share,
+                protocol_type: GroupType::Share.name().into(),
+                ..description.into()
+            },
         }
     }
 }
 
-/// Evaluates the same expression for both types.
+/// Evaluates the same expression for all types.
 macro_rules! either {
     ($self:ident, $group:ident => $body:expr) => {
         match $self {
             Self::Classic($group) => $body,
-            Self::Consumer($group) => $body,
+            Self::Consumer($group) | Self::Share($group) => $body,
         }
     };
 }
@@ -74,6 +83,7 @@ impl Group {
         match GroupType::of(&stored) {
             GroupType::Classic => Self::Classic(ClassicGroup::restore(limits, stored, members, now)),
             GroupType::Consumer => Self::Consumer(ConsumerGroup::restore(limits, &stored, members, now)),
+            GroupType::Share => Self::Share(ConsumerGroup::restore(limits, &stored, members, now)),
         }
     }
 
@@ -82,13 +92,21 @@ impl Group {
         if let Self::Classic(classic) = self {
             *self = Self::Consumer(ConsumerGroup::from_classic(classic, view, now)?);
         }
-        self.as_consumer().ok_or(GroupError::NotConvertible)
+        self.as_consumer().ok_or(GroupError::WrongType)
     }
 
     pub(crate) fn as_consumer(&mut self) -> Option<&mut ConsumerGroup> {
         match self {
-            Self::Classic(_) => None,
+            Self::Classic(_) | Self::Share(_) => None,
             Self::Consumer(group) => Some(group),
+        }
+    }
+
+    /// The group, if the coordinator resolves its subscriptions.
+    pub(crate) fn with_subscriptions(&mut self) -> Option<&mut ConsumerGroup> {
+        match self {
+            Self::Classic(_) => None,
+            Self::Consumer(group) | Self::Share(group) => Some(group),
         }
     }
 
@@ -101,6 +119,10 @@ impl Group {
                 self.join(join, ticket, view, now);
             }
             Self::Classic(group) => group.join(join, ticket, now),
+            Self::Share(group) => {
+                let refusal = JoinAnswer::refused(GroupError::InconsistentProtocol, join.member_id);
+                group.effects.push(GroupEffect::Joined(ticket, refusal));
+            }
         }
     }
 
@@ -108,6 +130,10 @@ impl Group {
         match self {
             Self::Classic(group) => group.sync(sync, ticket, now),
             Self::Consumer(group) => group.sync(&sync, ticket, view, now),
+            Self::Share(group) => {
+                let refusal = SyncAnswer::refused(GroupError::UnknownMember);
+                group.effects.push(GroupEffect::Synced(ticket, refusal));
+            }
         }
     }
 
@@ -115,6 +141,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.heartbeat(claim, now),
             Self::Consumer(group) => group.classic_heartbeat(claim, view, now),
+            Self::Share(_) => Err(GroupError::UnknownMember),
         }
     }
 
@@ -132,6 +159,7 @@ impl Group {
     ) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) => group.check_commit(claim, now),
+            Self::Share(_) => Err(GroupError::WrongType),
             Self::Consumer(group) => {
                 group.check_commit(claim, commits.iter().map(|commit| commit.partition))?;
                 commits.retain(|commit| !group.commits_for_dropped_topic(claim, commit.partition, view));
@@ -162,14 +190,18 @@ impl Group {
 
     /// Takes what must be stored before any of the step's answers is sent.
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
-        either!(self, group => group.take_write())
+        match self {
+            Self::Classic(group) => group.take_write(),
+            Self::Consumer(group) => group.take_write(),
+            Self::Share(group) => group.take_share_write(),
+        }
     }
 
     /// Prepares the group for another home. The next write stores all of it.
     pub(crate) fn mark_moved(&mut self) {
         match self {
             Self::Classic(group) => group.is_unsaved = true,
-            Self::Consumer(group) => {
+            Self::Consumer(group) | Self::Share(group) => {
                 group.mark_unsaved();
                 group.subscriptions.abandon_job();
             }
@@ -195,6 +227,7 @@ impl Group {
         match self {
             Self::Classic(group) => GroupSnapshot::Classic(group.describe(), group.subscriptions.clone()),
             Self::Consumer(group) => GroupSnapshot::Consumer(group.describe(view)),
+            Self::Share(group) => GroupSnapshot::Share(group.describe_shares(view)),
         }
     }
 
@@ -202,11 +235,16 @@ impl Group {
         match self {
             Self::Classic(group) => group.state,
             Self::Consumer(group) => group.state(),
+            Self::Share(group) => group.share_state(),
         }
     }
 
     pub(crate) fn group_type(&self) -> GroupType {
-        GroupType::from_flag(matches!(self, Self::Consumer(_)))
+        match self {
+            Self::Classic(_) => GroupType::Classic,
+            Self::Consumer(_) => GroupType::Consumer,
+            Self::Share(_) => GroupType::Share,
+        }
     }
 
     /// Empty if the group never had a member.
@@ -214,6 +252,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
             Self::Consumer(_) => CONSUMER.into(),
+            Self::Share(_) => GroupType::Share.name().into(),
         }
     }
 }

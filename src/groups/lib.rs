@@ -1,4 +1,4 @@
-//! Consumer groups, with the classic protocol and with that of KIP-848.
+//! Consumer groups, with the classic protocol and with that of KIP-848, and the members of share groups (KIP-932).
 //!
 //! ```text
 //!   handler --> Coordinator --> Group (state machine) --> changed rows --> coordinator range
@@ -24,6 +24,7 @@ mod pages;
 mod placement;
 mod remote;
 mod requests;
+mod share;
 mod takeover;
 mod timers;
 mod topics;
@@ -43,4 +44,5 @@ pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberC
 pub use offsets::PartitionCommit;
 pub use pages::{GroupPages, GroupSummary, home_of};
 pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, TopicEffect, group_of_reader, reader_name};
+pub use share::OffsetReset;
 pub use topics::check_pattern;

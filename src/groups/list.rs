@@ -5,6 +5,7 @@ use super::coordinator::Coordinator;
 use super::placement::{group_of_reader, reader_name};
 use broker::StoredReader;
 use cluster::catalog::Scope;
+use itertools::Itertools;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -82,6 +83,17 @@ impl Coordinator {
                     GroupState::Empty,
                     metadata.protocol_type.into(),
                 ),
+            );
+        }
+        let catalog = self.broker.catalog().view();
+        let queues = home
+            .database()
+            .into_iter()
+            .flat_map(|database| catalog.share_queues_from(database, from));
+        for group in queues.map(|queue| &queue.group).dedup().take(most) {
+            rows.insert(
+                group.clone(),
+                (GroupType::Share, GroupState::Empty, GroupType::Share.name().into()),
             );
         }
         let groups = self.groups.lock();

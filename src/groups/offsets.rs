@@ -2,7 +2,7 @@
 //!
 //! A group's offsets are the positions of the reader `kafka:<group>`. TessariQL reads and changes the same positions.
 
-use super::answer::{GroupDescription, GroupError, GroupState};
+use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
 use super::consumer::ConsumerDescription;
 use super::consumer_protocol;
 use super::coordinator::{Coordinator, GroupLookup};
@@ -57,6 +57,7 @@ impl Coordinator {
         });
         match checked.await? {
             GroupLookup::Live(checked) => self.confirm_refusal(home, checked.err()).await.and(checked)?,
+            GroupLookup::Stored(Some(stored)) if stored.is_share => return Err(GroupError::WrongType),
             // A group without members accepts only commits that claim no membership.
             GroupLookup::Stored(_) if claim.generation < 0 => {}
             GroupLookup::Stored(None) => return Err(GroupError::UnknownGroup),
@@ -151,11 +152,16 @@ impl Coordinator {
             .map(GroupSnapshot::into_description))
     }
 
-    /// Describes a group of KIP-848; `None` if it does not exist or is classic.
-    pub async fn describe_consumers(&self, address: &GroupAddress) -> Result<Option<ConsumerDescription>, GroupError> {
-        Ok(match self.snapshot(address).await? {
-            Some(GroupSnapshot::Consumer(description)) => Some(description),
-            Some(GroupSnapshot::Classic(..)) | None => None,
+    /// Describes a group of KIP-848 or KIP-932; `None` if it does not exist or has another type.
+    pub async fn describe_as(
+        &self,
+        address: &GroupAddress,
+        group_type: GroupType,
+    ) -> Result<Option<ConsumerDescription>, GroupError> {
+        Ok(match (self.snapshot(address).await?, group_type) {
+            (Some(GroupSnapshot::Consumer(group)), GroupType::Consumer)
+            | (Some(GroupSnapshot::Share(group)), GroupType::Share) => Some(group),
+            _ => None,
         })
     }
 
@@ -170,7 +176,7 @@ impl Coordinator {
         })
     }
 
-    /// Deletes a group and its offsets. The group must have no members.
+    /// Deletes a group with its offsets or queues. The group must have no members.
     pub async fn delete(&self, address: &GroupAddress) -> Result<(), GroupError> {
         let home = self.placement.home(address);
         let term = self.coordinated(home).await?;
@@ -179,6 +185,7 @@ impl Coordinator {
         self.groups.lock().unload(&(home, address.group.clone()))?;
         if let Some(database) = home.database() {
             if !is_unknown {
+                self.drop_queues(database, &address.group, |_| true).await?;
                 let (name, changes) = (reader_name(&address.group), vec![ReaderChange::DeleteAll]);
                 self.broker.positions.change_in(term, database, &name, changes).await?;
             }

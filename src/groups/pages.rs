@@ -5,7 +5,7 @@
 //!                   \--others-----> Forward::request --> page on the coordinator
 //! ```
 
-use super::answer::{GroupError, GroupType};
+use super::answer::GroupError;
 use super::consumer_protocol;
 use super::coordinator::Coordinator;
 use super::list::{ListedGroup, PAGE_GROUPS};
@@ -148,7 +148,7 @@ impl Coordinator {
             home: Some(encode_scope(row.home)),
             state: row.state.name().to_owned(),
             members: members.len() as u32,
-            is_consumer_type: row.group_type == GroupType::Consumer,
+            group_type: row.group_type.name().to_owned(),
             topics: topics.into_iter().collect(),
             is_connector: commits.iter().any(|commit| commit.is_of_connector),
             positions: commits.into_iter().map(|commit| commit.position).collect(),

@@ -5,7 +5,7 @@
 //!                    \--remote--> Forward::request --> describe on the coordinator
 //! ```
 
-use super::answer::{GroupDescription, GroupError, GroupState, GroupType};
+use super::answer::{GroupDescription, GroupError, GroupState};
 use super::coordinator::Coordinator;
 use super::placement::{GroupAddress, TopicEffect};
 use cluster::catalog::Scope;
@@ -87,7 +87,7 @@ fn encode(group: GroupDescription) -> proto::GroupDescription {
         protocol_type: group.protocol_type.to_string(),
         protocol: group.protocol.to_string(),
         members: group.members,
-        is_consumer_type: group.group_type == GroupType::Consumer,
+        group_type: group.group_type.name().to_owned(),
         subscription_known: group.subscribed.is_some(),
         subscribed: group.subscribed.into_iter().flatten().collect(),
     }
@@ -95,7 +95,7 @@ fn encode(group: GroupDescription) -> proto::GroupDescription {
 
 fn decode(group: proto::GroupDescription) -> GroupDescription {
     GroupDescription {
-        group_type: GroupType::from_flag(group.is_consumer_type),
+        group_type: group.group_type.parse().unwrap_or_default(),
         state: group.state.parse().unwrap_or(GroupState::Dead),
         protocol_type: group.protocol_type.into(),
         protocol: group.protocol.into(),

@@ -5,7 +5,9 @@ use super::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
+use broker::GroupMetadata;
 use cluster::catalog::Scope;
+use storage::ids::PartitionId;
 
 impl Coordinator {
     /// JoinGroup. Waits for the rebalance.
@@ -36,7 +38,7 @@ impl Coordinator {
         };
         // A group without members can't know a member id.
         let answer = if join.member_id.is_empty() {
-            self.on_joining(address, home, step).await?
+            self.on_joining(address, home, GroupMetadata::default(), step).await?
         } else {
             self.on_member(address, home, step).await?
         };
@@ -93,13 +95,7 @@ impl Coordinator {
         request: &ConsumerHeartbeat,
     ) -> Result<HeartbeatAnswer, GroupError> {
         let (topics, arrived) = (self.topics(), self.clock.now());
-        if address.is_too_long() {
-            return Err(GroupError::InvalidGroupId);
-        }
-        if request.bytes() > MAX_METADATA_BYTES {
-            return Err(GroupError::MemberTooLarge);
-        }
-        let home = self.placement.record_home_for_join(address).await?;
+        let home = self.heartbeat_home(address, request).await?;
         let settings = self.broker.catalog().view().group_settings(home, &address.group);
         let timing = Timing::new(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| {
@@ -110,18 +106,44 @@ impl Coordinator {
             group.heartbeat(request, timing, &topics, now)
         };
         let mut answer = match request.epoch {
-            0 => self.on_joining(address, home, step).await?,
+            0 => self.on_joining(address, home, GroupMetadata::default(), step).await?,
             _ => self.on_member(address, home, step).await?,
         };
         answer.interval = self
             .slow_answers
             .lock()
             .interval(answer.interval, timing, arrived, self.clock.now());
-        // A group without a database is not stored, so its members must not get partitions. Its first topic, which a pattern
-        // has matched or which was created later, now decides the database. The member asks again there.
+        self.decide_home(address, home, answer.assignment.as_deref().unwrap_or_default())
+            .await?;
+        Ok(answer)
+    }
+
+    /// Checks the size of a heartbeat, and finds the home of its group.
+    pub(super) async fn heartbeat_home(
+        &self,
+        address: &GroupAddress,
+        request: &ConsumerHeartbeat,
+    ) -> Result<Scope, GroupError> {
+        if address.is_too_long() {
+            return Err(GroupError::InvalidGroupId);
+        }
+        if request.bytes() > MAX_METADATA_BYTES {
+            return Err(GroupError::MemberTooLarge);
+        }
+        self.placement.record_home_for_join(address).await
+    }
+
+    /// A group without a database is not stored, so its members must not get partitions. Its first topic, which a pattern
+    /// has matched or which was created later, now decides the database. The member asks again there.
+    pub(super) async fn decide_home(
+        &self,
+        address: &GroupAddress,
+        home: Scope,
+        assigned: &[PartitionId],
+    ) -> Result<(), GroupError> {
         if home.database().is_none()
-            && let Some([first, ..]) = answer.assignment.as_deref()
-            && let Some(topic) = topics.state.topic_by_id(first.topic)
+            && let [first, ..] = assigned
+            && let Some(topic) = self.broker.catalog().view().topic_by_id(first.topic)
         {
             let address = GroupAddress {
                 topic_database: Some(topic.database),
@@ -131,26 +153,27 @@ impl Coordinator {
                 return Err(GroupError::NotCoordinator);
             }
         }
-        Ok(answer)
+        Ok(())
     }
 
-    /// Runs the step of a new member. Creates the group if it must.
-    async fn on_joining<R>(
+    /// Runs the step of a new member. Creates the group if it must, with the metadata `new`.
+    pub(super) async fn on_joining<R>(
         &self,
         address: &GroupAddress,
         home: Scope,
+        new: GroupMetadata,
         step: impl Fn(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         loop {
             match self.step(address, home, Some(address.account), &step).await? {
                 GroupLookup::Live(result) => return result,
-                GroupLookup::Stored(_) => self.create(address, home)?,
+                GroupLookup::Stored(_) => self.create(address, home, new.clone())?,
             }
         }
     }
 
     /// Runs a step that needs a group with members.
-    async fn on_member<R>(
+    pub(super) async fn on_member<R>(
         &self,
         address: &GroupAddress,
         home: Scope,

@@ -77,6 +77,10 @@ impl<'s> Access<'s> {
         self.access_rights.as_ref().is_some_and(|s| s.may(action, on))
     }
 
+    pub(crate) fn has_group_grants(&self) -> bool {
+        self.access_rights.is_some_and(|rights| rights.has_group_grants())
+    }
+
     /// Finds a topic by name and checks the right to `action`. An invalid name is reported first,
     /// to point out a wrong client configuration.
     pub(crate) fn topic(&self, action: Action, name: &str) -> Result<&'s Arc<Topic>, ResponseError> {
@@ -219,6 +223,11 @@ impl<'s> Access<'s> {
     /// The scope of the caller's user.
     pub(crate) fn scope(&self) -> Scope {
         self.access_rights.map(|rights| rights.scope()).unwrap_or_default()
+    }
+
+    /// The name of the caller's user.
+    pub(crate) fn user_name(&self) -> Option<&'s str> {
+        self.access_rights?.name()
     }
 
     /// Who pays for what the caller stores.

@@ -13,6 +13,7 @@ use super::redirect::{Redirects, Repeatable};
 use super::refused_batches::RefusedBatches;
 use super::response::SMALL_RESPONSE;
 use super::response::{RequestError, encode};
+use super::share_sessions::{ShareSessions, SharedRoom};
 use super::sign_in::{Admission, SignIn};
 use super::subscribed::SubscribedNames;
 use super::table::Api;
@@ -68,6 +69,7 @@ pub(crate) struct KafkaContext {
     pub large_validations: Semaphore,
     pub buffers: Arc<Pool>,
     pub sessions: FetchSessions,
+    pub share_room: SharedRoom,
     pub watch: CatalogWatch,
     pub metrics: KafkaMetrics,
     /// Cancelled when the node stops. Blocked fetches then end.
@@ -88,6 +90,7 @@ impl KafkaPeer {
             refused_batches: RefusedBatches::default(),
             redirects: Redirects::default(),
             subscribed: SubscribedNames::default(),
+            share_sessions: ShareSessions::default(),
             fetch_turn: AtomicUsize::new(0),
             library: OnceLock::new(),
         }
@@ -148,6 +151,7 @@ pub(crate) struct KafkaPeer {
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,
     pub subscribed: SubscribedNames,
+    pub share_sessions: ShareSessions,
     /// Where its next fetch begins, if a quota limits it and it has no session.
     pub fetch_turn: AtomicUsize,
     /// The library that its first ApiVersions has named.

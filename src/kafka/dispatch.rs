@@ -8,7 +8,7 @@ use super::handlers::{
     acls, admin_topics, api_versions, cluster_info, configs, delete_records, elections, fetch, groups, list_offsets,
     metadata, quorum,
 };
-use super::handlers::{produce, producer_ids, quotas, sasl, scram};
+use super::handlers::{produce, producer_ids, quotas, sasl, scram, share};
 use super::response::SMALL_RESPONSE;
 use super::response::{KafkaResponse, RequestError, encode};
 use super::sign_in::Admission;
@@ -153,6 +153,9 @@ fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
         ApiKey::DescribeUserScramCredentials => answer(call, body, scram::describe_credentials).boxed(),
         ApiKey::DescribeQuorum => answer(call, body, quorum::describe_quorum).boxed(),
         ApiKey::DescribeCluster => answer(call, body, cluster_info::describe_cluster).boxed(),
+        ApiKey::ShareFetch => answer(call, body, share::share_fetch).boxed(),
+        ApiKey::ShareAcknowledge => answer(call, body, share::share_acknowledge).boxed(),
+        ApiKey::DescribeShareGroupOffsets => answer(call, body, groups::describe_share_group_offsets).boxed(),
         _ => run_group_request(call, body),
     }
 }
@@ -172,6 +175,10 @@ pub(super) fn run_group_request(call: &KafkaCall, body: Bytes) -> EncodedRespons
         ApiKey::OffsetDelete => forwarding::answer(call, body, groups::offset_delete).boxed(),
         ApiKey::ConsumerGroupHeartbeat => forwarding::answer(call, body, groups::consumer_group_heartbeat).boxed(),
         ApiKey::ConsumerGroupDescribe => forwarding::answer(call, body, groups::consumer_group_describe).boxed(),
+        ApiKey::ShareGroupHeartbeat => forwarding::answer(call, body, groups::share_group_heartbeat).boxed(),
+        ApiKey::ShareGroupDescribe => forwarding::answer(call, body, groups::share_group_describe).boxed(),
+        ApiKey::AlterShareGroupOffsets => forwarding::answer(call, body, groups::alter_share_group_offsets).boxed(),
+        ApiKey::DeleteShareGroupOffsets => forwarding::answer(call, body, groups::delete_share_group_offsets).boxed(),
         ApiKey::ListGroups => forwarding::list(call, body).boxed(),
         key => Box::pin(err(RequestError::NotServed {
             key: key as i16,

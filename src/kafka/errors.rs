@@ -4,6 +4,7 @@
 //! its sequences (KAFKA-14034). It gets REQUEST_TIMED_OUT (7), which every producer retries.
 
 use auth::topic_names::NameError;
+use broker::queues::QueueError;
 use broker::{AccessError, AppendError, DeleteError};
 use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind};
 use cluster::raft::ProposeError;
@@ -105,6 +106,16 @@ pub(crate) fn access(error: &AccessError) -> ResponseError {
         AccessError::UnknownEpoch => ResponseError::UnknownLeaderEpoch,
         AccessError::Read(ReadError::OutOfRange { .. }) => ResponseError::OffsetOutOfRange,
         AccessError::Read(ReadError::Storage { .. }) => ResponseError::KafkaStorageError,
+    }
+}
+
+pub(crate) fn queue(error: QueueError) -> ResponseError {
+    match error {
+        QueueError::Unknown => ResponseError::RequestTimedOut,
+        QueueError::NotLeader => ResponseError::NotLeaderOrFollower,
+        QueueError::Dropped => ResponseError::UnknownTopicOrPartition,
+        QueueError::NotHeld => ResponseError::InvalidRecordState,
+        QueueError::NoRoom | QueueError::NoSpace | QueueError::Unreadable => ResponseError::KafkaStorageError,
     }
 }
 

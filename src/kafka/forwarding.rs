@@ -59,7 +59,10 @@ pub(super) async fn answer<Q: GroupRequest>(
     request.note_on(&call.peer);
     let places = coordinators(call, &request).await;
     let first = places.first().copied().flatten();
-    let is_heartbeat = matches!(call.api.key, ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat);
+    let is_heartbeat = matches!(
+        call.api.key,
+        ApiKey::Heartbeat | ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat
+    );
     let repeatable = is_heartbeat.then_some(Repeatable::Heartbeat);
     let response = match first {
         _ if places.iter().any(|place| *place != first) => split(call, &request, &places, handler).await?,
@@ -81,7 +84,9 @@ pub(super) async fn answer<Q: GroupRequest>(
 /// coordinator and committed later offsets. In Kafka, the old coordinator refuses it.
 async fn unless_abandoned<T>(call: &KafkaCall, forwarded: impl Future<Output = T>) -> Option<T> {
     match call.api.key {
-        ApiKey::OffsetCommit => call.peer.disconnected.run_until_cancelled(forwarded).await,
+        ApiKey::OffsetCommit | ApiKey::AlterShareGroupOffsets => {
+            call.peer.disconnected.run_until_cancelled(forwarded).await
+        }
         _ => Some(forwarded.await),
     }
 }

@@ -18,3 +18,4 @@ pub(super) mod quorum;
 pub(super) mod quotas;
 pub(super) mod sasl;
 pub(super) mod scram;
+pub(crate) mod share;

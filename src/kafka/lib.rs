@@ -36,6 +36,7 @@ mod refused_batches;
 mod response;
 mod schema;
 mod server;
+mod share_sessions;
 mod sign_in;
 mod subscribed;
 mod table;

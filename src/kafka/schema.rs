@@ -68,6 +68,7 @@ pub(super) const I64: Field = Field::new(Shape::Fixed(8));
 pub(super) const UUID: Field = Field::new(Shape::Fixed(16));
 pub(super) const TEXT: Field = Field::new(Shape::Text);
 pub(super) const BLOB: Field = Field::new(Shape::Blob);
+pub(super) const I8S: Field = Field::new(Shape::Values(&Shape::Fixed(1)));
 pub(super) const I32S: Field = Field::new(Shape::Values(&Shape::Fixed(4)));
 pub(super) const TEXTS: Field = Field::new(Shape::Values(&Shape::Text));
 

@@ -62,6 +62,7 @@ impl KafkaServer {
             validators: Semaphore::new(std::thread::available_parallelism().map_or(1, |n| n.get())),
             large_validations: Semaphore::new(1),
             sessions: FetchSessions::new(config.fetch_sessions),
+            share_room: Default::default(),
             stopping: CancellationToken::new(),
             node,
             broker,

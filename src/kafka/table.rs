@@ -1,7 +1,7 @@
 //! The API table: the served requests, their versions and their layouts. The ApiVersions response, the guard, the
 //! connections and the tests of every version use it.
 
-use super::schema::{BLOB, Field, I8, I16, I32, I32S, I64, TEXT, TEXTS, UUID, array, structure};
+use super::schema::{BLOB, Field, I8, I8S, I16, I32, I32S, I64, TEXT, TEXTS, UUID, array, structure};
 use kafka_protocol::messages::ApiKey;
 
 /// A served request type.
@@ -46,6 +46,8 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16, layout: &'stat
         entry_bytes: entry_bytes(key),
     }
 }
+
+const ACKNOWLEDGEMENTS: Field = array(&[UUID, array(&[I32, array(&[I64, I64, I8S])])]);
 
 /// All served requests. The fields are in the order of Kafka's message definitions.
 #[rustfmt::skip]
@@ -116,6 +118,15 @@ pub const TABLE: &[Api] = &[
         TEXT, TEXT, I32, TEXT, TEXT, I32, TEXTS, TEXT.since(1), TEXT, array(&[UUID, I32S]),
     ]),
     api(ApiKey::ConsumerGroupDescribe, 0, 1, 0, &[TEXTS, I8]),
+    api(ApiKey::ShareGroupHeartbeat, 1, 1, 0, &[TEXT, TEXT, I32, TEXT, TEXTS]),
+    api(ApiKey::ShareGroupDescribe, 1, 1, 0, &[TEXTS, I8]),
+    api(ApiKey::ShareFetch, 1, 2, 0, &[
+        TEXT, TEXT, I32, I32, I32, I32, I32, I32, I8.since(2), I8.since(2), ACKNOWLEDGEMENTS, array(&[UUID, I32S]),
+    ]),
+    api(ApiKey::ShareAcknowledge, 1, 2, 0, &[TEXT, TEXT, I32, I8.since(2), ACKNOWLEDGEMENTS]),
+    api(ApiKey::DescribeShareGroupOffsets, 0, 1, 0, &[array(&[TEXT, array(&[TEXT, I32S])])]),
+    api(ApiKey::AlterShareGroupOffsets, 0, 0, 0, &[TEXT, array(&[TEXT, array(&[I32, I64])])]),
+    api(ApiKey::DeleteShareGroupOffsets, 0, 0, 0, &[TEXT, array(&[TEXT])]),
 ];
 
 impl Api {

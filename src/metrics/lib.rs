@@ -185,10 +185,20 @@ metrics! {
     GroupMetrics {
         /// Unread records of a group that this member coordinates, in the topics in which it has committed.
         group_lag_records: ByName<Gauge>,
-        /// Groups with members that this member coordinates, by type (classic, consumer) and state.
+        /// Groups with members that this member coordinates, by type (classic, consumer, share) and state.
         groups: ByName<Gauge>,
         /// Groups without metrics of their own, because there are too many.
         groups_left_out: Gauge,
+        /// Records that wait for a worker, in the queues of the databases that this member coordinates.
+        queue_waiting_records: ByName<Gauge>,
+        /// Records that the workers of a queue hold.
+        queue_held_records: ByName<Gauge>,
+        /// The age of a queue's oldest unfinished record.
+        queue_oldest_age_seconds: ByName<Gauge>,
+        /// Records that a queue has given up since it was declared.
+        queue_dead_letters: ByName<Gauge>,
+        /// Records of a queue whose dead letters are not written yet.
+        queue_unwritten_dead_letters: ByName<Gauge>,
     }
 
     /// Metrics of authentication and quotas.
@@ -414,6 +424,15 @@ mod tests {
         topics.topic_size_bytes.get_or_create(&topic).set(1);
         let group = vec![("group", escape("a \"b\"\n\\c"))];
         groups.group_lag_records.get_or_create(&group).set(7);
+        for gauge in [
+            &groups.queue_waiting_records,
+            &groups.queue_held_records,
+            &groups.queue_oldest_age_seconds,
+            &groups.queue_dead_letters,
+            &groups.queue_unwritten_dead_letters,
+        ] {
+            gauge.get_or_create(&group).set(1);
+        }
         for micros in [10, 2000, 60_000_000] {
             let produce = [("api", ApiName(ApiKey::Produce))];
             let durations = kafka.request_seconds.get_or_create(&produce);

@@ -4,4 +4,5 @@ pub(super) mod cluster_metrics;
 pub(super) mod collector;
 pub(super) mod group_metrics;
 pub(super) mod load;
+mod queue_metrics;
 pub(super) mod topic_metrics;

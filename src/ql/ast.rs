@@ -63,6 +63,8 @@ pub enum Statement {
     Read(Read),
     /// `RESET GROUP`.
     Reset(ResetGroup),
+    /// Declares a message group, or acknowledges its messages.
+    Queue(QueueStatement),
     /// `INFO FOR`.
     Info(Info),
     /// Declares a namespace, a database or a topic.
@@ -77,6 +79,48 @@ pub enum Statement {
     Commit,
     /// `CANCEL`: drops the declarations since BEGIN.
     Cancel,
+}
+
+/// A statement about a message group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueStatement {
+    /// The group's name.
+    pub group: String,
+    /// Its topic.
+    pub topic: TopicName,
+    /// `PARTITION`. Only `ALTER`, `ACK` and `NACK` have it.
+    pub partition: Option<u32>,
+    /// What it does.
+    pub action: QueueAction,
+}
+
+/// What a [`QueueStatement`] does. Times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum QueueAction {
+    /// `DEFINE GROUP`.
+    Define(QueueDefinition),
+    /// `ALTER GROUP .. START AT`: the position of the next message.
+    StartAt(MessagePosition),
+    /// `DROP GROUP`.
+    Drop,
+    /// `ACK`.
+    Ack(Vec<MessagePosition>),
+    /// `NACK`.
+    Nack {
+        positions: Vec<MessagePosition>,
+        delay_ms: Option<u64>,
+    },
+}
+
+/// The clauses of `DEFINE GROUP`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct QueueDefinition {
+    pub deadline_ms: u64,
+    pub deliveries: Option<u32>,
+    pub in_flight: Option<u32>,
+    pub dead_letters: Option<TopicName>,
 }
 
 /// A statement about the backup.
@@ -229,6 +273,7 @@ pub enum Info {
     Users,
     User(String),
     Groups,
+    Queues,
     /// The group, with or without `kafka:`.
     Group(String),
 }

@@ -84,6 +84,14 @@ pub enum ErrorKind {
     InvalidPosition(String),
     #[error("the group {0} does not exist")]
     NoSuchGroup(String),
+    #[error("the group {0} already exists")]
+    GroupExists(String),
+    #[error("{0} is not a group on this topic; DEFINE GROUP declares one")]
+    NotAGroup(String),
+    #[error("the group {0} chooses its messages, so it takes no AFTER, SINCE, LAST or WHERE; ALTER GROUP moves it")]
+    AfterOnGroup(String),
+    #[error("dead letters can't go to the group's own topic")]
+    DeadLetterIsTheTopic,
     #[error("sign in first")]
     NotSignedIn,
     #[error("{user} was not granted {action} on {table}")]
@@ -153,6 +161,7 @@ impl ErrorKind {
                 Code::Forbidden
             }
             Self::AlreadyExists { .. }
+            | Self::GroupExists(_)
             | Self::NotEmpty(_)
             | Self::GroupHasMembers(_)
             | Self::NodeTombstoned(_)

@@ -20,6 +20,7 @@ mod message;
 mod outcome;
 mod placement;
 mod produce;
+mod queues;
 mod quotas;
 mod read;
 mod readers;
@@ -34,7 +35,10 @@ mod wait;
 mod tests;
 
 pub use append::{MessageWriter, too_large};
+pub use leader_retry::{retry_without_leader, with_commit_timeout};
+pub use message::{memory as record_memory, record_value};
 pub use outcome::{Note, Outcome, ResultRecord};
+pub use queues::check_group_name;
 
 use super::ast::{LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
@@ -55,8 +59,9 @@ use declare::DeclarationGroup;
 use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
 use implied_database::ImpliedDatabase;
-use leader_retry::{retry_without_leader, with_commit_timeout};
+
 use members::MemberDirectory;
+use queues::QueuePlan;
 use read::MessageReader;
 use rights::Rights;
 use std::sync::Arc;
@@ -295,6 +300,24 @@ impl ScriptRun<'_> {
                     (!group.preview).then(|| self.begin_audit(rights.audit_line(Statement::Reset(group.clone()))));
                 let value = audited(entry, reset.boxed()).await?;
                 return Ok(Outcome::Value(value));
+            }
+            Statement::Queue(statement) => {
+                let line = rights.audit_line(Statement::Queue(statement.clone()));
+                match queues::plan(&engine.broker, &statement, &rights).boxed().await? {
+                    QueuePlan::Declare(command) => self.apply(by, *command, None, line).await?,
+                    QueuePlan::Reset(changes) => {
+                        audited(
+                            [self.begin_audit(line)],
+                            queues::change(&engine.broker, changes).boxed(),
+                        )
+                        .await?;
+                    }
+                    QueuePlan::Acknowledge(changes) => {
+                        return Ok(Outcome::Value(
+                            queues::change(&engine.broker, changes).boxed().await?.into(),
+                        ));
+                    }
+                }
             }
             Statement::Info(info) => {
                 let before = rights.memory.bytes();

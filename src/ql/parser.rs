@@ -6,12 +6,13 @@ mod data;
 mod declare;
 mod literal;
 mod member;
+mod queue;
 mod quota;
 mod tokens;
 mod topic;
 mod user;
 
-use super::ast::{Administration, BackupStatement, Declaration, Info, LocatedStatement, Statement};
+use super::ast::{Administration, BackupStatement, Declaration, Info, LocatedStatement, QueueAction, Statement};
 use super::error::{Error, ErrorKind, Span};
 use super::lexer::{Lexer, Token};
 use super::value::Value;
@@ -36,9 +37,9 @@ pub const MAX_STATEMENTS: usize = 100_000;
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The first words of all statements.
-const VERBS: [&str; 21] = [
+const VERBS: [&str; 23] = [
     "USE", "DEFINE", "ALTER", "DROP", "CREATE", "INSERT", "UPDATE", "UPSERT", "DELETE", "PRODUCE", "READ", "RESET",
-    "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE",
+    "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE", "ACK", "NACK",
 ];
 
 /// Values of `$name`, by name.
@@ -79,6 +80,8 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
             (Statement::Commit | Statement::Cancel, Some(_)) => group = None,
             (Statement::Commit | Statement::Cancel, None) => return invalid("there is no BEGIN before this"),
             (Statement::Use { .. } | Statement::Declare(_) | Statement::Administer(_), _) | (_, None) => {}
+            (Statement::Queue(statement), _)
+                if matches!(statement.action, QueueAction::Define(_) | QueueAction::Drop) => {}
             (_, Some(_)) => return invalid("only USE and declarations may stand between BEGIN and COMMIT"),
         }
         if statements.len() == MAX_STATEMENTS {
@@ -224,6 +227,8 @@ impl<'s> Parser<'s> {
             "PRODUCE" => self.produce(),
             "READ" => self.read(),
             "RESET" => self.reset(),
+            "ACK" => self.ack().map(Statement::Queue),
+            "NACK" => self.nack().map(Statement::Queue),
             "GRANT" => Ok(Statement::Administer(Administration::Grant(self.grant("TO")?))),
             "REVOKE" => Ok(Statement::Administer(Administration::Revoke(self.grant("FROM")?))),
             "INFO" => self.info().map(Statement::Info),
@@ -245,7 +250,8 @@ impl<'s> Parser<'s> {
     }
 
     fn define(&mut self) -> Result<Statement, Error> {
-        match self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "NODE", "USER"])? {
+        match self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "NODE", "USER", "GROUP"])? {
+            "GROUP" => self.define_group().map(Statement::Queue),
             "NAMESPACE" => self.define_namespace().map(Statement::Declare),
             "DATABASE" => self.define_database().map(Statement::Declare),
             "TOPIC" => self.define_topic().map(Statement::Declare),
@@ -256,7 +262,8 @@ impl<'s> Parser<'s> {
     }
 
     fn alter(&mut self) -> Result<Statement, Error> {
-        match self.one_of(&["NAMESPACE", "TOPIC", "REPLICA", "STORE", "USER", "QUOTA"])? {
+        match self.one_of(&["NAMESPACE", "TOPIC", "REPLICA", "STORE", "USER", "QUOTA", "GROUP"])? {
+            "GROUP" => self.alter_group().map(Statement::Queue),
             "NAMESPACE" => self.alter_namespace().map(Statement::Declare),
             "TOPIC" => self.alter_topic().map(Statement::Declare),
             "REPLICA" => self.alter_replica().map(Statement::Administer),
@@ -267,8 +274,9 @@ impl<'s> Parser<'s> {
     }
 
     fn drop_(&mut self) -> Result<Statement, Error> {
-        let what = self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "USER"])?;
+        let what = self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "USER", "GROUP"])?;
         Ok(match what {
+            "GROUP" => Statement::Queue(self.drop_group()?),
             "NAMESPACE" => Statement::Declare(Declaration::DropNamespace(self.name(ObjectKind::Namespace)?)),
             "DATABASE" => Statement::Declare(Declaration::DropDatabase(self.name(ObjectKind::Database)?)),
             "TOPIC" => Statement::Declare(Declaration::DropTopic(self.topic()?)),
@@ -291,6 +299,7 @@ impl<'s> Parser<'s> {
             "USER",
             "GROUPS",
             "GROUP",
+            "QUEUES",
             "QUOTAS",
             "BACKUP",
         ];
@@ -308,6 +317,7 @@ impl<'s> Parser<'s> {
             "USERS" => Info::Users,
             "USER" => Info::User(self.name(ObjectKind::User)?),
             "GROUPS" => Info::Groups,
+            "QUEUES" => Info::Queues,
             _ => Info::Group(self.string()?),
         })
     }

@@ -93,15 +93,49 @@ impl Display for Statement {
                 Info::Users => f.write_str("INFO FOR USERS"),
                 Info::User(user) => write!(f, "INFO FOR USER {}", Identifier(user)),
                 Info::Groups => f.write_str("INFO FOR GROUPS"),
+                Info::Queues => f.write_str("INFO FOR QUEUES"),
                 Info::Group(group) => write!(f, "INFO FOR GROUP {}", Quoted(group)),
             },
             Self::Declare(declaration) => declaration.fmt(f),
             Self::Administer(administration) => administration.fmt(f),
             Self::Backup(backup) => backup.fmt(f),
+            Self::Queue(statement) => statement.fmt(f),
             Self::Begin => f.write_str("BEGIN"),
             Self::Commit => f.write_str("COMMIT"),
             Self::Cancel => f.write_str("CANCEL"),
         }
+    }
+}
+
+impl Display for QueueStatement {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let topic = &self.topic;
+        let group = Quoted(&self.group);
+        let (verb, positions, delay_ms) = match &self.action {
+            QueueAction::Define(definition) => {
+                write!(
+                    f,
+                    "DEFINE GROUP {group} ON TOPIC {topic} ACK DEADLINE {}",
+                    time(definition.deadline_ms)
+                )?;
+                clause(f, "DELIVERIES", definition.deliveries)?;
+                clause(f, "IN FLIGHT", definition.in_flight)?;
+                return clause(f, "DEAD LETTER TO", definition.dead_letters.as_ref());
+            }
+            QueueAction::StartAt(position) => {
+                write!(f, "ALTER GROUP {group} ON TOPIC {topic}")?;
+                clause(f, "PARTITION", self.partition)?;
+                return write!(f, " START AT {position}");
+            }
+            QueueAction::Drop => return write!(f, "DROP GROUP {group} ON TOPIC {topic}"),
+            QueueAction::Ack(positions) => ("ACK", positions, None),
+            QueueAction::Nack { positions, delay_ms } => ("NACK", positions, *delay_ms),
+        };
+        write!(f, "{verb} {topic}")?;
+        clause(f, "PARTITION", self.partition)?;
+        write!(f, " FOR CONSUMER {group} AT ")?;
+        list(f, positions)?;
+        clause(f, "DELAY", delay_ms.map(time))
     }
 }
 

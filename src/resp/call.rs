@@ -190,7 +190,7 @@ impl RespCall<'_> {
         }
     }
 
-    fn forbidden(&self, action: Action, key: &[u8]) -> RespError {
+    pub fn forbidden(&self, action: Action, key: &[u8]) -> RespError {
         let key = shown(key);
         let name = self.row.name;
         if self.peer.logged.is_new((self.number, &key)) {

@@ -10,7 +10,7 @@ use super::table::{CommandKind, CommandRow, find};
 use super::transaction::{self, Transaction};
 use super::write::{append, xadd, xtrim};
 use super::xread::{XreadArguments, xread};
-use super::{read, session};
+use super::{groups, locks, read, session};
 use connections::ResponsePermit;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
@@ -40,20 +40,28 @@ impl Request {
         Self { command, number, row }
     }
 
+    pub(crate) fn is(&self, kind: CommandKind) -> bool {
+        self.row.is_some_and(|row| row.kind == kind)
+    }
+
     /// True if the next command may begin before this one is answered.
     pub(crate) fn is_append(&self) -> bool {
-        self.row.is_some_and(|row| row.kind == CommandKind::Xadd)
+        self.is(CommandKind::Xadd)
     }
 
     /// True if the reply may hold entries.
     pub(crate) fn is_read(&self) -> bool {
-        use CommandKind::{Exec, Xinfo, Xrange, Xread, Xrevrange};
-        self.row
-            .is_some_and(|row| matches!(row.kind, Exec | Xinfo | Xrange | Xread | Xrevrange))
+        use CommandKind::{Exec, Xautoclaim, Xclaim, Xinfo, Xrange, Xread, Xreadgroup, Xrevrange};
+        self.row.is_some_and(|row| {
+            matches!(
+                row.kind,
+                Exec | Xautoclaim | Xclaim | Xinfo | Xrange | Xread | Xreadgroup | Xrevrange
+            )
+        })
     }
 
     pub(crate) fn is_exec(&self) -> bool {
-        self.row.is_some_and(|row| row.kind == CommandKind::Exec)
+        self.is(CommandKind::Exec)
     }
 
     /// True if the command is queued after MULTI, or refused there.
@@ -64,10 +72,12 @@ impl Request {
     /// How long the command may take.
     pub(crate) fn duration(&self) -> CommandDuration {
         match self.row.map(|row| row.kind) {
-            Some(CommandKind::Xread) if XreadArguments::parse(&self.command).is_ok_and(|read| read.block.is_some()) => {
+            Some(CommandKind::Xread | CommandKind::Xreadgroup)
+                if XreadArguments::parse(&self.command).is_ok_and(|read| read.block.is_some()) =>
+            {
                 CommandDuration::MayBlock
             }
-            Some(CommandKind::Xread | CommandKind::Exec) => CommandDuration::Long,
+            Some(CommandKind::Xread | CommandKind::Xreadgroup | CommandKind::Exec) => CommandDuration::Long,
             _ => CommandDuration::Short,
         }
     }
@@ -160,6 +170,18 @@ pub(crate) async fn run(
         CommandKind::Xinfo => read::xinfo(call, command, permit).await,
         CommandKind::Xread => xread(call, command, session.protocol, permit).await,
         CommandKind::Xtrim => xtrim(call, command).await,
+        CommandKind::Xgroup => groups::xgroup(call, command).boxed().await,
+        CommandKind::Xreadgroup => {
+            groups::xreadgroup(call, command, session.protocol, permit)
+                .boxed()
+                .await
+        }
+        CommandKind::Xack => groups::xack(call, command).boxed().await,
+        CommandKind::Xpending => groups::xpending(call, command, permit).boxed().await,
+        CommandKind::Xclaim => groups::xclaim(call, command, permit).boxed().await,
+        CommandKind::Xautoclaim => groups::xautoclaim(call, command, permit).boxed().await,
+        CommandKind::Script => locks::script(command),
+        CommandKind::Set | CommandKind::Evalsha => Err(locks::not_supported(call.row.name)),
         CommandKind::Multi => transaction::multi(session),
         CommandKind::Discard => transaction::discard(session),
         // `begin` and `execute` handle these.

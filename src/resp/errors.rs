@@ -3,12 +3,13 @@
 //! |---|---|---|
 //! | Rejected: surely not applied | `TRYAGAIN` | send it again |
 //! | Unknown: it may be applied | `ERR it is not known whether this was done: ..` | check before sending it again |
-//! | Invalid | `ERR`, `NOAUTH`, `WRONGPASS`, `NOPERM`, `NOPROTO`, `EXECABORT` | correct the command |
+//! | Invalid | `ERR`, `NOAUTH`, `WRONGPASS`, `NOPERM`, `NOPROTO`, `EXECABORT`, `NOGROUP`, `BUSYGROUP` | correct the command |
 //! | this member takes no writes | `READONLY` | use another member |
 //! | Fatal | `TRYAGAIN` | use another member |
 
 use auth::topic_names::NameError;
 use auth::{NotAuthenticated, SignInError};
+use broker::queues::QueueError;
 use broker::{AccessError, DeleteError};
 use cluster::raft::ProposeError;
 use partition_log::ReadError;
@@ -27,6 +28,8 @@ pub(crate) enum ErrorWord {
     ReadOnly,
     TryAgain,
     ExecAbort,
+    NoGroup,
+    BusyGroup,
 }
 
 /// The error reply of a command.
@@ -107,6 +110,9 @@ impl From<NameError> for RespError {
 impl From<ErrorKind> for RespError {
     fn from(kind: ErrorKind) -> Self {
         let word = match (&kind, kind.code()) {
+            (ErrorKind::GroupExists(_), _) => {
+                return Self::new(ErrorWord::BusyGroup, "Consumer Group name already exists");
+            }
             (ErrorKind::NotWritable, _) => ErrorWord::ReadOnly,
             // The text says that the outcome is unknown. `TRYAGAIN` would make clients repeat the command.
             (ErrorKind::OutcomeUnknown(_), _) => ErrorWord::Err,
@@ -122,6 +128,15 @@ impl From<ErrorKind> for RespError {
 impl From<ProposeError> for RespError {
     fn from(error: ProposeError) -> Self {
         ErrorKind::from(error).into()
+    }
+}
+
+impl From<QueueError> for RespError {
+    fn from(error: QueueError) -> Self {
+        match error {
+            QueueError::Dropped => Self::new(ErrorWord::NoGroup, error.to_string()),
+            error => ErrorKind::from(error).into(),
+        }
     }
 }
 

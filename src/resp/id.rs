@@ -62,6 +62,20 @@ impl Ids {
         format!("{}-{}", self.base.saturating_add(position), self.partition)
     }
 
+    /// The id of the entry before this offset; `0-0` if there never was one.
+    pub(crate) fn before(self, offset: Offset) -> String {
+        if offset > Offset(0) {
+            self.of(offset - 1)
+        } else {
+            "0-0".to_owned()
+        }
+    }
+
+    /// The offset of the entry with exactly this id, if the stream can have one.
+    pub(crate) fn exact(self, id: Id) -> Option<Offset> {
+        Some(self.at_or_after(id)).filter(|offset| *offset < self.after(id))
+    }
+
     /// The first offset whose id is `id` or larger.
     pub(crate) fn at_or_after(self, id: Id) -> Offset {
         self.offset(id, u64::from(self.partition) >= id.second)

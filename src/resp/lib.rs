@@ -3,6 +3,7 @@
 //! ```text
 //!   socket -> decode -> table -> dispatch --+-- session   AUTH, HELLO, PING, ..
 //!     ^                                     +-- write     XADD -> ql::exec::MessageWriter (as CREATE), XTRIM -> broker
+//!     |                                     +-- groups    XGROUP, XREADGROUP, XACK, .. -> broker::queues
 //!     |                                     +-- transaction   MULTI, EXEC, DISCARD
 //!     |                                     +-- read, xread   stream -> broker, wherever a partition is led -> entries
 //!     +----------- connection <---- reply <-+
@@ -19,9 +20,11 @@ mod decode;
 mod dispatch;
 mod entries;
 mod errors;
+mod groups;
 mod id;
 mod keys;
 mod last_entries;
+mod locks;
 mod number;
 mod read;
 mod reply;

@@ -4,6 +4,7 @@
 use super::call::RespCall;
 use super::decode::Command;
 use super::errors::RespError;
+use super::groups;
 use super::id::Ids;
 use super::keys::Key;
 use super::number::integer;
@@ -125,7 +126,7 @@ pub(crate) fn count(text: &[u8]) -> Result<usize, RespError> {
     Ok(usize::try_from(number.max(0)).unwrap_or(usize::MAX))
 }
 
-/// XINFO STREAM key.
+/// XINFO STREAM key, and the subcommands about groups.
 pub(crate) async fn xinfo(
     call: &RespCall<'_>,
     command: &Command,
@@ -139,11 +140,8 @@ pub(crate) async fn xinfo(
                 "XINFO STREAM .. FULL is not supported; read the entries with XRANGE",
             ));
         }
-        (b"groups" | b"consumers", _) => {
-            return Err(RespError::invalid(
-                "consumer groups are Kafka's; list them with INFO FOR TOPIC in TessariQL",
-            ));
-        }
+        (b"groups", 3) => return Box::pin(groups::xinfo_groups(call, command, permit)).await,
+        (b"consumers", 4) => return Box::pin(groups::xinfo_consumers(call, command, permit)).await,
         _ => return Err(unknown_subcommand("XINFO", subcommand)),
     }
     let raw = command.argument(2);
@@ -163,17 +161,14 @@ pub(crate) async fn xinfo(
         .read_entries(call, entry_at(end - 1), first.size(), permit)
         .await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
-    let id = |offset: Offset| match offset {
-        Offset(..0) => Reply::text("0-0"),
-        _ => Reply::text(stream.ids().of(offset)),
-    };
+    let id = |offset: Offset| Reply::text(stream.ids().before(offset + 1));
     let facts = [
         ("length", Reply::Int(end - start)),
         ("last-generated-id", id(end - 1)),
         ("max-deleted-entry-id", id(start - 1)),
         ("entries-added", Reply::Int(end.0)),
         ("recorded-first-entry-id", id(first.first_offset.unwrap_or(Offset::MIN))),
-        ("groups", Reply::Int(0)),
+        ("groups", Reply::Int(groups::groups_of(call, &stream)?.len() as i64)),
         ("first-entry", shown(first)),
         ("last-entry", shown(last)),
     ];

@@ -54,6 +54,12 @@ pub(crate) struct EncodedEntries {
 }
 
 impl EncodedEntries {
+    /// Adds an encoded entry.
+    pub(crate) fn push(&mut self, entry: &[u8]) {
+        self.starts.push(self.bytes.len());
+        self.bytes.extend_from_slice(entry);
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.starts.len()
     }

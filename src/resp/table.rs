@@ -10,6 +10,7 @@ pub(crate) enum CommandKind {
     Command,
     Discard,
     Echo,
+    Evalsha,
     Exec,
     Exists,
     Hello,
@@ -18,13 +19,21 @@ pub(crate) enum CommandKind {
     Ping,
     Quit,
     Reset,
+    Script,
     Select,
+    Set,
     Type,
+    Xack,
     Xadd,
+    Xautoclaim,
+    Xclaim,
+    Xgroup,
     Xinfo,
     Xlen,
+    Xpending,
     Xrange,
     Xread,
+    Xreadgroup,
     Xrevrange,
     Xtrim,
     /// Not supported, with the reason.
@@ -58,7 +67,6 @@ pub(crate) struct CommandRow {
     pub kind: CommandKind,
 }
 
-const NO_GROUPS: &str = "use Kafka's consumer groups or READ .. FOR CONSUMER in TessariQL; XREAD reads without a group";
 const APPEND_ONLY: &str = "a topic is append-only; XTRIM or the topic's RETAIN removes its oldest entries";
 const NO_CONDITIONS: &str = "transactions can't be made conditional; MULTI and EXEC work without it";
 
@@ -67,6 +75,7 @@ const READ: &[&str] = &["readonly"];
 const FAST: &[&str] = &["readonly", "fast"];
 const BLOCKING: &[&str] = &["readonly", "blocking", "movablekeys"];
 const WRITE: &[&str] = &["write"];
+const BLOCKING_WRITE: &[&str] = &["write", "blocking", "movablekeys"];
 const NO_FLAGS: &[&str] = &[];
 const CONTROL: &[&str] = &["fast"];
 const NO_AUTH: &[&str] = &["fast", "no_auth"];
@@ -101,6 +110,7 @@ pub(crate) const TABLE: &[CommandRow] = &[
     refused("del", APPEND_ONLY),
     row("discard", 1..=1, CONTROL, NO_KEY, CommandKind::Discard),
     row("echo", 2..=2, FAST, NO_KEY, CommandKind::Echo),
+    row("evalsha", 3..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Evalsha),
     row("exec", 1..=1, CONTROL, NO_KEY, CommandKind::Exec),
     row("exists", 2..=UNLIMITED, FAST, (1, -1, 1), CommandKind::Exists),
     row("hello", 1..=UNLIMITED, NO_AUTH, NO_KEY, CommandKind::Hello),
@@ -109,24 +119,32 @@ pub(crate) const TABLE: &[CommandRow] = &[
     row("ping", 1..=2, FAST, NO_KEY, CommandKind::Ping),
     row("quit", 1..=UNLIMITED, NO_AUTH, NO_KEY, CommandKind::Quit),
     row("reset", 1..=1, NO_AUTH, NO_KEY, CommandKind::Reset),
+    row("script", 2..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Script),
     row("select", 2..=2, FAST, NO_KEY, CommandKind::Select),
+    row("set", 3..=UNLIMITED, NO_FLAGS, NO_KEY, CommandKind::Set),
     row("type", 2..=2, FAST, KEY, CommandKind::Type),
     refused("unlink", APPEND_ONLY),
     refused("watch", NO_CONDITIONS),
-    refused("xack", NO_GROUPS),
-    refused("xackdel", NO_GROUPS),
+    row("xack", 4..=UNLIMITED, WRITE, KEY, CommandKind::Xack),
+    refused("xackdel", APPEND_ONLY),
     row("xadd", 5..=UNLIMITED, WRITE, KEY, CommandKind::Xadd),
-    refused("xautoclaim", NO_GROUPS),
-    refused("xclaim", NO_GROUPS),
+    row("xautoclaim", 6..=UNLIMITED, WRITE, KEY, CommandKind::Xautoclaim),
+    row("xclaim", 6..=UNLIMITED, WRITE, KEY, CommandKind::Xclaim),
     refused("xdel", APPEND_ONLY),
     refused("xdelex", APPEND_ONLY),
-    refused("xgroup", NO_GROUPS),
+    row("xgroup", 2..=UNLIMITED, WRITE, (2, 2, 1), CommandKind::Xgroup),
     row("xinfo", 2..=UNLIMITED, READ, (2, 2, 1), CommandKind::Xinfo),
     row("xlen", 2..=2, FAST, KEY, CommandKind::Xlen),
-    refused("xpending", NO_GROUPS),
+    row("xpending", 3..=UNLIMITED, READ, KEY, CommandKind::Xpending),
     row("xrange", 4..=6, READ, KEY, CommandKind::Xrange),
     row("xread", 4..=UNLIMITED, BLOCKING, NO_KEY, CommandKind::Xread),
-    refused("xreadgroup", NO_GROUPS),
+    row(
+        "xreadgroup",
+        7..=UNLIMITED,
+        BLOCKING_WRITE,
+        NO_KEY,
+        CommandKind::Xreadgroup,
+    ),
     row("xrevrange", 4..=6, READ, KEY, CommandKind::Xrevrange),
     refused("xsetid", APPEND_ONLY),
     row("xtrim", 4..=UNLIMITED, WRITE, KEY, CommandKind::Xtrim),

@@ -14,6 +14,7 @@ use super::command_metrics::count_done;
 use super::connection::READ_AHEAD_BYTES;
 use super::dispatch::{self, Request};
 use super::errors::{ErrorWord, RespError};
+use super::locks;
 use super::reply::{Reply, array};
 use super::table::CommandKind;
 use super::write::{append, xadd};
@@ -115,10 +116,20 @@ pub(crate) async fn exec(
     let Transaction { commands, held, .. } = transaction;
     // The connection now holds the same amount in the budget for complete requests.
     drop(held);
+    let Some(within) = locks::without_lock(&commands) else {
+        return Err(RespError::new(
+            ErrorWord::ExecAbort,
+            "Transaction discarded: SET and EVALSHA are not supported.",
+        ));
+    };
+    let has_lock = within.len() < commands.len();
     let mut out = Vec::new();
     array(&mut out, commands.len());
+    if has_lock {
+        Reply::Simple("OK").write(session.protocol, &mut out);
+    }
     let max_bytes = peer.shared.config.answer_bytes;
-    for run in commands.chunk_by(|one, next| one.is_append() && next.is_append()) {
+    for run in within.chunk_by(|one, next| one.is_append() && next.is_append()) {
         let since = Instant::now();
         let replies = if run[0].is_append() {
             append_together(peer, run).await
@@ -137,6 +148,9 @@ pub(crate) async fn exec(
             count_done(&peer.shared.metrics, request.number, since, reply.refused());
             reply.write(session.protocol, &mut out);
         }
+    }
+    if has_lock {
+        Reply::Int(1).write(session.protocol, &mut out);
     }
     Ok(Reply::Written(out))
 }

@@ -28,29 +28,43 @@ pub(crate) const MAX_KEYS: usize = 1000;
 /// A longer BLOCK counts as unlimited: 30 years in milliseconds.
 const MAX_BLOCK_MS: u64 = 30 * 366 * 24 * 60 * 60 * 1000;
 
-/// The arguments of XREAD.
+/// The arguments of XREAD and XREADGROUP.
 pub(crate) struct XreadArguments<'c> {
-    count: usize,
+    /// The group and the consumer.
+    pub group: Option<(&'c [u8], &'c [u8])>,
+    pub is_noack: bool,
+    pub count: usize,
     /// How long to block; `None`: not at all; zero: without limit.
     pub block: Option<Duration>,
     /// Keys, each with its start.
-    streams: Vec<(&'c [u8], Start)>,
+    pub streams: Vec<(&'c [u8], Start)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Start {
+pub(crate) enum Start {
     /// After this id.
     After(Id),
-    /// `$`: only new entries.
+    /// `$`: only new entries. `>`: those that are new to the group.
     New,
     /// `+`: the last entry.
     Last,
 }
 
 impl<'c> XreadArguments<'c> {
-    /// Parses XREAD [COUNT n] [BLOCK ms] STREAMS key .. id ..
+    /// Until when the command blocks. A transaction never does.
+    pub(crate) fn deadline(&self, call: &RespCall<'_>) -> Instant {
+        match self.block.filter(|_| call.exec_bytes.is_none()) {
+            Some(Duration::ZERO) => Instant::now() + Duration::from_millis(MAX_BLOCK_MS),
+            block => Instant::now() + block.unwrap_or_default(),
+        }
+    }
+
+    /// Parses XREAD [COUNT n] [BLOCK ms] STREAMS key .. id .., or XREADGROUP with GROUP and NOACK besides.
     pub(crate) fn parse(command: &'c Command) -> Result<Self, RespError> {
         let (mut max_entries, mut block) = (0, None);
+        let is_of_group = command.name().eq_ignore_ascii_case(b"xreadgroup");
+        let mut group = None;
+        let mut is_noack = false;
         let mut at = 1;
         loop {
             let option = command.get(at).ok_or_else(RespError::syntax)?.to_ascii_lowercase();
@@ -62,6 +76,14 @@ impl<'c> XreadArguments<'c> {
                     let millis = integer(argument).ok_or_else(wrong)?;
                     let millis = u64::try_from(millis).map_err(|_| RespError::invalid("timeout is negative"))?;
                     block = Some(Duration::from_millis(millis.min(MAX_BLOCK_MS)));
+                }
+                b"group" if is_of_group => {
+                    group = Some((argument, command.get(at + 2).ok_or_else(RespError::syntax)?));
+                    at += 1;
+                }
+                b"noack" if is_of_group => {
+                    is_noack = true;
+                    at -= 1;
                 }
                 b"streams" => break,
                 _ => return Err(RespError::syntax()),
@@ -81,6 +103,10 @@ impl<'c> XreadArguments<'c> {
             )));
         }
         let start = |id: &[u8]| match id {
+            b">" if is_of_group => Ok(Start::New),
+            b"$" | b"+" if is_of_group => Err(RespError::invalid(
+                "XREADGROUP takes > for new entries, or an ID for pending ones",
+            )),
             b"$" => Ok(Start::New),
             b"+" => Ok(Start::Last),
             b">" => Err(RespError::invalid(
@@ -90,6 +116,8 @@ impl<'c> XreadArguments<'c> {
         };
         let ids = command.from(at + 1 + half).map(start).collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
+            group,
+            is_noack,
             // As in Redis, 0 means no limit.
             count: if max_entries == 0 { usize::MAX } else { max_entries },
             block,
@@ -114,10 +142,7 @@ pub(crate) async fn xread(
 ) -> Result<Reply, RespError> {
     let shared = call.shared;
     let requested = XreadArguments::parse(command)?;
-    // A transaction never blocks.
-    let block = requested.block.filter(|_| call.exec_bytes.is_none());
-    let timeout = block.filter(|block| !block.is_zero());
-    let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    let deadline = requested.deadline(call);
     let cursor = |(key, start)| StreamCursor { key, start, at: None };
     let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
@@ -137,11 +162,7 @@ pub(crate) async fn xread(
         }
         // Release the memory budget while blocked.
         *permit = ResponsePermit::default();
-        let left = match (block, deadline) {
-            (None, _) => Duration::ZERO,
-            (Some(_), None) => Duration::MAX,
-            (Some(_), Some(deadline)) => deadline.saturating_duration_since(Instant::now()),
-        };
+        let left = deadline - Instant::now();
         if left.is_zero() || shared.stopping.is_cancelled() {
             return Ok(Reply::NullArray);
         }
@@ -217,7 +238,7 @@ async fn read<'c>(
     Ok(found)
 }
 
-fn written(found: &[(&[u8], EncodedEntries)], protocol: RespVersion) -> Reply {
+pub(crate) fn written(found: &[(&[u8], EncodedEntries)], protocol: RespVersion) -> Reply {
     let size: usize = found.iter().map(|(key, taken)| key.len() + taken.size() + 64).sum();
     let mut out = Vec::with_capacity(size);
     let (kind, each): (char, &[u8]) = match protocol {

@@ -132,7 +132,10 @@ mod tests {
             other => panic!("{line}: {other:?}"),
         };
         assert!(said("\\?").contains("\\du") && said("help").contains("Tab completes"));
-        assert_eq!(said("help drop topic;"), "  DROP TOPIC <topic>\n");
+        assert_eq!(
+            said("help drop topic;"),
+            "  DROP GROUP 'workers' ON TOPIC <topic>\n  DROP TOPIC <topic>\n"
+        );
         assert!(said("\\h nonsense").contains("no statement has the words nonsense"));
         assert!(said("\\z 1").starts_with("\\z 1 is not a command"));
         for name in names() {

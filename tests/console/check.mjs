@@ -228,6 +228,9 @@ async function script({ page, go, fine }) {
   assert.equal(await field.inputValue(), "READ FROM shop.orders.`checked-topic`");
   await page.keyboard.press("Control+Enter");
   await page.getByRole("cell", { name: HOSTILE }).first().waitFor();
+  await field.fill(`DEFINE GROUP 'sorters' ON TOPIC shop.orders.\`checked-topic\` ACK DEADLINE 1m; INFO FOR QUEUES`);
+  await page.keyboard.press("Control+Enter");
+  await page.getByText("in_flight").first().waitFor();
   await field.fill("INFO FOR TOPIC shop.orders.nothing");
   await page.keyboard.press("Control+Enter");
   await page.getByRole("alert").filter({ hasText: "does not exist" }).waitFor();
@@ -235,6 +238,9 @@ async function script({ page, go, fine }) {
   await page.getByRole("listitem").filter({ hasText: "READ FROM" }).first().waitFor();
   await go("#/connectors");
   await heading(page, /^Connectors/);
+  await go("#/queues");
+  await row(page, "sorters").getByRole("link", { name: "checked-topic" }).click();
+  await heading(page, /^checked-topic/);
   fine();
 }
 
@@ -337,7 +343,7 @@ async function phone(browser, url, prepare) {
   await one.go("");
   await prepare?.(one.page);
   for (const hash of ["overview", "topics", "topics/shop/orders/payments", "topics/shop/orders/payments/partitions",
-    "groups", "groups/nightly-report", "connectors", "query", "users"]) {
+    "groups", "groups/nightly-report", "queues", "connectors", "query", "users"]) {
     await one.go(`#/${hash}`);
     await one.page.locator("main h1").waitFor();
     const width = await one.page.evaluate(() => document.documentElement.scrollWidth);

@@ -138,6 +138,9 @@ export class Mock {
           retain_bytes, compact: one.compact, leaderless: 0, under_replicated: under,
           written: Array.from({ length: partitions }, (_, at) => this.end(one, at)).reduce((a, b) => a + b) };
       }),
+      QUEUES: () => [
+        { name: "receipts", type: "share", topic: "shop.orders.payments", waiting: 1200, held: 40, dead_letters: 3 },
+      ],
       GROUPS: () => this.groups().map(({ client, ...one }) => one),
       USERS: () => this.users.map(({ password, ...one }) => one),
       HEALTH: () => {

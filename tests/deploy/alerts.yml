@@ -32,6 +32,8 @@ tests:
       - {series: 'tessaridb_kafka_request_seconds_bucket{job="tessaridb", instance="a", api="Produce", le="+Inf"}', values: 0+100x500}
       - {series: 'tessaridb_resp_connections_closed_total{job="tessaridb", instance="a", reason="address"}', values: 0+1x500}
       - {series: 'tessaridb_sign_ins_total{job="tessaridb", instance="a", outcome="refused"}', values: 0+60x500}
+      - {series: 'tessaridb_queue_unwritten_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 3x500}
+      - {series: 'tessaridb_queue_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 7x500}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h
@@ -42,6 +44,7 @@ tests:
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedFolder"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
+          - {labels: '{alertname="TessaridbDeadLettersStuck"}', value: 1}
           - {labels: '{alertname="TessaridbDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFillsWithinADay"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFull"}', value: 1}

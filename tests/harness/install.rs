@@ -108,6 +108,24 @@ fn read(file: &Path) -> String {
     std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
+/// The folder with the programs of a pinned package from conda-forge.
+pub fn conda_package(name: &str, package: &str) -> PathBuf {
+    let root = installed(name, package, |root| {
+        run(Command::new("micromamba")
+            .args([
+                "create",
+                "--yes",
+                "--quiet",
+                "--channel",
+                "conda-forge",
+                package,
+                "--prefix",
+            ])
+            .arg(root.join("env")));
+    });
+    root.join("env/bin")
+}
+
 /// Runs a command. A failure fails the test.
 pub fn run(command: &mut Command) {
     let out = command

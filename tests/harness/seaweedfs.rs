@@ -1,7 +1,7 @@
 //! SeaweedFS as a real S3 server, with the bucket `backup`.
 
 use crate::daemon::{Daemon, free_port};
-use crate::install::{installed, run};
+use crate::install::conda_package;
 use anyhow::Result;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,20 +16,7 @@ pub const KEYS: [(&str, &str); 2] = [
 
 /// Installs the program `weed`.
 pub fn install() -> PathBuf {
-    let root = installed("seaweedfs", PACKAGE, |root| {
-        run(Command::new("micromamba")
-            .args([
-                "create",
-                "--yes",
-                "--quiet",
-                "--channel",
-                "conda-forge",
-                PACKAGE,
-                "--prefix",
-            ])
-            .arg(root.join("env")));
-    });
-    root.join("env/bin/weed")
+    conda_package("seaweedfs", PACKAGE).join("weed")
 }
 
 /// A running server. Dropping it kills the server, and deletes its objects.

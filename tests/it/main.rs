@@ -8,6 +8,7 @@ mod cluster;
 mod connect;
 mod kafka;
 mod operations;
+mod queues;
 mod resp;
 mod security;
 mod storage;

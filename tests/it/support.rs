@@ -8,4 +8,5 @@ pub mod machine;
 pub mod postgres;
 pub mod requests;
 pub mod sandbox;
+pub mod scripts;
 pub mod watcher;

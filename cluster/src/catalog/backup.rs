@@ -1,6 +1,7 @@
 //! What the catalog knows of the backup: its schedule, and the restores. The bucket's address and keys are not here.
 
 use super::command::CatalogCommand;
+use super::queues::Queue;
 use super::state::{CatalogState, GroupRecord, SavedCatalog};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -87,6 +88,9 @@ pub enum BackupCommand {
         id: Uuid,
         saved: SavedCatalog,
         groups: Vec<GroupRecord>,
+        /// The queues of the restored topics. They begin with their first unfinished records.
+        #[serde(default)]
+        queues: Vec<Queue>,
         skipped: Vec<String>,
     },
     /// Ends a restore, and drops its topics.

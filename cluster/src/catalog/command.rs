@@ -8,18 +8,19 @@ use super::backup::BackupCommand;
 use super::cleanup::{Cleanup, CleanupChange};
 use super::error::CatalogError;
 use super::grants::Grant;
+use super::group_settings::{GroupSetting, SettingValue};
 use super::member::MemberCommand;
 use super::model::{Acknowledge, PasswordHash, Role, Scope, Topic, User};
+use super::queues::Queue;
 use super::quotas::{QuotaEntity, QuotaKind};
 use super::sign_ins::Guess;
 use super::state::GroupRecord;
-use super::state::GroupSetting;
 use super::version::check_supported;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use storage::ids::{BrokerId, DatabaseId, NodeId, RangeId, TopicId, UserId};
+use storage::ids::{BrokerId, DatabaseId, NodeId, QueueId, RangeId, TopicId, UserId};
 use storage::machine::{NewerVersion, Payload};
 use uuid::Uuid;
 
@@ -213,8 +214,12 @@ pub enum CatalogCommand {
     AlterGroup {
         scope: Scope,
         group: String,
-        changes: Vec<(GroupSetting, Option<u32>)>,
+        changes: Vec<(GroupSetting, Option<SettingValue>)>,
     },
+    /// Declares a queue. If a share group has one on the topic already, that one stays.
+    DefineQueue(Box<Queue>),
+    /// Drops those of the queues that exist.
+    DropQueues(Vec<(TopicId, QueueId)>),
     /// A command on behalf of a user whose rights were checked before. It is refused if those rights have changed
     /// since.
     OnBehalfOf {
@@ -297,6 +302,11 @@ impl CatalogCommand {
             },
             None => self,
         }
+    }
+
+    /// The command that drops these queues.
+    pub fn drop_queues<'q>(queues: impl IntoIterator<Item = &'q Arc<Queue>>) -> Self {
+        Self::DropQueues(queues.into_iter().map(|queue| (queue.topic, queue.id)).collect())
     }
 
     /// Whether it drops a topic.

@@ -17,6 +17,7 @@ pub enum ObjectKind {
     User,
     Replica,
     Listener,
+    Group,
 }
 
 /// Why a command was refused. Nothing was changed.
@@ -50,7 +51,7 @@ pub enum CatalogError {
     TooManyTopics { max: u32 },
     /// The tenant has used up its share of the catalog.
     #[error(
-        "this database or namespace has used up its share of the catalog; drop topics, users or grants that are not needed"
+        "this database or namespace has used up its share of the catalog; drop topics, groups, users or grants that are not needed"
     )]
     NoRoom,
     /// The store would have users but no owner.

@@ -18,6 +18,7 @@ impl CatalogCommand {
             | Self::DropNamespace { .. }
             | Self::DropDatabase { .. }
             | Self::DropTopic { .. }
+            | Self::DropQueues(_)
             | Self::MarkEndingGroups { .. }
             | Self::ForgetGroups { .. } => SpaceUse::Deletion,
             Self::InitializeStore { .. }
@@ -41,6 +42,7 @@ impl CatalogCommand {
             | Self::Grant { .. }
             | Self::AlterQuota { .. }
             | Self::RecordGroup(_)
+            | Self::DefineQueue(_)
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
                 BackupCommand::Schedule(_) => SpaceUse::Upkeep,

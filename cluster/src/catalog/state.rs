@@ -5,6 +5,7 @@ use super::backup::BackupState;
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
 use super::grants::Resource;
+use super::group_settings::GroupSettings;
 use super::member::Member;
 use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, Topic, User};
 use super::moves::MoveSettings;
@@ -14,6 +15,7 @@ use super::sign_ins::SignIns;
 use dropped::Dropped;
 use groups::{DroppedDatabase, GroupRecords};
 use imbl::{OrdMap, OrdSet};
+use queues::DeclaredQueues;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
@@ -24,6 +26,7 @@ mod dropped;
 mod groups;
 mod members;
 mod pool;
+mod queues;
 mod racks;
 mod restores;
 mod retention;
@@ -34,7 +37,7 @@ mod splits;
 mod topics;
 
 pub use charges::MAX_DECLARED_BYTES;
-pub use groups::{GroupRecord, GroupSetting, GroupSettings, MAX_GROUP_RECORD_BYTES};
+pub use groups::{GroupRecord, MAX_GROUP_RECORD_BYTES};
 pub use pool::MAX_REPLICAS;
 pub(crate) use racks::Candidate;
 pub(super) use rows::Rows;
@@ -70,6 +73,7 @@ pub struct CatalogState {
     groups: GroupRecords,
     dropped_databases: OrdMap<DatabaseId, DroppedDatabase>,
     group_settings: OrdMap<(Scope, String), GroupSettings>,
+    queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
     /// How many grants name each group or prefix, by the scope of their users.
@@ -380,6 +384,8 @@ impl CatalogState {
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
             CatalogCommand::RecordGroup(record) => return self.record_group(record),
             CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(scope, group, changes)?,
+            CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
+            CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
             CatalogCommand::MarkEndingGroups { database, groups } => self.mark_ending_groups(database, &groups),
             CatalogCommand::ForgetGroups { database, groups } => self.forget_groups(database, &groups),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {

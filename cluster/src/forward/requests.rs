@@ -43,6 +43,8 @@ pub enum ForwardEndpoint {
     Groups,
     /// The backup.
     Backup,
+    /// The queues of the partitions that the member leads.
+    Queues,
 }
 
 impl ForwardEndpoint {
@@ -51,6 +53,7 @@ impl ForwardEndpoint {
             Request::Kafka(_) => Self::Kafka,
             Request::Group(_) | Request::Groups(_) => Self::Groups,
             Request::Backup(_) => Self::Backup,
+            Request::QueueQuery(_) | Request::QueueChange(_) => Self::Queues,
             _ => Self::Broker,
         }
     }
@@ -178,7 +181,7 @@ impl Forward {
             .max_encoding_message_size(MAX_MESSAGE)
             .max_decoding_message_size(MAX_MESSAGE);
         let until = Instant::now() + within;
-        let awaited = (ForwardEndpoint::of(&request) == ForwardEndpoint::Kafka).then(|| {
+        let awaited = matches!(request, Request::Kafka(_) | Request::QueueChange(_)).then(|| {
             // Random, so that numbers from before a restart are not valid.
             let number = rand::random_range(1..=u64::MAX);
             let all = self.inner.awaited.clone();

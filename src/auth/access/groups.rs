@@ -7,9 +7,25 @@
 
 use super::{AccessRights, Action};
 use crate::topic_names::TopicNames;
-use cluster::catalog::{ResourceKind, Role, Scope};
+use cluster::catalog::{ResourceKind, Role, Scope, Topic};
 
 impl AccessRights<'_> {
+    /// True if the caller may move a group that it reads. The group's members continue from there, so it is not enough that the
+    /// group is open.
+    pub fn may_move_groups(&self) -> bool {
+        self.role() >= Role::Editor || self.has_group_grants()
+    }
+
+    /// True if only grants decide which groups the caller may use.
+    pub fn has_group_grants(&self) -> bool {
+        self.user.is_some_and(|user| user.has_group_grants)
+    }
+
+    /// [`Self::may_group`] for a message group. It belongs to its topic, which the caller has named.
+    pub fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> bool {
+        self.may_group(action, Scope::Database(topic.database), group, &TopicNames::default())
+    }
+
     /// True if `action` is allowed on a group, which need not exist. `home`: its database, or the scope of its users while
     /// it has none. `names`: those of the node, not those of the user.
     pub fn may_group(&self, action: Action, home: Scope, group: &str, names: &TopicNames) -> bool {

@@ -1,11 +1,11 @@
-//! Gives readers and consumer groups their positions in the topics of a restore.
+//! Gives readers, consumer groups and queues their positions in the topics of a restore.
 
 use super::COMMAND_TIMEOUT;
 use crate::Backup;
 use crate::error::{Result, within};
 use crate::point::{Point, SavedPartition};
 use broker::{Position, StoredReader};
-use cluster::catalog::{Account, CatalogState, GroupRecord, Restore, Scope};
+use cluster::catalog::{Account, CatalogState, GroupRecord, Queue, QueueKind, Restore, Scope};
 use consumer_groups::group_of_reader;
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
@@ -14,8 +14,12 @@ use storage::ids::{DatabaseId, PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
-/// Returns the catalog's records for the groups.
-pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -> Result<Vec<GroupRecord>> {
+/// Returns the catalog's records for the groups, and the queues.
+pub(super) async fn restore(
+    backup: &Backup,
+    restore: &Restore,
+    point: &Point,
+) -> Result<(Vec<GroupRecord>, Vec<Queue>)> {
     let catalog = backup.broker.catalog().view();
     let users = point
         .declarations
@@ -49,7 +53,12 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &Point) -
         running.push(within(COMMAND_TIMEOUT, name, stored));
     }
     running.try_collect::<()>().await?;
-    Ok(records)
+    let queues = point
+        .declarations
+        .queues()
+        .filter_map(|saved| mapping.queue(saved, &mut records))
+        .collect();
+    Ok((records, queues))
 }
 
 /// Translates the ids of a point to those of the store.
@@ -95,6 +104,30 @@ impl Mapping<'_> {
             Some((PartitionId { topic, ..*id }, position))
         });
         positions.collect()
+    }
+
+    /// The queue begins with its first unfinished records. `None` if its topic is not restored.
+    fn queue(&self, saved: &Queue, records: &mut Vec<GroupRecord>) -> Option<Queue> {
+        let topic = self.catalog.topic_by_id(*self.topics.get(&saved.topic)?)?;
+        let start = |index| {
+            let stored = self.point.partitions.get(&PartitionId {
+                topic: saved.topic,
+                index,
+            });
+            self.point
+                .queue_start(saved, index)
+                .min(stored.map_or(0, SavedPartition::end))
+        };
+        let mut queue = Queue {
+            topic: topic.id,
+            starts: (0..saved.partitions(topic).end).map(start).collect(),
+            account: self.account(saved.account),
+            ..saved.clone()
+        };
+        if let QueueKind::Share(database) = &mut queue.kind {
+            *database = self.place_group(&saved.group, *database, topic.database, records);
+        }
+        Some(queue)
     }
 
     /// The database of a group: where its users find it now, or else where it was, or else that of its topic. Adds its

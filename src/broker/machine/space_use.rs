@@ -3,6 +3,7 @@
 use super::RangeView;
 use crate::ReaderChange;
 use crate::command::RangeCommand;
+use crate::queues::WindowChange;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 
 /// The need of an encoded command, if it were applied now.
@@ -12,6 +13,13 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
         Some(RangeCommand::TrimLogStart(_) | RangeCommand::DropTopic(_)) => need(SpaceUse::Deletion),
         Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_)) => need(SpaceUse::Upkeep),
         Some(RangeCommand::Append(_) | RangeCommand::Restore(_)) | None => need(SpaceUse::Records),
+        Some(RangeCommand::Window(window)) if window.change == Some(WindowChange::Delete(())) => {
+            need(SpaceUse::Deletion)
+        }
+        Some(RangeCommand::Window(window)) => SpaceNeed {
+            purpose: SpaceUse::Update,
+            bytes: command.size() as u64 + view.windows.lock().rewritten_bytes(window.target),
+        },
         // The deletion of single positions does not count: it writes the reader's other ones again.
         Some(RangeCommand::ChangePositions { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
             need(SpaceUse::Deletion)

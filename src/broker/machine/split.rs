@@ -14,6 +14,7 @@ use super::install::WantedLogs;
 use super::{LogEnds, Partition, PartitionMachine, RangeView};
 use crate::checkpoint::CheckpointRows;
 use crate::command::{from_columns, to_columns};
+use crate::queues::{QueuePartition, Window};
 use crate::stored_ranges::StoredRanges;
 use cluster::peer::proto::SplitRow;
 use cluster::raft::child_marker;
@@ -42,6 +43,7 @@ struct Child {
     id: RangeId,
     marker: Vec<u8>,
     partitions: Vec<Partition>,
+    windows: Vec<(QueuePartition, Window)>,
 }
 
 /// The children that a checkpoint creates.
@@ -105,6 +107,15 @@ impl PartitionMachine {
             partition.add_to_snapshot(&mut snapshot);
             self.view.logs.lock().remove(&partition.log.id());
         }
+        let mut windows = self
+            .view
+            .windows
+            .lock()
+            .extract(|id| self.view.moved.load().contains(&id));
+        windows.retain(|_| !planted::has(Bug::SplitForgetsWindows));
+        for (target, window) in &windows {
+            snapshot.window(*target, Some(window));
+        }
         self.view.topics.lock().extend(ids.iter().map(|id| id.topic));
         self.to_wake.extend(ids);
         let marker = child_marker(at.term, voters);
@@ -120,6 +131,7 @@ impl PartitionMachine {
             id: child,
             marker,
             partitions,
+            windows,
         });
     }
 
@@ -182,6 +194,9 @@ impl PartitionMachine {
                 child_rows.applied_end(id, *end, log_end);
                 child_rows.producers(id, producers);
                 ends.push((log.clone(), log_end));
+            }
+            for (target, window) in &child.windows {
+                child_rows.window(*target, Some(window));
             }
             rows.append(child_rows);
         }

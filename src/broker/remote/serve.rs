@@ -114,7 +114,12 @@ impl MemberServer {
                 // No bytes mean that this copy can't be read. An error would look like a fault of the network.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
-            Request::Kafka(_) | Request::Group(_) | Request::Groups(_) | Request::Backup(_) => return Err(unknown()),
+            Request::Kafka(_)
+            | Request::Group(_)
+            | Request::Groups(_)
+            | Request::Backup(_)
+            | Request::QueueQuery(_)
+            | Request::QueueChange(_) => return Err(unknown()),
         };
         answer.send(part).await;
         Ok(())

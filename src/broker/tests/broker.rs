@@ -3,7 +3,6 @@
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
 use crate::upkeep::compaction::compacted_end;
 use crate::{
-
     AccessError, AppendError, BrokerConfig, DeleteError, OffsetQuery, PartitionQuery, Position, PositionError,
     ReaderChange,
 };

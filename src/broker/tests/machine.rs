@@ -126,6 +126,7 @@ impl Node {
         let machine = PartitionMachine::open(
             range,
             MachineParts {
+                window_changes: Default::default(),
                 stored_ranges: Arc::default(),
                 was_dropped: Arc::new(|_| false),
                 transfer_step_bytes: 1,

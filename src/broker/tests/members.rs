@@ -64,6 +64,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
     let machine = PartitionMachine::open(
         RANGE,
         MachineParts {
+            window_changes: Default::default(),
             stored_ranges: Arc::default(),
             was_dropped: Arc::new(|_| false),
             transfer_step_bytes: 1 << 20,

@@ -113,7 +113,12 @@ impl ConsumerGroup {
         ConsumerDescription {
             state: self.state(),
             epoch: self.epoch,
-            assignment_epoch: self.assignment_epoch,
+            // An empty group waits for no assignment.
+            assignment_epoch: if self.members.is_empty() {
+                self.epoch
+            } else {
+                self.assignment_epoch
+            },
             assignor: self.assignor(),
             members: self.members.values().map(member).collect(),
             subscribed: self.subscriptions.names().cloned().collect(),

@@ -80,7 +80,7 @@ pub struct HeartbeatAnswer {
 pub(crate) struct Timing {
     session_timeout: u32,
     /// The heartbeat interval while nothing changes.
-    heartbeat_interval: u32,
+    pub(super) heartbeat_interval: u32,
     assignment_interval: Option<u32>,
 }
 
@@ -112,16 +112,35 @@ impl SlowAnswers {
 impl Timing {
     /// `members`: the number of members in all groups of the coordinator.
     pub(crate) fn new(settings: &GroupSettings, members: usize) -> Self {
-        let get = |setting| settings.get(&setting).copied();
-        let session_timeout = get(GroupSetting::SessionTimeout).unwrap_or(SESSION_TIMEOUT_MS);
+        let get = |setting| settings.number(setting);
+        Self {
+            assignment_interval: get(GroupSetting::AssignmentInterval),
+            ..Self::with_defaults(
+                get(GroupSetting::SessionTimeout),
+                get(GroupSetting::HeartbeatInterval),
+                members,
+            )
+        }
+    }
+
+    /// The same for a share group.
+    pub(crate) fn of_share_group(settings: &GroupSettings, members: usize) -> Self {
+        let get = |setting| settings.number(setting);
+        Self::with_defaults(
+            get(GroupSetting::ShareSessionTimeout),
+            get(GroupSetting::ShareHeartbeatInterval),
+            members,
+        )
+    }
+
+    fn with_defaults(session_timeout: Option<u32>, heartbeat_interval: Option<u32>, members: usize) -> Self {
+        let session_timeout = session_timeout.unwrap_or(SESSION_TIMEOUT_MS);
         let by_load = u32::try_from(members * INTERVAL_MS_PER_MEMBER).unwrap_or(MAX_INTERVAL_MS);
         let by_load = by_load.clamp(HEARTBEAT_INTERVAL_MS, MAX_INTERVAL_MS);
         Self {
             session_timeout,
-            heartbeat_interval: get(GroupSetting::HeartbeatInterval)
-                .unwrap_or(by_load)
-                .min(session_timeout / 3),
-            assignment_interval: get(GroupSetting::AssignmentInterval),
+            heartbeat_interval: heartbeat_interval.unwrap_or(by_load).min(session_timeout / 3),
+            assignment_interval: None,
         }
     }
 }
@@ -138,14 +157,7 @@ impl ConsumerGroup {
         if request.epoch < 0 {
             return self.depart(request, now);
         }
-        let known = if request.epoch == 0 {
-            self.replaced_by(request)?
-        } else {
-            Some(self.check_epoch(request)?)
-        };
-        if let Some((member, subscription)) = self.updated(known, request, timing) {
-            self.admit(known.map(|known| known.id.clone()), member, subscription, now)?;
-        }
+        self.update_member(request, timing, now)?;
         self.update_targets(id, view, timing.assignment_interval, now)?;
         let has_missed_answer = self.members[id].epoch != request.epoch;
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
@@ -165,6 +177,24 @@ impl ConsumerGroup {
             interval,
             assignment: needs_assignment.then(|| member.assigned.keys().copied().collect()),
         })
+    }
+
+    /// Admits a member that joins. Checks the epoch of any other, and takes its changes.
+    pub(super) fn update_member(
+        &mut self,
+        request: &ConsumerHeartbeat,
+        timing: Timing,
+        now: Millis,
+    ) -> Result<(), GroupError> {
+        let known = if request.epoch == 0 {
+            self.replaced_by(request)?
+        } else {
+            Some(self.check_epoch(request)?)
+        };
+        if let Some((member, subscription)) = self.updated(known, request, timing) {
+            self.admit(known.map(|known| known.id.clone()), member, subscription, now)?;
+        }
+        Ok(())
     }
 
     /// The heartbeat interval. Partitions move with the heartbeats, so it is short after a change, and then grows.
@@ -245,7 +275,7 @@ impl ConsumerGroup {
     }
 
     /// A heartbeat with which the member leaves.
-    fn depart(&mut self, request: &ConsumerHeartbeat, now: Millis) -> Result<HeartbeatAnswer, GroupError> {
+    pub(super) fn depart(&mut self, request: &ConsumerHeartbeat, now: Millis) -> Result<HeartbeatAnswer, GroupError> {
         let id = &request.member_id;
         self.member(id, request.instance.as_deref())?;
         match self.members.get_mut(id) {

@@ -12,7 +12,7 @@ const MAX_NAMES_IN_STEP: usize = 1_000;
 /// Most different subscriptions with a pattern. Their topics count towards the limits only once they are resolved.
 const MAX_PATTERNS: usize = 100;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SubscriptionId(u64);
 
 #[derive(Default)]

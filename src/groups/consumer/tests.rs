@@ -101,7 +101,7 @@ impl Rig {
             0 => self.group.upgrade(&self.view, self.now)?,
             _ => self.group.as_consumer().ok_or(GroupError::UnknownMember)?,
         };
-        let answer = group.heartbeat(request, Timing::new(&GroupSettings::new(), 0), &self.view, self.now);
+        let answer = group.heartbeat(request, Timing::new(&GroupSettings::default(), 0), &self.view, self.now);
         self.finish_step();
         answer
     }

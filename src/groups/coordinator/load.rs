@@ -3,6 +3,7 @@
 use super::empty_bytes;
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
 use crate::answer::GroupError;
+use crate::consumer::as_share;
 use crate::group::Group;
 use crate::member::NEVER;
 use crate::placement::{GroupAddress, reader_name};
@@ -12,6 +13,7 @@ use broker::{GroupMetadata, MemberRows};
 use cluster::catalog::Account;
 use cluster::catalog::Scope;
 use std::collections::HashMap;
+use storage::ids::DatabaseId;
 
 impl Coordinator {
     /// The key of the group. If the group has members, it is in memory afterwards.
@@ -68,16 +70,32 @@ impl Coordinator {
             .local_reader(home.database()?, &reader_name(group), select)?
     }
 
-    /// Creates a group in memory, unless it is there.
-    pub(crate) fn create(&self, address: &GroupAddress, home: Scope) -> Result<(), GroupError> {
+    /// The metadata of a group in this node's copy; `None` if the group does not exist. A share group exists as long as it has a queue.
+    pub(super) fn stored_metadata(&self, database: DatabaseId, group: &str) -> Option<GroupMetadata> {
+        let stored = self
+            .broker
+            .positions
+            .local_reader(database, &reader_name(group), |reader| {
+                reader.group.clone().unwrap_or_default()
+            });
+        if self.has_queues(database, group) {
+            return Some(as_share(stored.unwrap_or_default()));
+        }
+        stored
+    }
+
+    /// Creates a group in memory, unless it is there. `new`: its metadata, if it does not exist.
+    pub(crate) fn create(&self, address: &GroupAddress, home: Scope, new: GroupMetadata) -> Result<(), GroupError> {
         let mut groups = self.groups.lock();
         let key = (home, address.group.clone());
         let term = self.load(&mut groups, &key)?;
         if groups.by_key.contains_key(&key) {
             return Ok(());
         }
-        let (metadata, members, _) = self.stored(&key).unwrap_or_default();
-        let group = self.restore(metadata, members);
+        let stored = home
+            .database()
+            .and_then(|database| self.stored_metadata(database, &address.group));
+        let group = self.restore(stored.unwrap_or(new), MemberRows::new());
         if empty_bytes(&key) + group.bytes() as u64 > groups.charges.room(address.account, self.config.max_bytes as u64)
         {
             return Err(GroupError::CoordinatorNotAvailable);

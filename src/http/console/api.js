@@ -110,6 +110,7 @@ export const health = remembered("health", "HEALTH");
 export const node = remembered("node", "NODE");
 export const topics = remembered("topics", "TOPICS");
 export const groups = remembered("groups", "GROUPS");
+export const queues = remembered("queues", "QUEUES");
 export const users = (signal) => info("USERS", signal);
 /** The user who is signed in. `null` on a store without users, also if this page still has a session of one. */
 export async function me() {

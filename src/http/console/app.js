@@ -10,6 +10,7 @@ import { keyHelp, listenToKeys } from "./keys.js";
 import { overview } from "./overview.js";
 import { address, button, empty, mark, status } from "./parts.js";
 import { query } from "./query.js";
+import { queues } from "./queues.js";
 import { me, rightsInWords } from "./rights.js";
 import { search } from "./search.js";
 import { signInPage } from "./sign-in.js";
@@ -18,9 +19,9 @@ import { topics } from "./topics.js";
 import { changePassword, users } from "./users.js";
 import { View, rest, visible } from "./view.js";
 
-const VIEWS = { overview, topics, groups, connectors, query, users };
-const TITLES = { overview: "Overview", topics: "Topics", groups: "Groups", connectors: "Connectors", query: "TessariQL",
-  users: "Users" };
+const VIEWS = { overview, topics, groups, queues, connectors, query, users };
+const TITLES = { overview: "Overview", topics: "Topics", groups: "Groups", queues: "Queues", connectors: "Connectors",
+  query: "TessariQL", users: "Users" };
 
 /** `ready`: the store answers this person. If not, it wants a sign-in, or there is a problem. */
 const state = { ready: false, signIn: false, problem: null, version: null };
@@ -139,6 +140,7 @@ const ICONS = {
   overview: "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z",
   topics: "M2 3.5h12M2 8h12M2 12.5h8",
   groups: "M2 13c0-3 2-4 4-4s4 1 4 4M6 6.5a2 2 0 1 0 0-4 2 2 0 0 0 0 4M11 9c2 0 3 1.5 3 4M10.5 6.5a2 2 0 0 0 0-4",
+  queues: "M2 5v6M5 5v6M8 5v6M10.5 8H14M12 6l2 2-2 2",
   connectors: "M6 2v4M10 2v4M4 6h8v2a4 4 0 0 1-8 0zM8 12v2.5",
   query: "M3 4l4 4-4 4M8 12.5h5",
   search: "M7 12a5 5 0 1 0 0-10 5 5 0 0 0 0 10M11 11l3.5 3.5",

@@ -5,8 +5,8 @@ import { open } from "./dialog.js";
 import { h } from "./dom.js";
 import { address, clientName, topicPath } from "./parts.js";
 
-const VIEWS = [["Overview", "overview"], ["Topics", "topics"], ["Groups", "groups"], ["Connectors", "connectors"],
-  ["TessariQL", "query"], ["Users and grants", "users"]];
+const VIEWS = [["Overview", "overview"], ["Topics", "topics"], ["Groups", "groups"], ["Queues", "queues"],
+  ["Connectors", "connectors"], ["TessariQL", "query"], ["Users and grants", "users"]];
 
 function places() {
   const { topics = [], groups = [], node } = api.last;

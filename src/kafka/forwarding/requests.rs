@@ -226,3 +226,53 @@ impl GroupRequest for ConsumerGroupDescribeRequest {
         Some(ConsumerGroupDescribeResponse::default().with_groups(in_order(parts, |part| part.groups)))
     }
 }
+
+impl GroupRequest for ShareGroupHeartbeatRequest {
+    type Answer = ShareGroupHeartbeatResponse;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
+
+    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
+        with_topics(&self.group_id, self.subscribed_topic_names.iter().flatten())
+    }
+
+    fn note_on(&self, peer: &KafkaPeer) {
+        if let Some(names) = &self.subscribed_topic_names {
+            peer.subscribed.set(names);
+        }
+    }
+}
+
+impl GroupRequest for ShareGroupDescribeRequest {
+    type Answer = ShareGroupDescribeResponse;
+    const ACTION: Action = Action::Describe;
+
+    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
+        self.group_ids.iter().flat_map(without_topics).collect()
+    }
+
+    fn only(&self, groups: &[usize]) -> Option<Self> {
+        Some(self.clone().with_group_ids(select(&self.group_ids, groups)))
+    }
+
+    fn join(parts: Parts<Self::Answer>) -> Option<Self::Answer> {
+        Some(Self::Answer::default().with_groups(in_order(parts, |part| part.groups)))
+    }
+}
+
+impl GroupRequest for AlterShareGroupOffsetsRequest {
+    type Answer = AlterShareGroupOffsetsResponse;
+    const TOPIC_EFFECT: TopicEffect = TopicEffect::Assigned;
+
+    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
+        with_topics(&self.group_id, self.topics.iter().map(|topic| &topic.topic_name))
+    }
+}
+
+impl GroupRequest for DeleteShareGroupOffsetsRequest {
+    type Answer = DeleteShareGroupOffsetsResponse;
+    const ACTION: Action = Action::Delete;
+
+    fn groups(&self, _version: i16) -> Vec<NamedGroup> {
+        without_topics(&self.group_id)
+    }
+}

@@ -10,8 +10,8 @@ use kafka_protocol::protocol::StrBytes;
 
 /// The feature by which tools recognise a broker's release. Clients ignore it.
 const METADATA_VERSION: &str = "metadata.version";
-/// Its levels in Kafka 4.3: the oldest supported and the current one.
-const METADATA_VERSION_LEVELS: (i16, i16) = (7, 30);
+/// Its levels in Kafka 4.4: the oldest supported and the current one.
+const METADATA_VERSION_LEVELS: (i16, i16) = (7, 33);
 
 /// Reports the whole table, but no other feature: a finalized `transaction.version` would change what producers send
 /// (KIP-890).

@@ -4,10 +4,14 @@
 mod admin;
 mod consumer;
 mod offsets;
+mod share;
+mod share_offsets;
 
 pub(crate) use admin::{delete_groups, describe_groups, list_groups, offset_delete};
 pub(crate) use consumer::{consumer_group_describe, consumer_group_heartbeat};
 pub(crate) use offsets::{offset_commit, offset_fetch};
+pub(crate) use share::{share_group_describe, share_group_heartbeat};
+pub(crate) use share_offsets::{alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets};
 
 use crate::access::Access;
 use crate::call::KafkaCall;
@@ -47,7 +51,7 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
         GroupError::NoRoomForOffsets => ResponseError::InvalidCommitOffsetSize,
         GroupError::GroupFull => ResponseError::GroupMaxSizeReached,
         GroupError::MemberTooLarge => ResponseError::InvalidRequest,
-        GroupError::UnknownGroup | GroupError::NotConvertible => ResponseError::GroupIdNotFound,
+        GroupError::UnknownGroup | GroupError::NotConvertible | GroupError::WrongType => ResponseError::GroupIdNotFound,
         GroupError::NonEmptyGroup => ResponseError::NonEmptyGroup,
         GroupError::NotCoordinator => ResponseError::NotCoordinator,
         GroupError::CoordinatorLoading => ResponseError::CoordinatorLoadInProgress,
@@ -69,7 +73,11 @@ pub(crate) fn address<'a>(
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
 ) -> Result<GroupAddress, ResponseError> {
-    let is_of_tool = action != Action::Read && call.api.key != ApiKey::FindCoordinator;
+    let is_of_tool = match call.api.key {
+        ApiKey::FindCoordinator => false,
+        ApiKey::AlterShareGroupOffsets => true,
+        _ => action != Action::Read,
+    };
     find_address(call, access, action, group, topics, is_of_tool)
 }
 

@@ -1,7 +1,7 @@
-//! The configuration keys of Kafka 4.3, with its bounds.
+//! The configuration keys of Kafka 4.4, with its bounds.
 
 use super::values::Values::{self, Boolean, GzipLevel, Int, Long, OneOf, Policies, Ratio, Replicas};
-use cluster::catalog::GroupSetting::{self, AssignmentInterval, HeartbeatInterval, SessionTimeout};
+use cluster::catalog::GroupSetting::{self, *};
 
 /// A key and its built-in value.
 pub(crate) struct ConfigKey {
@@ -62,6 +62,7 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
     key("compression.type", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer", Some("compression.type"), AS_SENT),
     key("compression.zstd.level", Int(-131_072, 22), "3", Some("compression.zstd.level"), AS_SENT),
     key(TOMBSTONE_MS, Long(0), "86400000", Some("log.cleaner.delete.retention.ms"), "How long a tombstone stays after its first compaction."),
+    key("errors.deadletterqueue.group.enable", Boolean, "false", None, "No effect: a topic takes dead letters if the user who chose it may write to it."),
     key("file.delete.delay.ms", Long(0), "60000", Some("log.segment.delete.delay.ms"), "No effect: files are deleted at once, and readers keep what they hold."),
     key("flush.messages", Long(1), LONG_MAX, Some("log.flush.interval.messages"), SYNCED),
     key("flush.ms", Long(0), LONG_MAX, None, SYNCED),
@@ -71,6 +72,7 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
     key("local.retention.bytes", Long(-2), "-2", Some("log.local.retention.bytes"), NO_TIERS),
     key("local.retention.ms", Long(-2), "-2", Some("log.local.retention.ms"), NO_TIERS),
     key(MAX_LAG, Long(1), LONG_MAX, Some("log.cleaner.max.compaction.lag.ms"), "Older messages are compacted whatever the dirty ratio is."),
+    key("max.decompressed.message.bytes", Int(1, INT_MAX), "2147483639", Some("max.decompressed.message.bytes"), "No effect: the node has one limit for decompressed batches."),
     key(MAX_BYTES, Int(0, INT_MAX), "1048588", Some("message.max.bytes"), "Largest batch accepted, in bytes as sent."),
     key(MAX_AHEAD, Long(0), "3600000", Some("log.message.timestamp.after.max.ms"), "How far ahead of the node's clock a timestamp may be."),
     key(MAX_BEHIND, Long(0), LONG_MAX, Some("log.message.timestamp.before.max.ms"), "How far behind the node's clock a timestamp may be."),
@@ -79,6 +81,8 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
     key(MIN_LAG, Long(0), "0", Some("log.cleaner.min.compaction.lag.ms"), "Younger messages are not compacted."),
     key(MIN_IN_SYNC, Int(1, INT_MAX), "1", Some(MIN_IN_SYNC), "Replicas that must have a write before it is acknowledged, up to the majority that the store always waits for."),
     key("preallocate", Boolean, "false", Some("log.preallocate"), NO_EFFECT),
+    key("remote.copy.lag.bytes", Long(-1), "-1", Some("log.remote.copy.lag.bytes"), NO_TIERS),
+    key("remote.copy.lag.ms", Long(-1), "0", Some("log.remote.copy.lag.ms"), NO_TIERS),
     key("remote.log.copy.disable", Boolean, "false", None, NO_TIERS),
     key("remote.log.delete.on.disable", Boolean, "false", None, NO_TIERS),
     key(REMOTE_STORAGE, Boolean, "false", None, "Always false: there is no tiered storage."),
@@ -116,4 +120,14 @@ pub(crate) const GROUP_KEYS: &[(GroupSetting, ConfigKey)] = &[
     (AssignmentInterval, key("consumer.assignment.interval.ms", Int(0, 15_000), "0", None, "Least time between two computations of the assignment. By default, large groups wait a little.")),
     (HeartbeatInterval, key("consumer.heartbeat.interval.ms", Int(100, 15_000), "1000", None, "Time between a member's heartbeats while nothing changes. The default grows on a coordinator with many members.")),
     (SessionTimeout, key("consumer.session.timeout.ms", Int(6_000, 1_800_000), "45000", None, "A member is removed after this time without a heartbeat.")),
+    (CopiesDeadRecords, key("errors.deadletterqueue.copy.record.enable", Boolean, "false", None, "Whether a dead letter has the key and the value of its record.")),
+    (DeadLetters, key("errors.deadletterqueue.topic.name", Values::Topic, "", None, "The topic for a share group's rejected and exhausted records. They are written with the rights of the user who sets this.")),
+    (OffsetReset, key("share.auto.offset.reset", Values::OffsetReset, "latest", None, "Where a share group begins in a topic that is new to it.")),
+    (DeliveryLimit, key("share.delivery.count.limit", Int(2, 10), "5", None, "How often a record is delivered.")),
+    (ShareHeartbeatInterval, key("share.heartbeat.interval.ms", Int(100, 15_000), "1000", None, "Time between the heartbeats of a share group's member.")),
+    (IsolationLevel, key("share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted", None, "No effect: there are no transactions.")),
+    (MaxLocks, key("share.partition.max.record.locks", Int(100, 10_000), "2000", None, "Most records of a partition that were delivered, and are not finished.")),
+    (LockDuration, key("share.record.lock.duration.ms", Int(1_000, 3_600_000), "30000", None, "How long a member may hold a record.")),
+    (AllowsRenewal, key("share.renew.acknowledge.enable", Boolean, "true", None, "Whether members may renew their locks.")),
+    (ShareSessionTimeout, key("share.session.timeout.ms", Int(6_000, 1_800_000), "45000", None, "A member of a share group is removed after this time without a heartbeat.")),
 ];

@@ -1,5 +1,6 @@
 //! The values that a configuration key takes, as in Kafka's `ConfigDef`.
 
+use consumer_groups::OffsetReset;
 use itertools::Itertools;
 
 /// Longest value in bytes, as in Kafka.
@@ -21,6 +22,10 @@ pub(crate) enum Values {
     Policies,
     /// `*`, or a list of `partition:broker`.
     Replicas,
+    /// See [`OffsetReset`].
+    OffsetReset,
+    /// The name of a topic, or nothing.
+    Topic,
 }
 
 impl Values {
@@ -28,7 +33,7 @@ impl Values {
     pub(crate) fn type_code(self) -> i8 {
         match self {
             Self::Boolean => 1,
-            Self::OneOf(_) => 2,
+            Self::OneOf(_) | Self::OffsetReset | Self::Topic => 2,
             Self::Int(..) | Self::GzipLevel => 3,
             Self::Long(_) => 5,
             Self::Ratio => 6,
@@ -49,6 +54,8 @@ impl Values {
         match self {
             Self::Boolean => Some(text.to_ascii_lowercase()).filter(|text| text == "true" || text == "false"),
             Self::OneOf(valid) => valid.contains(&text).then(|| text.to_owned()),
+            Self::OffsetReset => OffsetReset::parse(text).map(|_| text.to_owned()),
+            Self::Topic => Some(text.to_owned()).filter(|name| !name.starts_with("__")),
             Self::Int(min, max) => number(&|n| (min.into()..=max.into()).contains(&n)),
             Self::GzipLevel => number(&|n| matches!(n, -1 | 1..=9)),
             Self::Long(min) => number(&|n| n >= min),
@@ -71,6 +78,8 @@ impl Values {
         match self {
             Self::Boolean => "true or false".to_owned(),
             Self::OneOf(valid) => format!("one of {}", valid.join(", ")),
+            Self::OffsetReset => "earliest, latest, or a duration such as by_duration:PT1H".to_owned(),
+            Self::Topic => "the name of a topic that does not begin with __".to_owned(),
             Self::Int(min, max) => format!("a number from {min} to {max}"),
             Self::GzipLevel => "-1, or a number from 1 to 9".to_owned(),
             Self::Long(i64::MIN) => "a number".to_owned(),

@@ -8,6 +8,7 @@
 //! ```
 
 use crate::node::monitoring::collector::max_series;
+use crate::node::monitoring::queue_metrics;
 use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery};
 use cluster::catalog::CatalogState;
 use consumer_groups::group_of_reader;
@@ -73,6 +74,7 @@ async fn run(
     while read.changed().await.is_ok() {
         while read.borrow_and_update().is_some_and(|at| at.elapsed() < READ_TIMEOUT) {
             let measured = measure(&broker, by_partition).await;
+            queue_metrics::measure(&broker, &measured).await;
             *latest.lock() = measured;
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }

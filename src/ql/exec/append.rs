@@ -85,7 +85,7 @@ impl MessageWriter {
             let partition = (topic.partitions.len() > 1).then_some(batches[at].partition.index);
             ResultRecord::message(topic, partition, offset, time, Value::Object(value))
         });
-        Ok(Outcome::appended(records.collect()))
+        Ok(Outcome::messages(records.collect()))
     }
 
     /// Stores the batches of a statement. Returns where each was appended, or fails if one was not.

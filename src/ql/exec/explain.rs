@@ -57,7 +57,7 @@ impl ScriptRun<'_> {
 fn names(kind: ObjectKind, rights: &Rights<'_>) -> Vec<String> {
     let state = rights.state;
     match kind {
-        ObjectKind::Listener => Vec::new(),
+        ObjectKind::Listener | ObjectKind::Group => Vec::new(),
         ObjectKind::Namespace => {
             let seen = state
                 .namespaces()

@@ -3,14 +3,19 @@
 use super::super::error::ErrorKind;
 use auth::{HashError, NotAuthenticated};
 use backup::BackupError;
+use broker::queues::QueueError;
 use broker::{AccessError, AppendError, PositionError};
-use cluster::catalog::{CatalogError, CatalogFailure};
+use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind};
 use cluster::raft::ProposeError;
 use connections::NoMemory;
 
 impl From<CatalogError> for ErrorKind {
     fn from(error: CatalogError) -> Self {
         match error {
+            CatalogError::NameTaken {
+                kind: ObjectKind::Group,
+                name,
+            } => Self::GroupExists(name),
             CatalogError::NameTaken { kind, name } => Self::AlreadyExists { kind, name },
             CatalogError::Unknown { kind, name } => Self::Unknown { kind, name },
             CatalogError::NotEmpty {
@@ -77,6 +82,21 @@ impl From<PositionError> for ErrorKind {
             PositionError::Propose(error) => error.into(),
             PositionError::NoRoom => Self::InvalidPosition(error.to_string()),
             PositionError::Moved | PositionError::NoDatabase => Self::Retry(error.to_string()),
+        }
+    }
+}
+
+impl From<QueueError> for ErrorKind {
+    fn from(error: QueueError) -> Self {
+        let why = error.to_string();
+        match error {
+            QueueError::Unknown => Self::OutcomeUnknown(why),
+            QueueError::NotLeader => Self::NoLeader(why),
+            QueueError::Dropped => Self::Retry(why),
+            QueueError::NotHeld => Self::InvalidPosition(why),
+            QueueError::NoRoom => Self::NoRoom(why),
+            QueueError::NoSpace => Self::Unavailable(why),
+            QueueError::Unreadable => Self::Internal(why),
         }
     }
 }

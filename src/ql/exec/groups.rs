@@ -43,7 +43,7 @@ pub(super) struct GroupRow {
     pub(super) namespace: Option<String>,
     pub(super) state: String,
     /// `classic` or `consumer`.
-    pub(super) group_type: &'static str,
+    pub(super) group_type: String,
     pub(super) members: u32,
     /// `tessaridb connect` made one of its commits.
     pub(super) is_connector: bool,
@@ -325,7 +325,11 @@ impl GroupDirectory {
 
 /// The next groups, with their memory reserved.
 async fn next_page(pages: &mut GroupPages<'_>, rights: &Rights<'_>) -> Result<Option<Vec<GroupSummary>>, ErrorKind> {
-    let page = pages.next().await.map_err(list_error)?;
+    let mut page = pages.next().await.map_err(list_error)?;
+    // Share groups have no positions. INFO FOR QUEUES shows them.
+    if let Some(groups) = &mut page {
+        groups.retain(|group| group.group_type != GroupType::Share.name());
+    }
     let bytes = |group: &GroupSummary| {
         let topics: usize = group.topics.iter().map(|name| size_of_val(name) + name.len()).sum();
         size_of_val(group) + group.group.len() + size_of_val(&group.positions[..]) + topics
@@ -375,7 +379,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], rights: &Rights<'_>) -> Grou
         name: group.group.clone(),
         namespace: namespace_of(group, rights).map(|namespace| namespace.name.clone()),
         state: group.state.clone(),
-        group_type: GroupType::from_flag(group.is_consumer_type).name(),
+        group_type: group.group_type.clone(),
         members: group.members,
         is_connector: group.is_connector,
         topics: topics.map(|parts| name(parts[0].topic)).collect(),

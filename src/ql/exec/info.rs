@@ -7,6 +7,7 @@ use super::OBJECT_BYTES;
 use super::backups::info_backup;
 use super::grants::describe_grants;
 use super::health::info_health;
+use super::queues::info_queues;
 use super::quotas::info_quotas;
 use super::rights::Rights;
 use super::topics::{info_topic, info_topics};
@@ -57,7 +58,7 @@ fn declared_objects(info: &Info, rights: &Rights<'_>) -> usize {
             .map(|user| of_user(user))
             .sum(),
         Info::User(name) => rights.own_user(name).map_or(0, of_user),
-        Info::Backup(_) | Info::Groups | Info::Group(_) => 0,
+        Info::Backup(_) | Info::Groups | Info::Group(_) | Info::Queues => 0,
     }
 }
 
@@ -135,6 +136,7 @@ pub(super) async fn info(engine: &Engine, info: Info, rights: &Rights<'_>) -> Re
             Value::Array(users.map(|user| describe_user(user, rights.state)).collect())
         }
         Info::User(name) => describe_user(rights.own_user(&name)?, rights.state),
+        Info::Queues => info_queues(broker, rights, None).await?,
         Info::Groups => groups.info_groups(rights).await?,
         Info::Group(name) => groups.info_group(&name, rights).await?,
     })

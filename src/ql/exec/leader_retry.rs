@@ -22,14 +22,14 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Waits for the result of a command that was handed to a leader. The command can't be withdrawn.
 ///
 /// # Errors
-/// The outcome is unknown after [`COMMIT_TIMEOUT`]: without a majority there may never be a result.
-pub(super) async fn with_commit_timeout<T>(answer: impl Future<Output = T>) -> Result<T, ErrorKind> {
+/// The outcome is unknown after 30 s: without a majority there may never be a result.
+pub async fn with_commit_timeout<T>(answer: impl Future<Output = T>) -> Result<T, ErrorKind> {
     let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members answered in {COMMIT_TIMEOUT:?}"));
     timeout(COMMIT_TIMEOUT, answer).await.map_err(|_| why())
 }
 
 /// Repeats an operation that failed for lack of a leader, until the time is up.
-pub(super) async fn retry_without_leader<T, F>(broker: &Broker, operation: impl Fn() -> F) -> Result<T, ErrorKind>
+pub async fn retry_without_leader<T, F>(broker: &Broker, operation: impl Fn() -> F) -> Result<T, ErrorKind>
 where
     F: Future<Output = Result<T, ErrorKind>>,
 {

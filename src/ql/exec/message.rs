@@ -20,7 +20,7 @@ pub(super) fn size(record: &RecordView<'_>) -> usize {
 }
 
 /// Approximate memory of a record's value and of its text in the answer, known before it is decoded.
-pub(super) fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
+pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
     let (mut bytes, mut in_string) = (OBJECT_BYTES + 4 * size(record), false);
     let mut json = record
         .value
@@ -40,7 +40,7 @@ pub(super) fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
 }
 
 /// The TessariQL value of a record: the original value, or an object with the parts of a Kafka client's record.
-pub(super) fn record_value(record: &RecordView<'_>, header: &BatchHeader) -> Value {
+pub fn record_value(record: &RecordView<'_>, header: &BatchHeader) -> Value {
     if let Some(value) = document(record, header) {
         return value;
     }

@@ -31,8 +31,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The result of a statement that has appended these messages.
-    pub(super) fn appended(records: Vec<ResultRecord>) -> Self {
+    /// The result of a statement that has appended or acquired these messages.
+    pub(super) fn messages(records: Vec<ResultRecord>) -> Self {
         let (next, notes) = (Vec::new(), Vec::new());
         Self::Records { records, next, notes }
     }

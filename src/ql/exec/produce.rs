@@ -72,6 +72,6 @@ impl MessageWriter {
         let value = record_value(&record, &header);
         let partition = (topic.partitions.len() > 1).then_some(partition);
         let record = ResultRecord::message(topic, partition, appended.base_offset, appended.append_ms, value);
-        Ok(Outcome::appended(vec![record]))
+        Ok(Outcome::messages(vec![record]))
     }
 }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use storage::clock::own_ms;
 use storage::ids::{DatabaseId, PartitionId};
 
-const DEFAULT_LIMIT: u64 = 100;
+pub(super) const DEFAULT_LIMIT: u64 = 100;
 /// How often a reader retries when another one of the same name moves the position.
 const MAX_MOVE_RETRIES: usize = 16;
 

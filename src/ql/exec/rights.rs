@@ -109,13 +109,18 @@ impl<'v> Rights<'v> {
         self.access.may_group(action, home, group, self.names)
     }
 
-    /// Checks that the caller may move a group's positions in a topic that it reads. The group's members continue from there,
-    /// so it is not enough that the group is open. `name` stands for the group in the error.
+    /// Checks that the caller may move a group's positions in a topic that it reads. `name` stands for the group in the error.
     pub(super) fn may_move(&self, home: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
-        let is_trusted =
-            self.access.role() >= Role::Editor || self.access.user().is_some_and(|user| user.has_group_grants);
-        if !is_trusted || !self.may_group(Action::Read, home, group) {
+        if !self.access.may_move_groups() || !self.may_group(Action::Read, home, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Checks an action on a message group of a topic that the caller reads.
+    pub(super) fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> Result<(), ErrorKind> {
+        if !self.access.may_message_group(action, topic, group) {
+            return Err(self.refusal_in_scope(action, &format!("the group {group}")));
         }
         Ok(())
     }

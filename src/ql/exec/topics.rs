@@ -6,6 +6,7 @@ use super::OBJECT_BYTES;
 use super::compaction::{describe, retention};
 use super::info::duration;
 use super::leader_retry::wait_for_leaders;
+use super::queues::info_queues;
 use super::readers::{Readers, readers_of};
 use super::rights::Rights;
 use crate::MessagePosition;
@@ -158,11 +159,16 @@ pub(super) async fn info_topic(
         }
         each.push(Value::object(fields));
     }
+    let groups = Box::pin(info_queues(broker, rights, Some(topic))).await?;
     Ok(Value::object([
         ("by", topic.by.as_deref().into()),
         ("compact", describe(&topic.cleanup)),
         ("consumers_left_out", (left_out > 0).then_some(left_out as u64).into()),
         ("each", Value::Array(each)),
+        (
+            "groups",
+            Some(groups).filter(|groups| !groups.items().is_empty()).into(),
+        ),
         ("max_bytes", (max_bytes as u64).into()),
         ("name", topic.name.as_str().into()),
         ("partitions", count.into()),

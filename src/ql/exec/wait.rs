@@ -13,6 +13,7 @@ use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
 use super::ScriptRun;
 use super::outcome::Outcome;
+use super::queues::{self, QueueRead};
 use super::rights::Rights;
 use super::start::partitions;
 use auth::{Action, access_rights};
@@ -24,11 +25,22 @@ use tokio::time::{Instant, sleep};
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
 impl ScriptRun<'_> {
+    /// Returns `false` if the node stops or the client disconnects first.
+    async fn wait_for(&self, event: impl Future<Output = ()>) -> bool {
+        tokio::select! {
+        biased;
+        () = self.engine.stopping.cancelled() => false,
+        () = self.caller.disconnected.cancelled() => false,
+        () = event => true,
+        }
+    }
+
     pub(super) async fn read(&mut self, mut read: Read) -> Result<Outcome, ErrorKind> {
         let engine = self.engine;
         let broker = &engine.broker;
         let until = self.waits_until.min(Instant::now() + read.wait.unwrap_or_default());
         let mut room = None;
+        let mut is_of_group = false;
         loop {
             // The topic and the caller's rights may change during the wait.
             let view = broker.catalog().view();
@@ -39,14 +51,25 @@ impl ScriptRun<'_> {
                 names: &self.engine.settings.kafka_names,
                 memory: &self.caller.answer,
             };
-            if read.wait.is_none() {
-                return engine.reader.read(&read, &rights, &mut self.answer).await;
-            }
             let topic = rights.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
-            if room.is_none() {
+            if room.is_none() && read.wait.is_some() {
                 let full = |_| ErrorKind::Unavailable("too many READs wait for messages; try again later".to_owned());
                 room = Some(engine.waits.try_acquire_many(indexes.len() as u32).map_err(full)?);
+            }
+            // If a group is dropped during the wait, its name must not begin to read as a plain reader.
+            is_of_group |= queues::is_of_group(&read, topic, &view);
+            if is_of_group {
+                let group = QueueRead::new(broker, &read, topic, &rights)?;
+                let records = group.take(&mut self.answer).await?;
+                let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
+                if is_final || !self.wait_for(group.wait(until - Instant::now())).await {
+                    return Ok(Outcome::messages(records));
+                }
+                continue;
+            }
+            if read.wait.is_none() {
+                return engine.reader.read(&read, &rights, &mut self.answer).await;
             }
             let ids = indexes.clone().map(|index| PartitionId { topic: topic.id, index });
             let watch = broker.watch_records(&ids.collect::<Vec<_>>());
@@ -61,11 +84,7 @@ impl ScriptRun<'_> {
                 return Ok(outcome);
             }
             let ends = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
-            tokio::select! {
-                () = watch.wait(ends.collect(), left) => {}
-                () = engine.stopping.cancelled() => {}
-                () = self.caller.disconnected.cancelled() => {}
-            }
+            self.wait_for(watch.wait(ends.collect(), left)).await;
             if read.filter.is_some() {
                 sleep(SEARCH_PAUSE).await;
             }

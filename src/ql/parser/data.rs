@@ -123,7 +123,7 @@ impl Parser<'_> {
         Ok(Statement::Read(read))
     }
 
-    fn partition(&mut self) -> Result<u32, Error> {
+    pub(super) fn partition(&mut self) -> Result<u32, Error> {
         self.count(0, i32::MAX as u64)
     }
 
@@ -202,7 +202,7 @@ impl Parser<'_> {
     }
 
     /// The name of a reader, not empty.
-    fn reader(&mut self) -> Result<String, Error> {
+    pub(super) fn reader(&mut self) -> Result<String, Error> {
         match self.string()? {
             name if name.is_empty() => Err(self.invalid("a reader's name cannot be empty")),
             name => Ok(name),

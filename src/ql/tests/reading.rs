@@ -88,6 +88,24 @@ fn statements_print_in_their_full_form() {
             "RESET GROUP 'billing' ON t PARTITION 3 TO POSITION 0",
         ),
         ("info for topics", "INFO FOR TOPICS"),
+        ("info for queues", "INFO FOR QUEUES"),
+        (
+            "define group 'g' on topic t in flight 9 dead letter to u deliveries 3 ack deadline 90s",
+            "DEFINE GROUP 'g' ON TOPIC t ACK DEADLINE 1m30s DELIVERIES 3 IN FLIGHT 9 DEAD LETTER TO u",
+        ),
+        (
+            "alter group 'g' on topic t partition 1 start at 7",
+            "ALTER GROUP 'g' ON TOPIC t PARTITION 1 START AT 7",
+        ),
+        ("drop group 'g' on topic t", "DROP GROUP 'g' ON TOPIC t"),
+        (
+            "ack t for consumer 'g' partition 2 at 1,2",
+            "ACK t PARTITION 2 FOR CONSUMER 'g' AT 1, 2",
+        ),
+        (
+            "nack t for consumer 'g' at 3 delay 5s",
+            "NACK t FOR CONSUMER 'g' AT 3 DELAY 5s",
+        ),
         ("INFO FOR GROUPS", "INFO FOR GROUPS"),
         ("INFO FOR HEALTH", "INFO FOR HEALTH"),
         (

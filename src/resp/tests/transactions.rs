@@ -107,7 +107,7 @@ async fn a_refused_command_discards_the_transaction() {
     for (command, says) in [
         ("GET x", "-ERR unknown command 'GET'"),
         ("XLEN", "-ERR wrong number of arguments for 'xlen' command"),
-        ("XACK a b 1-0", "-ERR xack is not supported"),
+        ("XDEL a 1-0", "-ERR xdel is not supported"),
         ("HELLO 3", "-ERR Command not allowed inside a transaction"),
         ("WATCH a", "-ERR watch is not supported"),
     ] {

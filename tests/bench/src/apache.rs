@@ -75,6 +75,8 @@ fn server_properties(dir: &Path, nodes: u16, first: u16, n: u16) -> String {
          advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
          inter.broker.listener.name=PLAINTEXT\nlog.dirs={}\noffsets.topic.replication.factor={nodes}\n\
+         share.coordinator.state.topic.replication.factor={nodes}\n\
+         group.share.min.heartbeat.interval.ms=1000\ngroup.share.heartbeat.interval.ms=1000\n\
          default.replication.factor={nodes}\nmin.insync.replicas={}\n\
          group.initial.rebalance.delay.ms=0\nauto.create.topics.enable=false\n\
          log.initial.task.delay.ms=1000\nlog.segment.delete.delay.ms=500\n",

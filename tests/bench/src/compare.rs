@@ -13,7 +13,7 @@ mod workloads;
 use crate::apache::{kafka_home, start_kafka};
 use crate::disk::DiskProbe;
 use crate::peer::{Brokers, start_tessaridb};
-use crate::workload::Mode;
+
 use access::Access;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -165,7 +165,7 @@ impl Compare {
 
     fn runs(&self, workload: &Workload) -> bool {
         // Fewer than three nodes have no majority after a kill.
-        let fits = if workload.mode == Mode::Failover {
+        let fits = if workload.mode.kills() {
             self.nodes >= 3
         } else {
             workload.access == Access::Direct || self.nodes == 1

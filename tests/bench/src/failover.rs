@@ -38,13 +38,9 @@ pub fn run(load: &Load) -> Result<Value> {
         Ok(())
     };
     (0..load.records).try_for_each(send)?;
-    let leader = leader_once_in_sync(&load.bootstrap, &load.topic)?;
-    let mut brokers = load.bootstrap.split(',').zip(&load.pid);
-    let (_, pid) = brokers
-        .find(|(address, _)| *address == leader)
-        .with_context(|| format!("no --pid for the leader at {leader}"))?;
+    let pid = leader_pid(load)?;
     // SAFETY: kill does not touch this process's memory.
-    let killed = unsafe { libc::kill(*pid as libc::pid_t, libc::SIGKILL) } == 0;
+    let killed = unsafe { libc::kill(pid as libc::pid_t, libc::SIGKILL) } == 0;
     ensure!(killed, "cannot kill process {pid}");
     let start = Instant::now();
     // A process takes a moment to die, and must not acknowledge the record meanwhile.
@@ -52,4 +48,14 @@ pub fn run(load: &Load) -> Result<Value> {
     send(load.records)?;
     let ms = round(start.elapsed().as_secs_f64() * 1e3, 1);
     Ok(json!({ "mode": "failover", "failed": client.failed(), "next_ack_ms": ms }))
+}
+
+/// The process that leads the topic's first partition, once all copies are in sync.
+pub fn leader_pid(load: &Load) -> Result<u32> {
+    let leader = leader_once_in_sync(&load.bootstrap, &load.topic)?;
+    let mut brokers = load.bootstrap.split(',').zip(&load.pid);
+    let (_, pid) = brokers
+        .find(|(address, _)| *address == leader)
+        .with_context(|| format!("no --pid for the leader at {leader}"))?;
+    Ok(*pid)
 }

@@ -8,19 +8,21 @@ use anyhow::{Context, Result};
 use serde_json::{Map, Value, json};
 use std::process::Command;
 
+/// Java with Kafka's jars.
+pub fn java() -> Result<Command> {
+    let mut command = Command::new("java");
+    command
+        .args(["-Xmx512M", "-cp"])
+        .arg(kafka_home(&std::env::current_dir()?)?.join("libs/*"));
+    Ok(command)
+}
+
 pub fn run(load: &Load) -> Result<Value> {
     if load.create {
         producer(&load.bootstrap, "0", &[])?.create_topic(&load.topic, load.partitions)?;
     }
-    let mut command = Command::new("java");
-    command
-        .arg("-cp")
-        .arg(kafka_home(&std::env::current_dir()?)?.join("libs/*"));
-    command.args([
-        "-Xmx512M",
-        "org.apache.kafka.tools.ProducerPerformance",
-        "--throughput=-1",
-    ]);
+    let mut command = java()?;
+    command.args(["org.apache.kafka.tools.ProducerPerformance", "--throughput=-1"]);
     command.args([
         "--topic",
         &load.topic,

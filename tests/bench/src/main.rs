@@ -28,6 +28,7 @@ mod neighbour;
 mod partitions;
 mod peer;
 mod produce;
+mod queue;
 mod startup;
 mod workload;
 

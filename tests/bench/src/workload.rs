@@ -26,9 +26,18 @@ pub enum Mode {
     Startup,
     /// From `kill -9` of a leader to the next acknowledged record. Needs a `--pid` for each address of `--bootstrap`.
     Failover,
+    /// Java's share consumers take all records.
+    Queue,
+    /// The same, and their leader is killed meanwhile.
+    QueueFailover,
 }
 
 impl Mode {
+    /// Whether it kills a broker.
+    pub fn kills(self) -> bool {
+        matches!(self, Self::Failover | Self::QueueFailover)
+    }
+
     /// Whether it writes as fast as it can.
     pub fn is_bulk(self) -> bool {
         matches!(self, Self::Produce | Self::Java | Self::Turns | Self::Neighbour)
@@ -72,6 +81,9 @@ pub struct Load {
     /// Number of producers, which share the records (latency).
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub producers: u32,
+    /// Number of share consumers (queue).
+    #[arg(long, default_value_t = 1)]
+    pub workers: u32,
     /// Partitions of the topic.
     #[arg(long, default_value_t = 1)]
     pub partitions: u32,
@@ -122,6 +134,7 @@ impl Load {
             Mode::Neighbour => neighbour::run(self),
             Mode::Startup => startup::run(self),
             Mode::Failover => failover::run(self),
+            Mode::Queue | Mode::QueueFailover => crate::queue::run(self),
         }
     }
 

@@ -165,7 +165,7 @@ const NOT_SERVED: &str = "\
 | UpdateFeatures | the store version rises by itself |
 | DescribeTopicPartitions | clients fall back to Metadata |
 | ListConfigResources, GetTelemetrySubscriptions, PushTelemetry | |
-| all requests of share groups and of streams groups | consumer groups |
+| all requests of streams groups | consumer groups |
 | requests between Kafka's brokers and controllers | |
 ";
 
@@ -175,12 +175,12 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
     writeln!(
         text,
         "# Differences from Apache Kafka\n\n\
-         Unchanged Kafka clients work with tessaridb. This page lists the requests that are not served, and the answers that differ from Apache Kafka 4.3.1.\n\n\
+         Unchanged Kafka clients work with tessaridb. This page lists the requests that are not served, and the answers that differ from Apache Kafka 4.4.0.\n\n\
          | feature of Kafka | here |\n\
          |---|---|\n\
          | produce, fetch, idempotent producers, consumer groups of both protocols, admin clients | yes |\n\
          | SASL | PLAIN |\n\
-         | transactions, share groups, streams groups | no |\n\
+         | transactions, streams groups | no |\n\
          | topics that are created by their first use | with `--kafka-auto-create` |\n\
          | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](../use/compaction.md) | yes |\n\n\

@@ -166,6 +166,10 @@ fn server_properties(setup: Setup, port: u16, controller: u16, data: &Path) -> S
          share.coordinator.state.topic.min.isr=1\n\
          group.initial.rebalance.delay.ms=0\n\
          group.consumer.assignment.interval.ms=0\n\
+         group.share.assignment.interval.ms=0\n\
+         group.share.min.record.lock.duration.ms=1000\n\
+         share.coordinator.state.topic.num.partitions=1\n\
+         errors.deadletterqueue.topic.name.prefix=\n\
          log.cleaner.backoff.ms=200\n\
          auto.create.topics.enable={}\n",
         data.display(),

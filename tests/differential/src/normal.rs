@@ -143,7 +143,9 @@ impl Normaliser {
                         .is_some_and(|bits| bits & 8 != 0);
                 // The text of an error, and whether there is one, depends on the server.
                 let refused = fields.contains_key("batch_index")
-                    || fields.get("error_code").is_some_and(|code| code.as_i64() != Some(0));
+                    || fields
+                        .iter()
+                        .any(|(field, code)| field.ends_with("error_code") && code.as_i64() != Some(0));
                 let mut out = Map::new();
                 for (field, value) in fields {
                     let value = if stamped && field == "max_timestamp" {
@@ -243,7 +245,7 @@ fn rule(field: &str) -> Rule {
         "port" => Rule::Port,
         "log_dir" => Rule::Word("path"),
         "total_bytes" | "usable_bytes" => Rule::Word("bytes"),
-        "error_message" | "message" | "batch_index_error_message" => Rule::Text,
+        "error_message" | "acknowledge_error_message" | "message" | "batch_index_error_message" => Rule::Text,
         _ => Rule::Keep,
     }
 }

@@ -20,6 +20,7 @@ mod producers;
 mod protocol;
 mod quotas;
 pub mod requests;
+mod share_groups;
 mod topic_settings;
 mod topics;
 
@@ -79,6 +80,7 @@ pub fn all() -> Vec<Scenario> {
         quotas::SCENARIOS,
         groups::SCENARIOS,
         consumer_groups::SCENARIOS,
+        share_groups::SCENARIOS,
         offsets::SCENARIOS,
         bodies::SCENARIOS,
         compaction_configs::SCENARIOS,

@@ -29,8 +29,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use watch::Watch;
 
-pub(super) const PARTITIONS: i32 = 6;
-pub(super) const TOPIC: &str = "shop.orders.balanced";
+pub(crate) const PARTITIONS: i32 = 6;
+pub(crate) const TOPIC: &str = "shop.orders.balanced";
 const CLIENTS: [&str; 3] = ["python", "java", "rust"];
 
 /// For how long members are stopped and killed.
@@ -40,13 +40,13 @@ fn length() -> Duration {
 }
 
 /// Three members of a store that advertise only the balancer's address to clients.
-pub(super) struct Members {
-    pub(super) nodes: Vec<Process>,
+pub(crate) struct Members {
+    pub(crate) nodes: Vec<Process>,
     _certificates: Certificates,
 }
 
 impl Members {
-    pub(super) fn form(advertised: u16) -> Self {
+    pub(crate) fn form(advertised: u16) -> Self {
         let certificates = Certificates::make();
         let [credential, key, authority] = ["node.pem", "node.key", "ca.pem"].map(|name| certificates.path(name));
         let peers: Vec<u16> = (0..3).map(|_| free_port()).collect();
@@ -87,7 +87,7 @@ impl Members {
         }
     }
 
-    pub(super) fn behind(&self) -> [MemberPorts; 3] {
+    pub(crate) fn behind(&self) -> [MemberPorts; 3] {
         std::array::from_fn(|n| MemberPorts {
             kafka: self.nodes[n].kafka,
             http: self.nodes[n].http,
@@ -95,7 +95,7 @@ impl Members {
     }
 }
 
-pub(super) fn all_vote(nodes: &[Process]) -> bool {
+pub(crate) fn all_vote(nodes: &[Process]) -> bool {
     nodes
         .iter()
         .all(|node| node.node_info().is_some_and(|info| info.voting() == 3))
@@ -181,7 +181,7 @@ fn batches_of(port: u16) -> String {
 }
 
 /// Declares the topic through the balancer. Retries while a leader changes.
-pub(super) fn declare(port: u16) {
+pub(crate) fn declare(port: u16) {
     let script = format!(
         "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
          USE DATABASE orders; DEFINE TOPIC IF NOT EXISTS balanced PARTITIONS {PARTITIONS} BY id;"

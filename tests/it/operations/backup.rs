@@ -7,6 +7,7 @@ mod faults;
 mod s3;
 
 use crate::support::requests::{batch, fetch_one, large, list_offset, produce_one, records, topic_id};
+use crate::support::scripts::{assert_fails, assert_says, until_says};
 use harness::process::Process;
 use harness::wait::{eventually, until};
 use harness::wire::Wire;
@@ -71,26 +72,6 @@ fn offsets(node: &Process, topic: &str) -> [i64; 2] {
             }
         })
     })
-}
-
-#[track_caller]
-fn assert_says(node: &Process, script: &str, expected: &str) {
-    let answer = node.script(script);
-    assert!(answer.contains(expected), "{script}: {answer}");
-}
-
-#[track_caller]
-fn assert_fails(node: &Process, script: &str, why: &str) {
-    let (status, answer) = node.try_script(script);
-    assert!(status != 200 && answer.contains(why), "{script}: {status} {answer}");
-}
-
-#[track_caller]
-fn until_says(node: &Process, script: &str, expected: &str) {
-    eventually(expected, || match node.ask(script) {
-        Some((200, answer)) if answer.contains(expected) => Ok(()),
-        other => Err(other),
-    });
 }
 
 fn requests(node: &Process) -> u64 {
@@ -261,4 +242,23 @@ fn a_key_whose_tombstone_was_never_saved_stays_deleted() {
     assert_eq!(offsets(&node, "copy"), offsets(&node, "prices"));
     // Until they are in a file, reads return empty batches for the gaps.
     until("the same batches", || stored("copy") == stored("prices"));
+}
+
+#[test]
+fn a_restored_queue_begins_with_its_first_unfinished_record() {
+    let bucket = Folder::new();
+    let node = bucket.node();
+    node.script("DEFINE GROUP 'g' ON TOPIC paid ACK DEADLINE 1h IN FLIGHT 9; READ FROM paid FOR CONSUMER 'g'");
+    node.script("ACK paid FOR CONSUMER 'g' AT 1, 3; BACKUP STORE");
+    let other = bucket.empty_node();
+    other.script("RESTORE STORE");
+    node.script("DROP TOPIC paid; RESTORE TOPIC paid");
+    for node in [&node, &other] {
+        until_says(node, "INFO FOR QUEUES", "waiting: 2");
+        assert_says(
+            node,
+            "READ FROM paid FOR CONSUMER 'g' LIMIT 1",
+            "deliveries: 1, position: 2",
+        );
+    }
 }

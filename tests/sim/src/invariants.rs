@@ -11,6 +11,7 @@ mod offsets;
 mod owners;
 mod positions;
 mod promises;
+pub mod queues;
 mod replicas;
 pub mod restores;
 pub mod scrubbed;
@@ -32,6 +33,7 @@ pub struct Invariants {
     pub owners: owners::Owners,
     pub positions: positions::Positions,
     pub promises: promises::Promises,
+    pub queues: queues::Queues,
     pub replicas: replicas::Replicas,
     pub watermarks: watermarks::Watermarks,
 }

@@ -2,12 +2,14 @@
 
 use crate::net::{Line, Net, address};
 use crate::plan::Plan;
+use auth::{Auth, AuthConfig};
 use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, ScrubConfig};
 use cluster::catalog::ReportedAddresses;
 use cluster::peer::{Serving, Transport};
 use cluster::raft::{HostConfig, RangeHost};
 use consumer_groups::{Coordinator, GroupConfig};
+use dead_letters::DeadLetterWriter;
 use partition_log::{LogConfig, Logs};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -84,6 +86,13 @@ impl Beginning {
         let folder = Folder { files, dir, lock };
         let port = (self.launch != Launch::WithoutClusterFlags).then(|| self.port());
         let store = LocalStore::open(&folder, &self.settings(), port.as_ref(), &Default::default()).await?;
+        let dead_letters = DeadLetterWriter {
+            broker: store.broker.clone(),
+            auth: Arc::new(Auth::new(store.broker.catalog().clone(), AuthConfig::default())),
+            names: Default::default(),
+            max_message_bytes: 200,
+        };
+        tokio::spawn(dead_letters.run());
         let stop_reason = Arc::new(OnceLock::new());
         let node = Node {
             id: store.id,

@@ -35,6 +35,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::SkipsFence => "fence",
         Bug::ReadsPositionsLast => "restores",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
+        Bug::SkipsExpired | Bug::SplitForgetsWindows => "queues",
     }
 }
 
@@ -63,7 +64,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
         Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.moves_ranges(),
         Bug::OldIdReturns => plan.has(|fault| matches!(fault, Fault::Wipe { .. })) && !plan.moves_ranges(),
-        Bug::SplitForgetsProducers | Bug::SplitKeepsAppending => plan.grows,
+        Bug::SplitForgetsProducers | Bug::SplitKeepsAppending | Bug::SplitForgetsWindows => plan.grows,
         // The member must come back behind the log that the others keep.
         Bug::DeletesAlone => {
             plan.keep_bytes < 2048

@@ -1,4 +1,4 @@
-//! What clients do: they declare a topic, produce, read, join groups, commit offsets and delete records, each through any
+//! What clients do: they declare a topic, produce, read, join groups, work off queues and delete records, each through any
 //! node, and try again as Kafka's clients do.
 
 mod backups;
@@ -7,6 +7,7 @@ mod dropped_databases;
 mod groups;
 mod members;
 mod producer;
+mod queues;
 mod ranges;
 mod reader;
 mod replace;
@@ -106,6 +107,7 @@ impl Clients {
         working
             .producers
             .push(tokio::spawn(dropped_databases::run(self.clone())));
+        working.readers.push(tokio::spawn(queues::run(self.clone())));
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
         working.producers.push(tokio::spawn(table::run(self.clone())));
         working

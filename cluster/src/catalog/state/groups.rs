@@ -9,6 +9,7 @@ use super::{CatalogState, unknown};
 use crate::catalog::accounts::{Account, Charge, Charges};
 use crate::catalog::command::CatalogReply;
 use crate::catalog::error::{CatalogError, ObjectKind};
+use crate::catalog::group_settings::{GroupSetting, GroupSettings, SettingValue};
 use crate::catalog::model::is_default;
 use crate::catalog::model::{Database, Scope};
 use imbl::OrdMap;
@@ -18,21 +19,6 @@ use storage::ids::{DatabaseId, NamespaceId, RangeId};
 
 /// The limit on the records of all groups, in bytes. A record takes about 200.
 pub const MAX_GROUP_RECORD_BYTES: u64 = 64 << 20;
-
-/// A setting of a consumer group with the protocol of KIP-848. All values are milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum GroupSetting {
-    /// The least time between two computations of the assignment.
-    AssignmentInterval,
-    /// The time between two heartbeats of a member, while nothing changes.
-    HeartbeatInterval,
-    /// A member is removed after this time without a heartbeat.
-    SessionTimeout,
-}
-
-/// The settings that a group has.
-pub type GroupSettings = std::collections::BTreeMap<GroupSetting, u32>;
 
 /// Where the users of a scope find a group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -159,7 +145,7 @@ impl CatalogState {
         let found = self
             .scopes_of_group(home, group)
             .filter_map(|scope| self.group_settings.get(&(scope, group.to_owned())));
-        found.flatten().map(|(setting, value)| (*setting, *value)).collect()
+        GroupSettings(found.flat_map(|settings| settings.0.clone()).collect())
     }
 
     /// The scopes whose users mean the group in `home` by this id, the widest first.
@@ -215,7 +201,7 @@ impl CatalogState {
         &mut self,
         scope: Scope,
         group: String,
-        changes: Vec<(GroupSetting, Option<u32>)>,
+        changes: Vec<(GroupSetting, Option<SettingValue>)>,
     ) -> Result<(), CatalogError> {
         let key = (
             self.scopes_around(scope)
@@ -224,15 +210,15 @@ impl CatalogState {
                 .unwrap_or_default(),
             group,
         );
-        let mut settings = GroupSettings::new();
+        let mut settings = GroupSettings::default();
         let scopes: Vec<Scope> = self.scopes_of_group(scope, &key.1).chain([key.0]).collect();
         for scope in scopes {
-            settings.extend(self.take_group_settings(&(scope, key.1.clone())));
+            settings.0.extend(self.take_group_settings(&(scope, key.1.clone())).0);
         }
         for (setting, value) in changes {
             match value {
-                Some(value) => settings.insert(setting, value),
-                None => settings.remove(&setting),
+                Some(value) => settings.0.insert(setting, value),
+                None => settings.0.remove(&setting),
             };
         }
         if !settings.is_empty() {
@@ -244,7 +230,7 @@ impl CatalogState {
 
     fn take_group_settings(&mut self, key: &(Scope, String)) -> GroupSettings {
         let Some(settings) = self.group_settings.remove(key) else {
-            return GroupSettings::new();
+            return GroupSettings::default();
         };
         self.charges.remove(self.row_charge(key.0, &(key, &settings)));
         settings

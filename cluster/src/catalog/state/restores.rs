@@ -28,12 +28,14 @@ impl CatalogState {
                 id,
                 saved,
                 groups,
+                queues,
                 skipped,
             } => {
                 if let Some(restore) = self.end_restore(id, RestoreState::Done(skipped)) {
                     self.restore_users(&saved);
                     self.restore_settings(&saved);
                     self.restore_groups(groups);
+                    queues.into_iter().for_each(|queue| self.queues.add(queue));
                     self.serve_restored(&restore)?;
                 }
             }

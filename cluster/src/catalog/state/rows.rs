@@ -1,10 +1,12 @@
 //! The catalog as it is stored in checkpoints and snapshots: its rows, without indexes.
 
 use super::dropped::Dropped;
-use super::groups::{DroppedDatabase, GroupRecords, GroupSettings};
+use super::groups::{DroppedDatabase, GroupRecords};
+use super::queues::DeclaredQueues;
 use super::{CatalogState, NextIds};
 use crate::catalog::accounts::Charges;
 use crate::catalog::backup::BackupState;
+use crate::catalog::group_settings::GroupSettings;
 use crate::catalog::member::Member;
 use crate::catalog::model::{Database, Namespace, RangeRow, Scope, Topic, User, is_default};
 use crate::catalog::moves::MoveSettings;
@@ -40,6 +42,8 @@ pub(crate) struct Rows {
     dropped_databases: Vec<(DatabaseId, DroppedDatabase)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     group_settings: Vec<((Scope, String), GroupSettings)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    queues: DeclaredQueues,
     dropped: Dropped,
     users: Vec<Arc<User>>,
     has_changed_users: bool,
@@ -72,6 +76,7 @@ impl From<&CatalogState> for Rows {
             groups: s.groups.clone(),
             dropped_databases: s.dropped_databases.clone().into_iter().collect(),
             group_settings: s.group_settings.clone().into_iter().collect(),
+            queues: s.queues.clone(),
             dropped: s.dropped.clone(),
             users: s.users.values().cloned().collect(),
             has_changed_users: s.has_changed_users,
@@ -113,6 +118,7 @@ impl From<Rows> for CatalogState {
             groups: r.groups,
             dropped_databases: r.dropped_databases.into_iter().collect(),
             group_settings: r.group_settings.into_iter().collect(),
+            queues: r.queues,
             dropped: r.dropped,
             users: index(&r.users, |u| u.name.clone()),
             has_changed_users: r.has_changed_users,

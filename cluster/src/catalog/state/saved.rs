@@ -24,10 +24,11 @@ impl From<SavedCatalog> for Rows {
 }
 
 impl SavedCatalog {
-    /// The same with these topics in place of its own.
+    /// The same with these topics in place of its own, and without queues.
     pub fn with_topics(&self, topics: impl Iterator<Item = Topic>) -> Self {
         let mut state = CatalogState::clone(self);
         state.topics.clear();
+        state.queues = Default::default();
         state.topics_by_id.clear();
         state.topics_by_uuid.clear();
         for topic in topics {
@@ -59,6 +60,7 @@ impl CatalogState {
             groups: self.groups.clone(),
             dropped_databases: self.dropped_databases.clone(),
             group_settings: self.group_settings.clone(),
+            queues: self.queues.clone(),
             users: self.users.clone(),
             quotas: self.quotas.clone(),
             next: NextIds {

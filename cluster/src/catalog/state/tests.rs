@@ -2,6 +2,7 @@ use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
 use crate::catalog::Account;
+use crate::catalog::GroupSetting;
 use proptest::prelude::*;
 
 fn started() -> CatalogState {
@@ -260,7 +261,7 @@ fn a_setting_from_before_a_group_had_a_database_can_be_deleted() {
         group: "g".into(),
         changes: vec![(GroupSetting::SessionTimeout, value)],
     };
-    s.apply(alter(Scope::Store, Some(50_000))).unwrap();
+    s.apply(alter(Scope::Store, Some(50_000.into()))).unwrap();
     s.apply(record("g", Scope::Store, orders)).unwrap();
     assert_eq!(s.group_settings(Scope::Database(orders), "g").len(), 1);
     s.apply(alter(Scope::Database(orders), None)).unwrap();
@@ -272,7 +273,7 @@ fn a_dropped_database_keeps_its_coordinator_until_its_last_group_ends() {
     let mut s = with_database();
     let orders = s.database("shop", "orders").unwrap().id;
     let (own, range) = (Scope::Database(orders), s.coordinator_range(orders).unwrap());
-    let changes = vec![(GroupSetting::SessionTimeout, Some(50_000))];
+    let changes = vec![(GroupSetting::SessionTimeout, Some(50_000.into()))];
     let commands = vec![
         record("wide", Scope::Store, orders),
         record("own", own, orders),

@@ -121,6 +121,7 @@ impl CatalogState {
             match change {
                 TopicChange::Partitions(count) => {
                     check_partitions(count, topic.partitions.len() as u32 + 1)?;
+                    self.grow_queues(id, count)?;
                     self.place_partitions(&mut topic, count);
                 }
                 TopicChange::RetainMs(v) => topic.retain_ms = v,
@@ -143,6 +144,7 @@ impl CatalogState {
 
     pub(super) fn drop_topic(&mut self, id: TopicId) -> Result<CatalogReply, CatalogError> {
         let topic = self.find_topic(id)?.clone();
+        self.drop_queues(self.queues_of(id).map(|queue| (id, queue.id)).collect());
         self.topics_by_id.remove(&id);
         self.topics_by_uuid.remove(&topic.uuid);
         self.topics.remove(&(topic.database, topic.name.clone()));

@@ -62,7 +62,7 @@ async fn every_member_lists_the_groups_of_all_coordinators() {
         let change = vec![ReaderChange::Set(id, position)];
         broker
             .positions
-            .change(topic.database, &reader_name(&format!("g{n}")), change)
+            .change(topic.database, &crate::reader_name(&format!("g{n}")), change)
             .await
     });
     for committed in futures::future::join_all(commits).await {

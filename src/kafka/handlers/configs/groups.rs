@@ -1,4 +1,4 @@
-//! The settings of consumer groups (KIP-848). A group need not exist to have them.
+//! The settings of consumer groups (KIP-848) and share groups (KIP-932). A group need not exist to have them.
 
 use super::{APPEND, ConfigEntry, DELETE, SET, SUBTRACT, invalid_request};
 use crate::access::Access;
@@ -8,7 +8,7 @@ use crate::handlers::groups::address;
 use crate::topic_configs::{ConfigKey, ConfigSource, GROUP_KEYS};
 use auth::Action;
 use cluster::catalog::MAX_GROUP_ID;
-use cluster::catalog::{CatalogCommand, GroupSetting};
+use cluster::catalog::{CatalogCommand, DeadLetterTopic, GroupSetting, SettingValue};
 use consumer_groups::GroupAddress;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -50,24 +50,67 @@ pub(super) fn alter(
         .iter()
         .filter(|_| replace)
         .map(|(setting, _)| Ok((*setting, None)));
-    let changes = removed.chain(resource.configs.iter().map(change));
+    let changes = removed.chain(resource.configs.iter().map(|config| change(access, config)));
+    let mut changes: Vec<_> = changes.collect::<Result<_, _>>()?;
+    let scope = address.home(access.state());
+    // Copies of records are written with the rights of the user who asks for them.
+    if changes.contains(&(GroupSetting::CopiesDeadRecords, Some(SettingValue::Flag(true))))
+        && changes.iter().all(|(setting, _)| *setting != GroupSetting::DeadLetters)
+        && let Some(topic) = access
+            .state()
+            .group_settings(scope, &address.group)
+            .share_rules()
+            .dead_letters
+    {
+        changes.push((GroupSetting::DeadLetters, dead_letter_topic(access, topic.name)?));
+    }
     Ok(CatalogCommand::AlterGroup {
-        scope: address.home(access.state()),
+        scope,
         group: address.group.to_string(),
-        changes: changes.collect::<Result<_, _>>()?,
+        changes,
     })
 }
 
-fn change(change: &AlterableConfig) -> Result<(GroupSetting, Option<u32>), AdminError> {
+fn change(access: &Access<'_>, change: &AlterableConfig) -> Result<(GroupSetting, Option<SettingValue>), AdminError> {
     let name = change.name.as_str();
     let invalid = |why: String| AdminError::new(ResponseError::InvalidConfig, why);
     let found = GROUP_KEYS.iter().find(|(_, key)| key.name == name);
     let (setting, key) = found.ok_or_else(|| invalid(format!("unknown group config name: {name:.200}")))?;
     match (change.config_operation, change.value.as_deref()) {
         (DELETE, _) => Ok((*setting, None)),
-        (SET, Some(value)) => Ok((*setting, key.check(value)?.parse().ok())),
+        (SET, Some(value)) if *setting == GroupSetting::DeadLetters => {
+            Ok((*setting, dead_letter_topic(access, key.check(value)?)?))
+        }
+        (SET, Some(value)) => Ok((*setting, Some(typed(key.check(value)?)))),
         (SET, None) => Err(invalid_request(format!("{name} has no value"))),
         (APPEND | SUBTRACT, _) => Err(invalid(format!("{name} is not a list"))),
         (other, _) => Err(invalid_request(format!("invalid operation {other} on {name}"))),
     }
+}
+
+fn typed(value: String) -> SettingValue {
+    let number = value.parse().map(SettingValue::Number);
+    number
+        .or_else(|_| value.parse().map(SettingValue::Flag))
+        .unwrap_or(SettingValue::Text(value))
+}
+
+/// The caller must be allowed to write to the topic. An empty name removes the setting.
+fn dead_letter_topic(access: &Access<'_>, name: String) -> Result<Option<SettingValue>, AdminError> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let path = access
+        .parse(&name)
+        .map_err(|error| AdminError::new(ResponseError::InvalidConfig, error.to_string()))?;
+    if !access.may_where(Action::Write, &name) {
+        return Err(access
+            .refused(Action::Write, &name, ResponseError::TopicAuthorizationFailed)
+            .into());
+    }
+    Ok(Some(SettingValue::Topic(DeadLetterTopic {
+        path: [path.namespace, path.database, path.topic].map(str::to_owned),
+        user: access.user_name().map(str::to_owned),
+        name,
+    })))
 }

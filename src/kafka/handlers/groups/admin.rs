@@ -195,9 +195,17 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
     let is_own =
         |topic: &Topic| access.names.reaches(topic) && state.is_within(Scope::Database(topic.database), access.scope());
     let positions = call.shared.groups.offsets(address).await.map_err(error)?;
-    if !positions
+    let queues = address
+        .home(state)
+        .database()
+        .into_iter()
+        .flat_map(|database| state.share_queues(database, &address.group));
+    let topics = positions
         .keys()
-        .filter_map(|partition| state.topic_by_id(partition.topic))
+        .map(|partition| partition.topic)
+        .chain(queues.map(|queue| queue.topic));
+    if !topics
+        .filter_map(|topic| state.topic_by_id(topic))
         .all(|topic| is_own(topic))
     {
         return Err(access.refused(Action::Delete, &address.group, ResponseError::GroupAuthorizationFailed));

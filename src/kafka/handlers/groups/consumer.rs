@@ -8,7 +8,8 @@ use crate::errors::AdminError;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
 use consumer_groups::{
-    Assignor, ConsumerHeartbeat, DescribedConsumer, GroupError, NamedPartitions, STATIC_LEAVE_EPOCH, check_pattern,
+    Assignor, ConsumerDescription, ConsumerHeartbeat, DescribedConsumer, GroupAddress, GroupError, GroupType,
+    NamedPartitions, STATIC_LEAVE_EPOCH, check_pattern,
 };
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -20,8 +21,9 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::PartitionId;
+use uuid::Uuid;
 
-fn refused(refusal: GroupError) -> AdminError {
+pub(super) fn refused(refusal: GroupError) -> AdminError {
     AdminError::new(error(refusal), refusal.to_string())
 }
 
@@ -45,18 +47,13 @@ async fn heartbeat(
     let access = Access::new(call, &state);
     let subscribed = request.subscribed_topic_names.as_ref();
     let names = || subscribed.into_iter().flatten().map(|name| name.as_str());
-    let address = address(call, &access, Action::Read, &request.group_id, names())?;
-    // A name without a topic is no error: the topic may be created later.
-    let forbidden = ResponseError::TopicAuthorizationFailed;
-    if names().any(|name| access.topic(Action::Describe, name).err() == Some(forbidden)) {
-        return Err(forbidden.into());
-    }
+    let address = subscriber_address(call, &access, &request.group_id, names())?;
     if let Some(problem) = malformed(&request, call.version) {
         return Err(AdminError::new(ResponseError::InvalidRequest, problem));
     }
     let heartbeat = ConsumerHeartbeat {
         member_id: match request.member_id.as_str() {
-            "" => uuid::Uuid::new_v4().to_string().into(),
+            "" => Uuid::new_v4().to_string().into(),
             id => Arc::from(id),
         },
         epoch: request.member_epoch,
@@ -77,6 +74,22 @@ async fn heartbeat(
         .with_member_epoch(answer.epoch)
         .with_heartbeat_interval_ms(answer.interval as i32)
         .with_assignment(answer.assignment.map(|ids| assignment(&call.view(), &ids))))
+}
+
+/// The group of a heartbeat that subscribes to these topics, if the caller has the rights.
+pub(super) fn subscriber_address<'a>(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    group: &str,
+    mut names: impl Iterator<Item = &'a str> + Clone,
+) -> Result<GroupAddress, ResponseError> {
+    let address = address(call, access, Action::Read, group, names.clone())?;
+    // A name without a topic is no error: the topic may be created later.
+    let forbidden = ResponseError::TopicAuthorizationFailed;
+    if names.any(|name| access.topic(Action::Describe, name).err() == Some(forbidden)) {
+        return Err(forbidden);
+    }
+    Ok(address)
 }
 
 /// What is wrong with the form of a request, if anything.
@@ -134,11 +147,19 @@ fn owned(state: &CatalogState, topics: &[OwnedPartitions]) -> BTreeSet<Partition
 }
 
 fn assignment(state: &CatalogState, partitions: &[PartitionId]) -> Assignment {
-    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|ids| {
-        let topic = TopicPartitions::default().with_topic_id(state.topic_by_id(ids[0].topic)?.uuid);
-        Some(topic.with_partitions(ids.iter().map(|id| id.index as i32).collect()))
-    });
+    let topics = by_topic_id(state, partitions)
+        .map(|(id, indexes)| TopicPartitions::default().with_topic_id(id).with_partitions(indexes));
     Assignment::default().with_topic_partitions(topics.collect())
+}
+
+/// Groups ordered partitions by the topic id that clients know.
+pub(super) fn by_topic_id(state: &CatalogState, partitions: &[PartitionId]) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|ids| {
+        Some((
+            state.topic_by_id(ids[0].topic)?.uuid,
+            ids.iter().map(|id| id.index as i32).collect(),
+        ))
+    })
 }
 
 pub(crate) async fn consumer_group_describe(
@@ -159,29 +180,53 @@ pub(crate) async fn consumer_group_describe(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<DescribedGroup, AdminError> {
-    let state = call.view();
-    let access = Access::new(call, &state);
-    let address = to_describe(call, &access, id).await?;
+/// A group of this type, if the caller may know it and its topics. Also returns the operations that the caller may do.
+pub(super) async fn visible_group(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    id: &str,
+    group_type: GroupType,
+) -> Result<(ConsumerDescription, i32), AdminError> {
+    let state = access.state();
+    let address = to_describe(call, access, id).await?;
     if id.is_empty() {
         return Err(refused(GroupError::InvalidGroupId));
     }
     // Tools send DescribeGroups after this error.
-    let not_found = || AdminError::new(ResponseError::GroupIdNotFound, "no group of type consumer has this id");
-    let group = call.shared.groups.describe_consumers(&address).await;
+    let not_found = || {
+        AdminError::new(
+            ResponseError::GroupIdNotFound,
+            format!("no group of type {} has this id", group_type.name()),
+        )
+    };
+    let group = call.shared.groups.describe_as(&address, group_type).await;
     let group = group.map_err(refused)?.ok_or_else(not_found)?;
     let assigned = group
         .members
         .iter()
         .flat_map(|member| member.assigned.iter().chain(&member.target));
     let mut assigned = assigned.filter_map(|partitions| state.topic_by_id(partitions.topic));
-    if !may_describe_all(&access, &group.subscribed)
+    if !may_describe_all(access, &group.subscribed)
         || !assigned.all(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
     {
         return Err(access
             .refused(Action::Read, id, ResponseError::TopicAuthorizationFailed)
             .into());
     }
+    Ok((group, access.group_operations(address.home(state), id)))
+}
+
+/// The id of a member's topic, and the name under which the caller sees it.
+pub(super) fn id_and_name(access: &Access<'_>, partitions: &NamedPartitions) -> Option<(Uuid, TopicName)> {
+    let topic = access.state().topic_by_id(partitions.topic)?;
+    let name = partitions.name.as_deref().map(|name| TopicName(string(name)));
+    Some((topic.uuid, name.or_else(|| access.listed_name(topic))?))
+}
+
+async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<DescribedGroup, AdminError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let (group, operations) = visible_group(call, &access, id, GroupType::Consumer).await?;
     let mut answer = DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(group.state.name()))
         .with_group_epoch(group.epoch)
@@ -189,7 +234,7 @@ async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<D
         .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
         .with_members(group.members.iter().map(|one| member(&access, one)).collect());
     if with_operations {
-        answer.authorized_operations = access.group_operations(address.home(&state), id);
+        answer.authorized_operations = operations;
     }
     Ok(answer)
 }
@@ -197,11 +242,10 @@ async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<D
 fn member(access: &Access<'_>, member: &DescribedConsumer) -> described::Member {
     let assignment = |topics: &[NamedPartitions]| {
         let topics = topics.iter().filter_map(|partitions| {
-            let topic = access.state().topic_by_id(partitions.topic)?;
-            let name = partitions.name.as_deref().map(|name| TopicName(string(name)));
+            let (id, name) = id_and_name(access, partitions)?;
             let named = described::TopicPartitions::default()
-                .with_topic_id(topic.uuid)
-                .with_topic_name(name.or_else(|| access.listed_name(topic))?);
+                .with_topic_id(id)
+                .with_topic_name(name);
             Some(named.with_partitions(partitions.indexes.clone()))
         });
         described::Assignment::default().with_topic_partitions(topics.collect())

@@ -48,7 +48,7 @@ impl Rounds<'_> {
             }
         }
         let rounds = match self.workload.mode {
-            Mode::Failover => self.options.rounds.min(FAILOVER_ROUNDS),
+            mode if mode.kills() => self.options.rounds.min(FAILOVER_ROUNDS),
             _ => self.options.rounds,
         };
         for number in 0..rounds {
@@ -78,7 +78,7 @@ impl Rounds<'_> {
 
     fn takes_part(&self, kind: Kind) -> bool {
         // Kafka's failover waits for a timeout, which neither a sync nor a warm-up changes.
-        let redundant = self.workload.mode == Mode::Failover && kind == Kind::KafkaSync;
+        let redundant = self.workload.mode.kills() && kind == Kind::KafkaSync;
         !redundant && (self.workload.with_kafka || !kind.is_kafka())
     }
 
@@ -90,10 +90,11 @@ impl Rounds<'_> {
 
     fn warm_up(&mut self, index: usize, series: &mut Series) -> Result<()> {
         let subject = &self.subjects[index];
-        match self.workload.mode {
-            Mode::Failover => return Ok(()),
-            Mode::Consume => drop(subject.load(self.workload, self.workload.filled_by, self.records())?),
-            _ => {}
+        if matches!(self.workload.mode, Mode::Consume | Mode::Queue | Mode::QueueFailover) {
+            subject.load(self.workload, self.workload.filled_by, self.records())?;
+        }
+        if self.workload.mode.kills() {
+            return Ok(());
         }
         let (start, gb_before) = (Instant::now(), disk_gb(&subject.dir));
         loop {
@@ -135,7 +136,7 @@ impl Rounds<'_> {
         let (start, cpu_before) = (Instant::now(), total_cpu(&others));
         let result = subject.load(workload, workload.mode, self.records());
         let cores = (total_cpu(&others) - cpu_before) / start.elapsed().as_secs_f64();
-        if workload.mode == Mode::Failover {
+        if workload.mode.kills() {
             self.subjects[index].recover(workload)?;
         }
         settle(&self.pids(|_| true));

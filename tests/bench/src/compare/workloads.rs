@@ -47,6 +47,7 @@ pub const DISK_SHARE: Figure = figure("disk_share", "share of the disk's synced 
 const MEMORY: Figure = figure("peak_rss_mb", "memory, MB", 0);
 const P50: Figure = figure("p50_us", "p50, us", 0);
 const P99: Figure = figure("p99_us", "p99, us", 0);
+const PAUSE: Figure = figure("pause_ms", "longest pause, ms", 0);
 const NEXT_ACK: Figure = figure("next_ack_ms", "next acknowledgement, ms", 0);
 
 /// One workload: what `bench load` does in each round.
@@ -136,6 +137,15 @@ const JAVA: Workload = Workload {
     records: (400_000, 200_000),
     default_for: &[1],
     ..BULK
+};
+
+const QUEUE: Workload = Workload {
+    mode: Mode::Queue,
+    figures: &[RATE, CPU, MEMORY],
+    args: &["--workers=20", "-Xbatch.size=16384"],
+    records: (1_000_000, 600_000),
+    default_for: &[3],
+    ..SMALL
 };
 
 /// All workloads, in the order in which they run.
@@ -305,6 +315,17 @@ pub const WORKLOADS: &[Workload] = &[
         is_cold: true,
         ..JAVA
     },
+    Workload {
+        id: "queue-1",
+        title: "a queue with 1 worker, 100 B",
+        args: &["-Xbatch.size=16384"],
+        ..QUEUE
+    },
+    Workload {
+        id: "queue-20",
+        title: "a queue with 20 workers",
+        ..QUEUE
+    },
     // Late, because the memory that it needs would count for the workloads after it.
     Workload {
         id: "produce-1000",
@@ -313,6 +334,14 @@ pub const WORKLOADS: &[Workload] = &[
         default_for: &[1],
         with_kafka: false,
         ..BULK
+    },
+    Workload {
+        id: "queue-failover",
+        title: "the leader of a queue with 20 workers is killed",
+        mode: Mode::QueueFailover,
+        figures: &[PAUSE],
+        with_kafka: false,
+        ..QUEUE
     },
     // Last, because a restarted JVM is cold.
     Workload {

@@ -215,6 +215,116 @@ pub(super) const MATRIX: &[Row] = &[
         [X, 0, 0, 0, 0, 0, 30, 0],
     ),
     (
+        ApiKey::AlterShareGroupOffsets,
+        "",
+        |wire, _, caller| {
+            let shared = group(&format!("share {caller}"));
+            let topic = alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(text(TOPIC).into())
+                .with_partitions(vec![Default::default()]);
+            let request = AlterShareGroupOffsetsRequest::default()
+                .with_group_id(shared)
+                .with_topics(vec![topic]);
+            let answer: Option<AlterShareGroupOffsetsResponse> = wire.ask(ApiKey::AlterShareGroupOffsets, 0, &request);
+            answer.map_or(CLOSED, |a| {
+                a.responses.first().map_or(a.error_code, |t| t.partitions[0].error_code)
+            })
+        },
+        [X, 0, 0, 0, 29, 0, 30, 29],
+    ),
+    (
+        ApiKey::ShareGroupHeartbeat,
+        "",
+        |wire, _, caller| {
+            let shared = group(&format!("share {caller}"));
+            let request = ShareGroupHeartbeatRequest::default()
+                .with_group_id(shared)
+                .with_member_id(text("m"))
+                .with_subscribed_topic_names(Some(vec![text(TOPIC).into()]));
+            let answer: Option<ShareGroupHeartbeatResponse> = wire.ask(ApiKey::ShareGroupHeartbeat, 1, &request);
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 0, 0, 0, 29, 0, 30, 29],
+    ),
+    (
+        ApiKey::ShareGroupDescribe,
+        "",
+        |wire, _, caller| {
+            let shared = group(&format!("share {caller}"));
+            let request = ShareGroupDescribeRequest::default().with_group_ids(vec![shared]);
+            let answer: Option<ShareGroupDescribeResponse> = wire.ask(ApiKey::ShareGroupDescribe, 1, &request);
+            answer.map_or(CLOSED, |a| a.groups[0].error_code)
+        },
+        [X, 0, 0, 0, 69, 0, 30, 69],
+    ),
+    (
+        ApiKey::ShareFetch,
+        "",
+        |wire, id, caller| {
+            let shared = group(&format!("share {caller}"));
+            let topic = share_fetch_request::FetchTopic::default()
+                .with_topic_id(id)
+                .with_partitions(vec![Default::default()]);
+            let request = ShareFetchRequest::default()
+                .with_group_id(Some(shared))
+                .with_member_id(Some(text("m")))
+                .with_max_records(1)
+                .with_topics(vec![topic]);
+            let answer: Option<ShareFetchResponse> = wire.ask(ApiKey::ShareFetch, 2, &request);
+            answer.map_or(CLOSED, |a| {
+                a.responses.first().map_or(a.error_code, |t| t.partitions[0].error_code)
+            })
+        },
+        [X, 0, 0, 0, 29, 0, 30, 29],
+    ),
+    (
+        ApiKey::ShareAcknowledge,
+        "",
+        |wire, _, caller| {
+            let shared = group(&format!("share {caller}"));
+            let request = ShareAcknowledgeRequest::default().with_group_id(Some(shared));
+            let answer: Option<ShareAcknowledgeResponse> = wire.ask(ApiKey::ShareAcknowledge, 2, &request);
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 123, 123, 123, 123, 123, 30, 123],
+    ),
+    (
+        ApiKey::DescribeShareGroupOffsets,
+        "",
+        |wire, _, caller| {
+            let shared = group(&format!("share {caller}"));
+            use describe_share_group_offsets_request::*;
+            let topic = DescribeShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(text(TOPIC).into())
+                .with_partitions(vec![0]);
+            let query = DescribeShareGroupOffsetsRequestGroup::default()
+                .with_group_id(shared)
+                .with_topics(Some(vec![topic]));
+            let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![query]);
+            let answer: Option<DescribeShareGroupOffsetsResponse> =
+                wire.ask(ApiKey::DescribeShareGroupOffsets, 1, &request);
+            answer.map_or(CLOSED, |a| {
+                a.groups[0]
+                    .topics
+                    .first()
+                    .map_or(a.groups[0].error_code, |t| t.partitions[0].error_code)
+            })
+        },
+        [X, 0, 0, 0, 29, 0, 30, 29],
+    ),
+    (
+        ApiKey::DeleteShareGroupOffsets,
+        "",
+        |wire, _, caller| {
+            let shared = group(&format!("share {caller}"));
+            let request = DeleteShareGroupOffsetsRequest::default().with_group_id(shared);
+            let answer: Option<DeleteShareGroupOffsetsResponse> =
+                wire.ask(ApiKey::DeleteShareGroupOffsets, 0, &request);
+            answer.map_or(CLOSED, |a| a.error_code)
+        },
+        [X, 30, 68, 68, 69, 30, 30, 30],
+    ),
+    (
         ApiKey::ConsumerGroupHeartbeat,
         "",
         |wire, _, caller| {

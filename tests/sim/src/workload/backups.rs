@@ -1,8 +1,8 @@
 //! An operator starts the backup, notes some points, and restores both topics from one of them under other names. The
 //! restores often run while the faults last.
 
-use super::Clients;
 use super::declare::propose;
+use super::{Clients, queues};
 use crate::bucket::SimulatedBucket;
 use crate::endpoints::Life;
 use crate::history::Violation;
@@ -227,6 +227,7 @@ impl Operator {
             let row = rows.await?.into_iter().find(|(id, _)| id.topic == restored.topic);
             restored.positions.push(row.map(|(_, position)| position));
         }
+        queues::check_restored(&self.clients, restored.topic).await;
         Ok(restored)
     }
 

@@ -81,7 +81,10 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 2] {
     let settings = CatalogCommand::AlterGroup {
         scope: Scope::Store,
         group: GroupType::Consumer.name().into(),
-        changes: vec![(GroupSetting::SessionTimeout, Some(super::members::SESSION_TIMEOUT))],
+        changes: vec![(
+            GroupSetting::SessionTimeout,
+            Some(super::members::SESSION_TIMEOUT.into()),
+        )],
     };
     propose(endpoints, 0, settings).await;
     let plain = TopicSpec {
@@ -101,6 +104,11 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 2] {
         },
         ..TopicSpec::default()
     };
+    let letters = TopicSpec {
+        partitions: 1,
+        ..TopicSpec::default()
+    };
+    declare_topic(endpoints, super::queues::LETTERS, letters).await;
     [
         declare_topic(endpoints, "placed", plain).await,
         declare_topic(endpoints, "table", compacted).await,

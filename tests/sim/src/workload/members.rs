@@ -72,7 +72,7 @@ pub async fn run(clients: Clients, group_type: GroupType, number: u32) {
 fn new_claim(group_type: GroupType) -> MemberClaim {
     let member_id = match group_type {
         GroupType::Classic => String::new(),
-        GroupType::Consumer => Uuid::new_v4().to_string(),
+        GroupType::Consumer | GroupType::Share => Uuid::new_v4().to_string(),
     };
     MemberClaim {
         member_id: member_id.into(),
@@ -115,7 +115,9 @@ impl Member {
     async fn heartbeat(&mut self) -> Result<(), GroupError> {
         let (sent, claim) = (self.clients.endpoints.history.now(), self.claim.clone());
         let owned = match (self.group_type, self.owned.clone()) {
-            (GroupType::Consumer, owned) => self.consumer_heartbeat(owned.unwrap_or_default()).await?,
+            (GroupType::Consumer | GroupType::Share, owned) => {
+                self.consumer_heartbeat(owned.unwrap_or_default()).await?
+            }
             (GroupType::Classic, None) => self.join().await?,
             (GroupType::Classic, Some(owned)) => {
                 self.ask(async move |groups, at| groups.heartbeat(&at, &claim).await)

@@ -1,0 +1,81 @@
+//! The settings that Kafka clients give to consumer groups (KIP-848) and share groups (KIP-932).
+
+use super::queues::{DeadLetterTopic, QueueRules};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A setting of a group. Times are in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GroupSetting {
+    /// The least time between two computations of the assignment.
+    AssignmentInterval,
+    /// The time between two heartbeats of a member, while nothing changes.
+    HeartbeatInterval,
+    /// A member is removed after this time without a heartbeat.
+    SessionTimeout,
+    /// [`Self::HeartbeatInterval`] of a share group.
+    ShareHeartbeatInterval,
+    /// [`Self::SessionTimeout`] of a share group.
+    ShareSessionTimeout,
+    /// Where a share group begins in a topic: `earliest`, `latest` or `by_duration:..`.
+    OffsetReset,
+    /// See [`QueueRules::lock_ms`].
+    LockDuration,
+    /// See [`QueueRules::max_deliveries`].
+    DeliveryLimit,
+    /// See [`QueueRules::max_unfinished`].
+    MaxLocks,
+    /// Whether members may renew their locks.
+    AllowsRenewal,
+    /// Without effect, because there are no transactions.
+    IsolationLevel,
+    /// See [`QueueRules::dead_letters`].
+    DeadLetters,
+    /// Whether a dead letter has the key and the value of its record.
+    CopiesDeadRecords,
+}
+
+/// The value of a setting. `Display` prints it as Kafka's tools show it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display, derive_more::From)]
+#[serde(untagged)]
+#[allow(missing_docs)]
+pub enum SettingValue {
+    Number(u32),
+    Flag(bool),
+    Text(String),
+    #[display("{}", _0.name)]
+    Topic(DeadLetterTopic),
+}
+
+/// The settings that a group has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Deref)]
+pub struct GroupSettings(pub(super) BTreeMap<GroupSetting, SettingValue>);
+
+impl GroupSettings {
+    /// The value of a numeric setting, if it is set.
+    pub fn number(&self, setting: GroupSetting) -> Option<u32> {
+        match self.get(&setting)? {
+            SettingValue::Number(number) => Some(*number),
+            _ => None,
+        }
+    }
+
+    /// The value of a boolean setting, if it is set.
+    pub fn flag(&self, setting: GroupSetting) -> Option<bool> {
+        self.get(&setting).map(|value| *value == SettingValue::Flag(true))
+    }
+
+    /// The rules of a share group, with Kafka's defaults.
+    pub fn share_rules(&self) -> QueueRules {
+        QueueRules {
+            lock_ms: Some(self.number(GroupSetting::LockDuration).unwrap_or(30_000).into()),
+            max_deliveries: Some(self.number(GroupSetting::DeliveryLimit).unwrap_or(5)),
+            max_unfinished: Some(self.number(GroupSetting::MaxLocks).unwrap_or(2_000)),
+            dead_letters: match self.get(&GroupSetting::DeadLetters) {
+                Some(SettingValue::Topic(topic)) => Some(topic.clone()),
+                _ => None,
+            },
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Queues: groups whose workers take single records of a topic, and acknowledge each one.
+//!
+//! The catalog has the declaration of a queue. Its progress is in the ranges of the topic's partitions.
+
+use super::accounts::Account;
+use super::model::Topic;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+use storage::ids::{DatabaseId, QueueId, TopicId};
+
+/// One group on one topic. It never changes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Queue {
+    /// Its identity. The catalog assigns it.
+    pub id: QueueId,
+    /// The topic. The queue ends with it.
+    pub topic: TopicId,
+    /// The name of the group.
+    pub group: Arc<str>,
+    /// Which clients use it.
+    pub kind: QueueKind,
+    /// The first offset in each partition. Partitions beyond the list begin at 0, so added ones skip nothing (KAFKA-20742).
+    pub starts: Vec<i64>,
+    /// Who pays for the declaration, and for the unfinished records.
+    pub account: Account,
+}
+
+/// Which clients use a queue. The two kinds have separate names.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum QueueKind {
+    /// A share group of Kafka (KIP-932) that lives in this database. The group's settings are its rules.
+    Share(DatabaseId),
+    /// A message group, for TessariQL and Redis clients.
+    Message {
+        /// Its only partition; `None`: it has all.
+        partition: Option<u32>,
+        /// Its rules.
+        rules: QueueRules,
+    },
+}
+
+/// How a queue delivers records. `None` means no limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct QueueRules {
+    /// How long a worker may hold a record, in milliseconds.
+    pub lock_ms: Option<u64>,
+    /// How often a record is delivered.
+    pub max_deliveries: Option<u32>,
+    /// Most records of a partition that were delivered, and are not finished.
+    pub max_unfinished: Option<u32>,
+    /// Where rejected and exhausted records go. `None`: they are only counted.
+    pub dead_letters: Option<DeadLetterTopic>,
+}
+
+/// The topic for dead letters. It need not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DeadLetterTopic {
+    /// Namespace, database and name.
+    pub path: [String; 3],
+    /// The name as it was given.
+    pub name: String,
+    /// The user who chose it. Dead letters are written with the rights of this user. `None`: a caller without restrictions.
+    pub user: Option<String>,
+}
+
+impl Queue {
+    /// The first offset in a partition.
+    pub fn start(&self, index: u32) -> i64 {
+        self.starts.get(index as usize).copied().unwrap_or(0)
+    }
+
+    /// The partitions that it has of its topic.
+    pub fn partitions(&self, topic: &Topic) -> Range<u32> {
+        self.only_partition()
+            .map_or(0..topic.partitions.len() as u32, |index| index..index + 1)
+    }
+
+    /// Its partition, if it is limited to one.
+    pub fn only_partition(&self) -> Option<u32> {
+        match self.kind {
+            QueueKind::Share(_) => None,
+            QueueKind::Message { partition, .. } => partition,
+        }
+    }
+
+    /// `share` or `message`.
+    pub fn type_name(&self) -> &'static str {
+        self.share_database().map_or("message", |_| "share")
+    }
+
+    /// The database of its share group; `None` for a message group.
+    pub fn share_database(&self) -> Option<DatabaseId> {
+        match self.kind {
+            QueueKind::Share(database) => Some(database),
+            QueueKind::Message { .. } => None,
+        }
+    }
+}

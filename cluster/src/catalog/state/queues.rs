@@ -1,0 +1,225 @@
+//! Queues in the catalog's state.
+
+use super::charges::row_bytes;
+use super::{CatalogState, name_taken, unknown};
+use crate::catalog::accounts::{Charge, Charges};
+use crate::catalog::command::CatalogReply;
+use crate::catalog::error::{CatalogError, ObjectKind};
+use crate::catalog::model::Scope;
+use crate::catalog::names::MAX_GROUP_ID;
+use crate::catalog::queues::{Queue, QueueKind, QueueRules};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use storage::ids::{DatabaseId, QueueId, TopicId};
+
+/// The limit on the declarations of all queues, in bytes.
+const MAX_QUEUE_BYTES: u64 = 64 << 20;
+
+/// Lists and the backup have an entry for each partition of a queue.
+const PARTITION_BYTES: u64 = 256;
+
+/// The database of a share group, the group, the topic, and the only partition.
+type NameKey = (Option<DatabaseId>, Arc<str>, TopicId, Option<u32>);
+
+/// The declared queues.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "QueueRows", into = "QueueRows")]
+pub(super) struct DeclaredQueues {
+    by_id: OrdMap<(TopicId, QueueId), Arc<Queue>>,
+    by_name: OrdMap<NameKey, Arc<Queue>>,
+    charges: Charges,
+    last_id: QueueId,
+}
+
+#[derive(Serialize, Deserialize)]
+struct QueueRows {
+    queues: Vec<Arc<Queue>>,
+    last_id: QueueId,
+}
+
+impl From<QueueRows> for DeclaredQueues {
+    fn from(rows: QueueRows) -> Self {
+        let mut declared = Self {
+            last_id: rows.last_id,
+            ..Self::default()
+        };
+        rows.queues.into_iter().for_each(|queue| declared.insert(queue));
+        declared
+    }
+}
+
+impl From<DeclaredQueues> for QueueRows {
+    fn from(declared: DeclaredQueues) -> Self {
+        Self {
+            queues: declared.by_id.values().cloned().collect(),
+            last_id: declared.last_id,
+        }
+    }
+}
+
+fn name_key(queue: &Queue) -> NameKey {
+    (
+        queue.share_database(),
+        queue.group.clone(),
+        queue.topic,
+        queue.only_partition(),
+    )
+}
+
+fn charge(queue: &Queue) -> Charge {
+    let partitions = queue.only_partition().map_or(queue.starts.len(), |_| 1);
+    (queue.account, row_bytes(queue) + PARTITION_BYTES * partitions as u64)
+}
+
+impl DeclaredQueues {
+    /// Adds a queue with a new id, unless one has the same name.
+    pub(super) fn add(&mut self, queue: Queue) {
+        if !self.by_name.contains_key(&name_key(&queue)) {
+            self.last_id.0 += 1;
+            self.insert(Arc::new(Queue {
+                id: self.last_id,
+                ..queue
+            }));
+        }
+    }
+
+    fn check_room(&self, queue: &Queue) -> Result<(), CatalogError> {
+        if charge(queue).1 > self.charges.room(queue.account, MAX_QUEUE_BYTES) {
+            return Err(CatalogError::NoRoom);
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, queue: Arc<Queue>) {
+        self.charges.add(charge(&queue));
+        self.by_name.insert(name_key(&queue), queue.clone());
+        self.by_id.insert((queue.topic, queue.id), queue);
+    }
+}
+
+impl CatalogState {
+    /// All queues, by topic.
+    pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
+        self.queues.by_id.values()
+    }
+
+    /// The queues of a topic, the oldest first.
+    pub fn queues_of(&self, topic: TopicId) -> impl Iterator<Item = &Arc<Queue>> {
+        let all = (topic, QueueId(0))..=(topic, QueueId(u64::MAX));
+        self.queues.by_id.range(all).map(|(_, queue)| queue)
+    }
+
+    /// One queue.
+    pub fn queue(&self, topic: TopicId, id: QueueId) -> Option<&Arc<Queue>> {
+        self.queues.by_id.get(&(topic, id))
+    }
+
+    /// Whether the queue existed and was dropped. False for one that this state has not seen yet.
+    pub fn was_queue_dropped(&self, topic: TopicId, id: QueueId) -> bool {
+        id <= self.queues.last_id && self.queue(topic, id).is_none()
+    }
+
+    /// The message groups of this name: one for the whole topic, or one for each of some partitions.
+    pub fn message_queues(&self, topic: TopicId, group: &str) -> impl Iterator<Item = &Arc<Queue>> + use<'_> {
+        let key = |partition| (None, Arc::from(group), topic, partition);
+        self.queues
+            .by_name
+            .range(key(None)..=key(Some(u32::MAX)))
+            .map(|(_, queue)| queue)
+    }
+
+    /// The queue of a share group on a topic.
+    pub fn share_queue(&self, database: DatabaseId, group: &str, topic: TopicId) -> Option<&Arc<Queue>> {
+        self.queues.by_name.get(&(Some(database), group.into(), topic, None))
+    }
+
+    /// The queues of a share group.
+    pub fn share_queues(&self, database: DatabaseId, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
+        self.share_queues_from(database, group)
+            .take_while(move |queue| *queue.group == *group)
+    }
+
+    /// The queues of a database's share groups, from a group id on.
+    pub fn share_queues_from(&self, database: DatabaseId, group: &str) -> impl Iterator<Item = &Arc<Queue>> {
+        let later = self
+            .queues
+            .by_name
+            .range((Some(database), Arc::from(group), TopicId(0), None)..);
+        later
+            .map(|(_, queue)| queue)
+            .take_while(move |queue| queue.share_database() == Some(database))
+    }
+
+    /// The rules that a queue has now.
+    pub fn queue_rules(&self, queue: &Queue) -> QueueRules {
+        match &queue.kind {
+            QueueKind::Share(database) => self
+                .group_settings(Scope::Database(*database), &queue.group)
+                .share_rules(),
+            QueueKind::Message { rules, .. } => rules.clone(),
+        }
+    }
+
+    pub(super) fn define_queue(&mut self, mut queue: Queue) -> Result<CatalogReply, CatalogError> {
+        let partitions = self.find_topic(queue.topic)?.partitions.len();
+        if !(1..=MAX_GROUP_ID).contains(&queue.group.len()) {
+            return Err(CatalogError::InvalidValue(format!(
+                "a group's name has 1 to {MAX_GROUP_ID} bytes"
+            )));
+        }
+        let overlaps = |other: &Arc<Queue>| {
+            queue
+                .only_partition()
+                .zip(other.only_partition())
+                .is_none_or(|(own, other)| own == other)
+        };
+        let is_taken = match queue.share_database() {
+            Some(database) if self.coordinator_range(database).is_none() => {
+                return Err(unknown(ObjectKind::Database, database));
+            }
+            Some(database) => self.share_queue(database, &queue.group, queue.topic).is_some(),
+            None => self.message_queues(queue.topic, &queue.group).any(overlaps),
+        };
+        if is_taken {
+            return name_taken(
+                ObjectKind::Group,
+                queue.group.to_string(),
+                queue.share_database().is_some(),
+            );
+        }
+        if queue.only_partition().is_none() {
+            queue.starts.resize(partitions, 0);
+        }
+        self.queues.check_room(&queue)?;
+        self.queues.add(queue);
+        Ok(CatalogReply::Done)
+    }
+
+    /// Charges a topic's queues for a larger number of partitions.
+    pub(super) fn grow_queues(&mut self, topic: TopicId, partitions: u32) -> Result<(), CatalogError> {
+        let mut grown = self.queues.clone();
+        for queue in self.queues_of(topic).filter(|queue| queue.only_partition().is_none()) {
+            grown.charges.remove(charge(queue));
+            let mut queue = Queue::clone(queue);
+            queue.starts.resize(partitions as usize, 0);
+            grown.check_room(&queue).map_err(|_| {
+                CatalogError::InvalidValue(format!(
+                    "the topic has too many queues for {partitions} partitions; drop some of their groups"
+                ))
+            })?;
+            grown.insert(Arc::new(queue));
+        }
+        self.queues = grown;
+        Ok(())
+    }
+
+    pub(super) fn drop_queues(&mut self, ids: Vec<(TopicId, QueueId)>) {
+        for id in ids {
+            if let Some(queue) = self.queues.by_id.remove(&id) {
+                self.queues.by_name.remove(&name_key(&queue));
+                self.queues.charges.remove(charge(&queue));
+            }
+        }
+    }
+}

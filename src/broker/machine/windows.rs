@@ -1,0 +1,33 @@
+//! Applies the commands of queues.
+
+use super::PartitionMachine;
+use crate::checkpoint::CheckpointRows;
+use crate::queues::{QueueAnswer, QueueError, WindowCommand};
+use bytes::Bytes;
+use prost::Message;
+use storage::machine::EntryPosition;
+
+impl PartitionMachine {
+    /// Returns the encoded answer.
+    pub(super) fn change_window(&mut self, at: EntryPosition, command: &WindowCommand) -> Bytes {
+        let id = command.target.partition();
+        let result = if self.view.dropped.lock().contains(&id.topic) {
+            Err(QueueError::Dropped)
+        } else if command.term != at.term || self.has_given_away(id) {
+            Err(QueueError::NotLeader)
+        } else {
+            self.view.windows.lock().apply(command)
+        };
+        self.to_wake.push(id);
+        self.parts.window_changes.send_replace(());
+        QueueAnswer::from_result(result).encode_to_vec().into()
+    }
+
+    /// Adds the windows that have changed since the last checkpoint.
+    pub(super) fn save_windows(&self, rows: &mut CheckpointRows) {
+        let mut windows = self.view.windows.lock();
+        for target in windows.take_changed() {
+            rows.window(target, windows.get(target));
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Answers requests about the windows that this node leads, and ends their locks.
+
+use super::command::{QueuePartition, WindowChange, WindowCommand, Worker};
+use super::led::{LedWindow, submit};
+use super::messages::{AcquireLimits, Inspection, QueueOperation, QueueRequest};
+use super::planner::Planner;
+use super::spans::{ALL, Span};
+use super::window::Window;
+use super::{QueueError, QueueResult};
+use crate::LocalReader;
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::Clock;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// How long a request waits for its range. Without a majority, a command neither succeeds nor fails.
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The least time between two looks at all windows.
+const SWEEP_PAUSE: Duration = Duration::from_millis(250);
+
+/// Most commands of one such look.
+const MAX_SWEPT: usize = 1000;
+
+/// The queues in the partitions that this node leads.
+pub(super) struct QueueLeader {
+    pub local: Arc<LocalReader>,
+    pub clock: Arc<Clock>,
+    pub planner: Planner,
+    /// Signals that a window or a lead has changed.
+    pub changes: watch::Sender<()>,
+}
+
+async fn until<T>(deadline: Instant, work: impl Future<Output = Result<T, QueueError>>) -> Result<T, QueueError> {
+    timeout_at(deadline, work).await.unwrap_or(Err(QueueError::Unknown))
+}
+
+impl QueueLeader {
+    fn find(&self, target: QueuePartition, worker: &Worker) -> Result<LedWindow, QueueError> {
+        LedWindow::find(&self.local.ranges, target, worker, self.clock.now_ms())
+    }
+
+    /// Returns an answer for each task, except for a wait.
+    pub async fn serve(&self, request: QueueRequest) -> Vec<QueueResult> {
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let worker = &request.worker;
+        let targets: Vec<_> = request.tasks.iter().map(|task| task.target).collect();
+        match &request.operation {
+            Some(QueueOperation::Acquire(limits)) => self.acquire(worker, &targets, *limits, deadline).await,
+            Some(QueueOperation::Change(())) => {
+                let changes = request
+                    .tasks
+                    .into_iter()
+                    .map(|task| async move { self.find(task.target, worker)?.change(task.change).await });
+                join_all(changes.map(|change| until(deadline, change))).await
+            }
+            Some(QueueOperation::Read(query)) => {
+                let reads = targets
+                    .into_iter()
+                    .map(|target| async move { self.find(target, worker)?.read(query.clone(), |_| ()).await });
+                join_all(reads).await
+            }
+            Some(QueueOperation::Inspect(inspection)) => self.inspect(&targets, *inspection, deadline).await,
+            Some(QueueOperation::Wait(ms)) => {
+                // Either way, the caller tries to acquire again.
+                let _ = timeout(Duration::from_millis(*ms), self.wait(worker, &targets)).await;
+                Vec::new()
+            }
+            None => Vec::new(),
+        }
+    }
+
+    async fn acquire(
+        &self,
+        worker: &Worker,
+        targets: &[QueuePartition],
+        mut limits: AcquireLimits,
+        deadline: Instant,
+    ) -> Vec<QueueResult> {
+        let mut submitted = Vec::new();
+        for target in targets {
+            if limits.is_reached() {
+                break;
+            }
+            let planned = async { self.planner.acquire(&self.find(*target, worker)?, &mut limits).await };
+            submitted.push(until(deadline, planned).await);
+        }
+        let mut answers = join_all(
+            submitted
+                .into_iter()
+                .map(|applied| async move { until(deadline, applied?).await }),
+        )
+        .await;
+        for (target, answer) in targets.iter().zip(&answers) {
+            self.local
+                .count_sent(target.partition(), answer.as_ref().map_or(0, |answer| answer.bytes()));
+        }
+        answers.resize_with(targets.len(), || Ok(Default::default()));
+        answers
+    }
+
+    /// The answers contain all changes that were confirmed before.
+    async fn inspect(&self, targets: &[QueuePartition], inspection: Inspection, deadline: Instant) -> Vec<QueueResult> {
+        let mut barriers = BTreeMap::new();
+        let mut answers = Vec::with_capacity(targets.len());
+        for target in targets {
+            let answer = async {
+                let led = self.find(*target, &Worker::default())?;
+                let range = &led.held.range;
+                let passed = match barriers.get(&range.id()) {
+                    Some(passed) => *passed,
+                    None => matches!(timeout_at(deadline, range.read_barrier()).await, Ok(Ok(()))),
+                };
+                barriers.insert(range.id(), passed);
+                if passed {
+                    led.inspect(inspection)
+                } else {
+                    Err(QueueError::NotLeader)
+                }
+            };
+            answers.push(answer.await);
+            tokio::task::consume_budget().await;
+        }
+        answers
+    }
+
+    /// Resolves when an acquisition may get records, or an error. The end of a lock is a command, so it wakes this, too.
+    async fn wait(&self, worker: &Worker, targets: &[QueuePartition]) {
+        let partitions: Vec<_> = targets.iter().map(|target| target.partition()).collect();
+        let mut subscription = self.local.subscribe(&partitions);
+        let mut catalog = self.local.ranges.catalog.changed();
+        let must_wait =
+            |target: &QueuePartition| self.find(*target, worker).is_ok_and(|led| !self.planner.is_ready(&led));
+        while targets.iter().all(must_wait) {
+            tokio::select! {
+                () = subscription.changed() => {}
+                Ok(()) = catalog.changed() => {}
+            }
+        }
+    }
+
+    /// The led windows that match.
+    pub fn windows(&self, matches: impl Fn(&Window) -> bool) -> Vec<QueuePartition> {
+        let mut targets = Vec::new();
+        for (_, held) in self.local.ranges.led_here() {
+            targets.extend(
+                held.view
+                    .windows
+                    .lock()
+                    .iter()
+                    .filter(|(_, window)| matches(window))
+                    .map(|(target, _)| target),
+            );
+        }
+        targets
+    }
+
+    /// The first records of a led window that wait for their dead letters.
+    pub fn dead_spans(&self, target: QueuePartition, most: usize) -> Result<Vec<Span>, QueueError> {
+        let led = self.find(target, &Worker::default())?;
+        Ok(led.look(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
+    }
+
+    /// Ends locks and delays when they are due, and deletes the windows of dropped queues. Runs until it is dropped. While
+    /// no record is held or delayed, it sets no timer.
+    pub async fn run(&self) {
+        let mut changes = self.changes.subscribe();
+        let mut catalog = self.local.ranges.catalog.changed();
+        loop {
+            let next_due_ms = self.sweep().await;
+            sleep(SWEEP_PAUSE).await;
+            let wait_ms = next_due_ms.map(|due_ms| (due_ms - self.clock.now_ms()).max(0) as u64);
+            tokio::select! {
+                () = sleep(Duration::from_millis(wait_ms.unwrap_or(0))), if wait_ms.is_some() => {}
+                _ = changes.changed() => {}
+                Ok(()) = catalog.changed() => {}
+            }
+        }
+    }
+
+    /// Returns when to look again.
+    async fn sweep(&self) -> Option<i64> {
+        let catalog = self.local.ranges.catalog.view();
+        let now_ms = self.clock.now_ms();
+        let mut commands = Vec::new();
+        let mut next_due_ms = None;
+        for (_, held) in self.local.ranges.led_here() {
+            let term = held.leadership().term;
+            for (target, window) in held.view.windows.lock().iter() {
+                next_due_ms = next_due_ms.into_iter().chain(window.spans.next_due_ms()).min();
+                if catalog.was_queue_dropped(target.partition().topic, target.queue()) {
+                    let change = Some(WindowChange::Delete(()));
+                    commands.push((
+                        held.clone(),
+                        WindowCommand {
+                            target,
+                            term,
+                            change,
+                            ..WindowCommand::default()
+                        },
+                    ));
+                } else if window.has_expired(term, now_ms)
+                    && let Ok(led) = self.find(target, &Worker::default())
+                {
+                    commands.push((led.held, led.command));
+                }
+            }
+        }
+        if commands.is_empty() {
+            return next_due_ms;
+        }
+        // The next look repeats what fails. A range without a majority must not hold up the others for long.
+        let deadline = Instant::now() + 4 * SWEEP_PAUSE;
+        let commands = commands.into_iter().take(MAX_SWEPT);
+        join_all(commands.map(|(held, command)| until(deadline, async move { submit(&held, command).await?.await })))
+            .await;
+        Some(now_ms)
+    }
+}

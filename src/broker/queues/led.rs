@@ -1,0 +1,217 @@
+//! One window, as the leader of its partition sees it.
+
+use super::command::{QueuePartition, WindowChange, WindowCommand, Worker};
+use super::messages::{Inspection, QueueAnswer, RecordQuery, WindowSummary};
+use super::selection::Selection;
+use super::spans::{ALL, RecordState};
+use super::table::WindowTable;
+use super::window::Window;
+use super::{MAX_RECORDS, QueueError, QueueResult};
+use crate::command::{RangeCommand, encode_account};
+use crate::ranges::{LocalRange, Ranges};
+use partition_log::PartitionLog;
+use prost::Message;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage::machine::Payload;
+use storage::threads;
+
+/// The limit on the memory of all windows in one range. Tenants share it: see [`cluster::catalog::Charges`].
+const MAX_WINDOW_BYTES: u64 = 256 << 20;
+
+/// A window in a partition that this node leads. Valid for one request.
+pub(super) struct LedWindow {
+    pub held: Arc<LocalRange>,
+    /// A command without a change.
+    pub command: WindowCommand,
+    pub max_unfinished: i64,
+}
+
+impl LedWindow {
+    pub fn find(ranges: &Ranges, target: QueuePartition, worker: &Worker, now_ms: i64) -> Result<Self, QueueError> {
+        let catalog = ranges.catalog.view();
+        let id = target.partition();
+        if catalog.was_queue_dropped(id.topic, target.queue()) {
+            return Err(QueueError::Dropped);
+        }
+        let queue = catalog.queue(id.topic, target.queue()).ok_or(QueueError::NotLeader)?;
+        let (_, held) = ranges.holder_of(id).ok_or(QueueError::NotLeader)?;
+        let rules = catalog.queue_rules(queue);
+        let command = WindowCommand {
+            target,
+            term: held.leadership().term,
+            now_ms,
+            start: queue.start(id.index),
+            account: encode_account(queue.account),
+            max_bytes: MAX_WINDOW_BYTES,
+            lock_ms: rules.lock_ms,
+            max_deliveries: rules.max_deliveries,
+            has_dead_letters: rules.dead_letters.is_some(),
+            worker: worker.clone(),
+            change: None,
+        };
+        let led = Self {
+            held,
+            command,
+            max_unfinished: rules.max_unfinished.map_or(i64::MAX, i64::from),
+        };
+        led.check_lead().map(|()| led)
+    }
+
+    /// A partition that has left this copy looks empty. So believe what was read only if this holds afterwards.
+    fn check_lead(&self) -> Result<(), QueueError> {
+        let now = self.held.leadership();
+        let has_moved = self.held.view.moved.load().contains(&self.command.target.partition());
+        if !now.serves_here || now.term != self.command.term || has_moved {
+            return Err(QueueError::NotLeader);
+        }
+        Ok(())
+    }
+
+    /// Looks at the window, under the lock that all windows of the range share.
+    pub fn look<T>(&self, look: impl FnOnce(&Window, &WindowTable) -> T) -> T {
+        let table = self.held.view.windows.lock();
+        match table.get(self.command.target) {
+            Some(window) => look(window, &table),
+            None => look(&Window::new(&self.command), &table),
+        }
+    }
+
+    fn log(&self) -> Option<Arc<PartitionLog>> {
+        self.held
+            .view
+            .logs
+            .lock()
+            .get(&self.command.target.partition())
+            .cloned()
+    }
+
+    /// The offsets of the log.
+    pub fn stored(&self) -> std::ops::Range<i64> {
+        let (start, end) = self.log().map(|log| log.bounds()).unwrap_or_default();
+        start.0..end.0
+    }
+
+    /// Submits a change. Once this returns, it is ordered before later ones.
+    pub async fn submit(
+        &self,
+        change: Option<WindowChange>,
+    ) -> Result<impl Future<Output = QueueResult> + use<>, QueueError> {
+        submit(
+            &self.held,
+            WindowCommand {
+                change,
+                ..self.command.clone()
+            },
+        )
+        .await
+    }
+
+    /// Applies a change. Those that idle clients repeat write nothing.
+    pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult {
+        let is_known = || self.look(|window, _| window.known(&self.command.worker).is_some());
+        match &mut change {
+            Some(WindowChange::Reset(reset)) => reset.to = reset.to.clamp(0, self.stored().end),
+            Some(WindowChange::EndSession(())) if !is_known() => return Ok(QueueAnswer::default()),
+            Some(WindowChange::Claim(claim)) if claim.offsets.is_empty() && is_known() => {
+                return Ok(QueueAnswer::default());
+            }
+            _ => {}
+        }
+        self.submit(change).await?.await
+    }
+
+    /// Reads records, on another thread. `more` may take further ones behind those of the query.
+    pub async fn read(&self, query: RecordQuery, more: impl FnOnce(&mut Selection) + Send + 'static) -> QueueResult {
+        let mut answer = QueueAnswer::default();
+        if let Some(log) = self.log() {
+            let read = threads::blocking(move || {
+                let mut selection = Selection::new(log, query.limits);
+                query.spans.into_iter().for_each(|span| selection.take(span));
+                more(&mut selection);
+                selection.finish()
+            });
+            answer = read.await.map_err(|_| QueueError::Unreadable)??;
+        }
+        self.check_lead().map(|()| answer)
+    }
+
+    pub fn inspect(&self, inspection: Inspection) -> QueueResult {
+        let stored = self.stored();
+        let now_ms = self.command.now_ms;
+        let answer = self.look(|window, _| QueueAnswer {
+            summary: summary(window, stored, now_ms),
+            ..list(window, inspection, now_ms)
+        });
+        self.check_lead().map(|()| answer)
+    }
+}
+
+/// Submits a command to this node's copy. It is never forwarded, because it rests on what this leader has seen.
+pub(super) async fn submit(
+    held: &LocalRange,
+    command: WindowCommand,
+) -> Result<impl Future<Output = QueueResult> + use<>, QueueError> {
+    let applied = held
+        .range
+        .submit(Payload::head(RangeCommand::Window(command).encode()))
+        .await?;
+    Ok(async {
+        QueueAnswer::decode(applied.await?.answer)
+            .map_err(|_| QueueError::Unknown)?
+            .into_result()
+    })
+}
+
+fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> WindowSummary {
+    let spans = &window.spans;
+    let first_new = window.next.max(stored.start);
+    let records = |state| {
+        spans
+            .in_state(state, stored.start..first_new)
+            .map(|span| span.records())
+            .sum::<i64>()
+    };
+    WindowSummary {
+        start: spans
+            .within(stored.start..first_new)
+            .next()
+            .map_or(first_new, |span| span.start),
+        next: window.next,
+        waiting: (stored.end - first_new).max(0) + records(RecordState::Available) + records(RecordState::Delayed),
+        held: spans.count(RecordState::Held),
+        unwritten: spans.dead(),
+        archived: window.archived,
+        workers: spans.workers().len() as i64,
+        last_held: spans
+            .in_state(RecordState::Held, ALL)
+            .next_back()
+            .map(|span| span.end - 1),
+        now_ms,
+    }
+}
+
+/// The held records and the workers that an inspection asks for.
+fn list(window: &Window, inspection: Inspection, now_ms: i64) -> QueueAnswer {
+    let mut answer = QueueAnswer::default();
+    let most = inspection.records.min(MAX_RECORDS as u64) as i64;
+    for mut span in window.spans.in_state(RecordState::Held, inspection.from..ALL.end) {
+        if answer.count == most {
+            break;
+        }
+        let is_idle = (now_ms - span.delivered_ms).max(0) >= inspection.min_idle_ms;
+        if is_idle && inspection.holder.is_none_or(|key| span.holder == Some(key)) {
+            span.end = span.end.min(span.start + most - answer.count);
+            answer.count += span.records();
+            answer.spans.push(span);
+        }
+    }
+    let workers = window.spans.workers();
+    let keys: BTreeSet<u64> = if inspection.has_workers {
+        workers.keys().copied().collect()
+    } else {
+        answer.spans.iter().filter_map(|span| span.holder).collect()
+    };
+    answer.workers = keys.iter().filter_map(|key| workers.get(key).cloned()).collect();
+    answer
+}

@@ -1,0 +1,264 @@
+//! Chooses the records that a worker gets. Only the leader does, because copies have different gaps.
+//!
+//! ```text
+//!   take the window's turn --> candidates --> read the log --> reserve, submit --> end the turn --> applied: answer
+//! ```
+//!
+//! The next worker plans behind the reserved offsets, so acquisitions share syncs. Reservations only avoid useless plans:
+//! the window checks each offset again.
+
+use super::command::{Acquisition, QueuePartition, WindowChange};
+use super::led::LedWindow;
+use super::messages::{AcquireLimits, QueueAnswer, RecordQuery};
+use super::spans::{RECORD_BYTES, RecordState, Span};
+use super::{QueueError, QueueResult};
+use crate::reads::wakeups::Wakeups;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ok};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Most records that a session gets at once, after they have used half of their deliveries. In its last delivery, a record
+/// is alone. So one that crashes its worker does not take others with it (KAFKA-17541).
+const SUSPECT_RECORDS: i64 = 16;
+
+/// Plans the acquisitions of all windows that this node leads.
+pub(super) struct Planner {
+    /// Only windows with requests have an entry.
+    lines: Mutex<BTreeMap<QueuePartition, Line>>,
+    wakeups: Arc<Wakeups>,
+}
+
+/// The requests for one window.
+struct Line {
+    turn: Arc<Semaphore>,
+    reserved: Vec<Reserved>,
+}
+
+/// What a submitted acquisition will take.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Reserved {
+    /// The offsets after its last available record, and after its last new one. 0 if it has none.
+    available_end: i64,
+    new_end: i64,
+    new_records: i64,
+}
+
+/// A request's place in a line. Dropping it ends its reservation.
+struct Place<'p> {
+    planner: &'p Planner,
+    target: QueuePartition,
+    turn: Option<Arc<Semaphore>>,
+    reserved: Option<Reserved>,
+}
+
+/// What a worker could get now.
+struct Candidates {
+    available: Vec<Span>,
+    /// The first new offset, and how many new records fit into the window.
+    next: i64,
+    room: i64,
+    /// Whether there are new records, and only the account's memory keeps them out.
+    lacks_memory: bool,
+}
+
+impl Candidates {
+    fn is_empty(&self) -> bool {
+        self.available.is_empty() && self.room <= 0
+    }
+
+    /// Keeps records that have failed often apart from others. Returns how many the worker may get, if it gets such records.
+    fn isolate_suspects(&mut self, max_deliveries: u32, has_records: bool) -> Option<i64> {
+        let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(2);
+        let first = self.available.iter().position(is_suspect)?;
+        self.room = 0;
+        if first > 0 || has_records {
+            self.available.truncate(first);
+            return None;
+        }
+        let deliveries = self.available[0].deliveries;
+        self.available.retain(|span| span.deliveries == deliveries);
+        Some(if deliveries + 1 < max_deliveries {
+            SUSPECT_RECORDS
+        } else {
+            1
+        })
+    }
+}
+
+impl Planner {
+    pub fn new(wakeups: Arc<Wakeups>) -> Self {
+        Self {
+            lines: Mutex::default(),
+            wakeups,
+        }
+    }
+
+    /// Whether an acquisition may get records now.
+    pub fn is_ready(&self, led: &LedWindow) -> bool {
+        has_ended_locks(led) || !self.candidates(led, 1).is_empty()
+    }
+
+    /// Submits an acquisition, and subtracts it from `limits`. The future gives its answer.
+    pub async fn acquire(
+        &self,
+        led: &LedWindow,
+        limits: &mut AcquireLimits,
+    ) -> Result<BoxFuture<'_, QueueResult>, QueueError> {
+        let target = led.command.target;
+        let mut place = Place {
+            planner: self,
+            target,
+            turn: None,
+            reserved: None,
+        };
+        let turn = place
+            .turn
+            .insert(self.lines.lock().entry(target).or_default().turn.clone())
+            .clone();
+        // The semaphore is never closed.
+        let _turn = turn.acquire_owned().await;
+        if has_ended_locks(led) {
+            led.change(Some(WindowChange::Acquire(Acquisition::default()))).await?;
+        }
+        let worker = &led.command.worker;
+        if worker.is_listed && led.look(|window, _| window.known(worker).is_none()) {
+            led.change(Some(WindowChange::AddWorker(()))).await?;
+        }
+        let candidates = self.candidates(led, limits.records);
+        if candidates.is_empty() && candidates.lacks_memory {
+            return Err(QueueError::NoRoom);
+        }
+        let next = candidates.next;
+        let mut found = select(led, candidates, *limits).await?;
+        if found.runs.is_empty() {
+            return Ok(ok(found).boxed());
+        }
+        place.reserve(&found, next);
+        let runs = std::mem::take(&mut found.runs);
+        let applied = led.submit(Some(WindowChange::Acquire(Acquisition { runs }))).await?;
+        limits.subtract(&found);
+        Ok(Box::pin(async move {
+            let QueueAnswer { count, spans, .. } = applied.await?;
+            drop(place);
+            found.batches.retain(|_| count > 0);
+            Ok(QueueAnswer { count, spans, ..found })
+        }))
+    }
+
+    /// With enough available spans for so many records.
+    fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
+        // Before the window: an acquisition that is applied in between then counts twice, instead of not at all.
+        let reserved = self
+            .lines
+            .lock()
+            .get(&led.command.target)
+            .map(|line| line.reserved.clone())
+            .unwrap_or_default();
+        let stored = led.stored();
+        led.look(|window, table| {
+            let from = reserved.iter().map(|one| one.available_end).max().unwrap_or(0);
+            let unapplied = reserved.iter().filter(|one| one.new_end > window.next);
+            let next = unapplied.clone().map(|one| one.new_end).max().unwrap_or(window.next);
+            // Spans that a reset has left ahead are taken as new records, so they must not use up the room for those.
+            let ahead = window.spans.within(window.next..i64::MAX);
+            let deleted = window
+                .spans
+                .in_state(RecordState::Delayed, 0..stored.start.min(window.next));
+            let uncounted: i64 = ahead.chain(deleted).map(|span| span.records()).sum();
+            let unfinished = window.spans.total() - uncounted + unapplied.map(|one| one.new_records).sum::<i64>();
+            let room = (led.max_unfinished - unfinished).min(stored.end - next);
+            let affordable = (table.room(window, led.command.max_bytes) / RECORD_BYTES) as i64;
+            let available = window.spans.in_state(RecordState::Available, from..window.next);
+            Candidates {
+                available: available.take(records as usize).collect(),
+                next,
+                room: room.min(affordable),
+                lacks_memory: room > 0 && affordable == 0,
+            }
+        })
+    }
+}
+
+/// Whether an acquisition would first make records available.
+fn has_ended_locks(led: &LedWindow) -> bool {
+    let command = &led.command;
+    led.look(|window, _| window.has_expired(command.term, command.now_ms) || window.has_other_session(&command.worker))
+}
+
+/// Finds the first candidates in the log.
+async fn select(led: &LedWindow, mut candidates: Candidates, mut limits: AcquireLimits) -> QueueResult {
+    let max_deliveries = led.command.worker.session.and(led.command.max_deliveries);
+    let suspects = max_deliveries.and_then(|max| candidates.isolate_suspects(max, limits.has_records));
+    if let Some(most) = suspects {
+        limits.records = limits.records.min(most);
+        limits.completes_batch = false;
+    }
+    if candidates.is_empty() {
+        return Ok(QueueAnswer::default());
+    }
+    let query = RecordQuery {
+        spans: candidates.available,
+        limits,
+    };
+    let found = led.read(query, move |selection| {
+        selection.limits.records = selection.limits.records.min(candidates.room);
+        selection.take(Span::new(candidates.next..i64::MAX));
+    });
+    Ok(QueueAnswer {
+        is_isolated: suspects.is_some(),
+        ..found.await?
+    })
+}
+
+impl Default for Line {
+    fn default() -> Self {
+        Self {
+            turn: Arc::new(Semaphore::new(1)),
+            reserved: Vec::new(),
+        }
+    }
+}
+
+impl Place<'_> {
+    /// `next`: the first offset that is new.
+    fn reserve(&mut self, found: &QueueAnswer, next: i64) {
+        let mut reserved = Reserved::default();
+        for run in &found.runs {
+            if run.start < next {
+                reserved.available_end = run.end.min(next);
+            }
+            if run.end > next {
+                reserved.new_end = run.end;
+                reserved.new_records += if run.is_gone { 0 } else { run.end - run.start.max(next) };
+            }
+        }
+        self.planner
+            .lines
+            .lock()
+            .entry(self.target)
+            .or_default()
+            .reserved
+            .push(reserved);
+        self.reserved = Some(reserved);
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut lines = self.planner.lines.lock();
+        self.turn = None;
+        let line = lines.entry(self.target).or_default();
+        line.reserved.retain(|other| Some(*other) != self.reserved);
+        if Arc::strong_count(&line.turn) == 1 {
+            lines.remove(&self.target);
+        }
+        drop(lines);
+        // The reservation may have hidden records from workers that wait.
+        if self.reserved.is_some() {
+            self.planner.wakeups.wake(&[self.target.partition()]);
+        }
+    }
+}

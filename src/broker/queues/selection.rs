@@ -1,0 +1,166 @@
+//! Finds the records with given offsets in the leader's log, and the offsets that have no record any more.
+
+use super::command::OffsetRun;
+use super::messages::{AcquireLimits, QueueAnswer, TimedBatch};
+use super::spans::Span;
+use super::{MAX_RECORDS, QueueError, QueueResult};
+use bytes::Bytes;
+use partition_log::{Offset, PartitionLog, ReadError, UNKNOWN_TIME};
+use record::{BatchHeader, BatchLimits, RecordReader, split_batches};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Goes through a log once, in ascending order. All methods may block on the disk.
+pub(super) struct Selection {
+    log: Arc<PartitionLog>,
+    /// What may still be taken.
+    pub limits: AcquireLimits,
+    /// Batches that were read, and the offset after them.
+    ahead: VecDeque<(BatchHeader, Bytes)>,
+    read_to: i64,
+    /// The offsets with records in the last batch that was taken.
+    present: Vec<Range<i64>>,
+    /// The error that has ended the selection.
+    error: Option<QueueError>,
+    answer: QueueAnswer,
+}
+
+impl Selection {
+    pub fn new(log: Arc<PartitionLog>, limits: AcquireLimits) -> Self {
+        Self {
+            log,
+            limits,
+            ahead: VecDeque::new(),
+            read_to: 0,
+            present: Vec::new(),
+            error: None,
+            answer: QueueAnswer::default(),
+        }
+    }
+
+    /// Takes the records of a span, up to the limits and the end of the log.
+    pub fn take(&mut self, span: Span) {
+        let end = span.end.min(self.log.log_end().0);
+        let mut at = span.start;
+        while at < end && self.limits.records > 0 && self.error.is_none() {
+            let mut run = match self.run_at(at..end) {
+                Ok(Some(run)) => run,
+                Ok(None) => return,
+                Err(error) => {
+                    self.error = Some(error);
+                    return;
+                }
+            };
+            run.end = run.end.min(end);
+            if !run.is_gone {
+                let most = if self.limits.completes_batch {
+                    MAX_RECORDS as i64
+                } else {
+                    self.limits.records
+                };
+                run.end = run.end.min(at + most);
+                self.limits.records -= run.end - at;
+                self.answer.count += run.end - at;
+                self.answer.spans.push(Span {
+                    start: at,
+                    end: run.end,
+                    ..span
+                });
+            }
+            match self.answer.runs.last_mut() {
+                Some(last) if last.end == at && last.is_gone == run.is_gone => last.end = run.end,
+                _ => self.answer.runs.push(run),
+            }
+            at = run.end;
+        }
+    }
+
+    /// What was taken. An error counts only if nothing came before it.
+    pub fn finish(self) -> QueueResult {
+        match self.error {
+            Some(error) if self.answer.runs.is_empty() => Err(error),
+            _ => Ok(self.answer),
+        }
+    }
+
+    /// The run that begins with the first of these offsets. `None` if its batch would exceed the limit.
+    fn run_at(&mut self, wanted: Range<i64>) -> Result<Option<OffsetRun>, QueueError> {
+        let start = wanted.start;
+        let run = |end, is_gone| Ok(Some(OffsetRun { start, end, is_gone }));
+        loop {
+            match self
+                .present
+                .get(self.present.partition_point(|present| present.end <= start))
+            {
+                Some(present) if present.start <= start => return run(present.end, false),
+                Some(present) => return run(present.start, true),
+                None if self.limits.bytes <= 0 && self.answer.count > 0 => return Ok(None),
+                None => {}
+            }
+            if let Some((next, _)) = self.ahead.front().filter(|(next, _)| next.base_offset.0 > start) {
+                return run(next.base_offset.0, true);
+            }
+            match self.ahead.pop_front() {
+                Some((header, batch)) if header.base_offset.0 + header.offset_count() > start => {
+                    self.take_batch(&header, batch)?
+                }
+                Some(_) => {}
+                None if self.read_to > start => return run(self.read_to, true),
+                None => self.read(wanted.clone())?,
+            }
+        }
+    }
+
+    /// Reads about as many bytes as the wanted records have on average.
+    fn read(&mut self, wanted: Range<i64>) -> Result<(), QueueError> {
+        let (log_start, log_end) = self.log.bounds();
+        let record_bytes = self.log.size() as i64 / (log_end - log_start).max(1) + 1;
+        let bytes = record_bytes * self.limits.records.min(wanted.end - wanted.start);
+        let slice = match self
+            .log
+            .read(Offset(wanted.start), bytes.min(self.limits.bytes).max(1) as usize)
+        {
+            Ok(slice) if slice.next.0 > wanted.start => slice,
+            Err(ReadError::OutOfRange { log_start, .. }) if log_start.0 > wanted.start => {
+                self.read_to = log_start.0;
+                return Ok(());
+            }
+            // The log reports its damage.
+            Ok(_) | Err(_) => return Err(QueueError::Unreadable),
+        };
+        let batches = split_batches(slice.load().map_err(|_| QueueError::Unreadable)?);
+        self.ahead = batches.collect::<Result<_, _>>().map_err(|_| QueueError::Unreadable)?;
+        self.ahead.retain(|(header, _)| header.record_count > 0);
+        self.read_to = slice.next.0;
+        Ok(())
+    }
+
+    fn take_batch(&mut self, header: &BatchHeader, bytes: Bytes) -> Result<(), QueueError> {
+        self.present.clear();
+        if i64::from(header.record_count) == header.offset_count() {
+            self.present
+                .push(header.base_offset.0..header.base_offset.0 + header.offset_count());
+        } else {
+            let mut records = RecordReader::new(&bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
+            while let Some(Offset(offset)) = records.next()?.map(|record| record.offset) {
+                match self.present.last_mut() {
+                    Some(last) if last.end == offset => last.end += 1,
+                    _ => self.present.push(offset..offset + 1),
+                }
+            }
+        }
+        let append_ms = self.log.append_ms(header.base_offset.max(self.log.log_start()));
+        let append_ms = append_ms
+            .filter(|ms| *ms != UNKNOWN_TIME)
+            .unwrap_or(header.max_timestamp);
+        // A batch without a wanted record must not use up the limit, or no request might ever pass it.
+        if self.answer.count == 0 {
+            self.limits.bytes += self.answer.bytes() as i64;
+            self.answer.batches.clear();
+        }
+        self.limits.bytes -= bytes.len() as i64;
+        self.answer.batches.push(TimedBatch { append_ms, bytes });
+        Ok(())
+    }
+}

@@ -1,0 +1,239 @@
+//! The unfinished records of a window, and the workers that hold them. It keeps totals, so that requests need no scan.
+
+use super::command::Worker;
+use prost::{Enumeration, Message};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// All offsets.
+pub(super) const ALL: Range<i64> = 0..i64::MAX;
+
+/// Approximate memory of a span. Each record is charged as one, because acknowledgements split spans and are never refused.
+pub(super) const RECORD_BYTES: u64 = 100;
+
+/// The same for a worker without its name.
+const WORKER_BYTES: u64 = 150;
+
+/// The state of an unfinished record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+pub enum RecordState {
+    /// It waits for its next delivery.
+    Available = 0,
+    /// A worker has it.
+    Held = 1,
+    /// It was released with a delay.
+    Delayed = 2,
+    /// A worker has rejected it. It waits for its dead letter.
+    Rejected = 3,
+    /// It has reached the limit of deliveries, and waits for its dead letter.
+    Exhausted = 4,
+}
+
+/// Consecutive records in the same state, `start..end`. Times are milliseconds since the epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[allow(missing_docs)]
+pub struct Span {
+    #[prost(int64, tag = "1")]
+    pub start: i64,
+    #[prost(int64, tag = "2")]
+    pub end: i64,
+    #[prost(enumeration = "RecordState", tag = "3")]
+    pub(super) state: i32,
+    /// How often they were delivered.
+    #[prost(uint32, tag = "4")]
+    pub deliveries: u32,
+    /// While they are held: the [key](Worker::key) of the worker.
+    #[prost(fixed64, optional, tag = "5")]
+    pub holder: Option<u64>,
+    /// The time of the last delivery.
+    #[prost(int64, tag = "6")]
+    pub delivered_ms: i64,
+    /// The end of the lock or the delay, if there is one.
+    #[prost(int64, optional, tag = "7")]
+    pub(super) due_ms: Option<i64>,
+}
+
+impl Span {
+    /// Available records that were never delivered.
+    pub fn new(Range { start, end }: Range<i64>) -> Self {
+        Self {
+            start,
+            end,
+            ..Self::default()
+        }
+    }
+
+    /// Its offsets.
+    pub fn offsets(&self) -> Range<i64> {
+        self.start..self.end
+    }
+
+    /// The number of its records.
+    pub fn records(&self) -> i64 {
+        self.end - self.start
+    }
+
+    /// The same records in another state, without a holder and a due time.
+    pub(super) fn with_state(self, state: RecordState) -> Self {
+        Self {
+            state: state.into(),
+            holder: None,
+            due_ms: None,
+            ..self
+        }
+    }
+
+    pub(super) fn is_dead(&self) -> bool {
+        matches!(self.state(), RecordState::Rejected | RecordState::Exhausted)
+    }
+}
+
+/// A worker that a window knows.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct KnownWorker {
+    /// The worker.
+    #[prost(message, required, tag = "1")]
+    pub worker: Worker,
+    /// The number of records that it holds.
+    #[prost(int64, tag = "2")]
+    pub held: i64,
+    /// When it last got a record, or was added. Milliseconds since the epoch.
+    #[prost(int64, tag = "3")]
+    pub active_ms: i64,
+}
+
+pub(super) fn worker_bytes(worker: &Worker) -> u64 {
+    WORKER_BYTES + worker.name.len() as u64
+}
+
+/// Spans that do not overlap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Spans {
+    by_start: BTreeMap<i64, Span>,
+    /// By key. One that is not listed ends with its last record.
+    workers: BTreeMap<u64, KnownWorker>,
+    worker_bytes: u64,
+    /// The number of records in each state, and with each due time.
+    by_state: [i64; 5],
+    by_due_time: BTreeMap<i64, i64>,
+}
+
+impl Spans {
+    /// The spans with these offsets, cut to them.
+    pub fn within(&self, offsets: Range<i64>) -> impl DoubleEndedIterator<Item = Span> {
+        let Range { start, end } = offsets;
+        let first = self
+            .by_start
+            .range(..=start)
+            .next_back()
+            .map_or(start, |(first, _)| *first);
+        let spans = self.by_start.range(first..end.max(first));
+        let cut = spans.map(move |(_, span)| Span {
+            start: span.start.max(start),
+            end: span.end.min(end),
+            ..*span
+        });
+        cut.filter(|span| span.start < span.end)
+    }
+
+    /// The same for the spans in one state.
+    pub fn in_state(&self, state: RecordState, offsets: Range<i64>) -> impl DoubleEndedIterator<Item = Span> {
+        let offsets = if self.count(state) > 0 { offsets } else { 0..0 };
+        self.within(offsets).filter(move |span| span.state() == state)
+    }
+
+    /// The number of records in a state.
+    pub fn count(&self, state: RecordState) -> i64 {
+        self.by_state[state as usize]
+    }
+
+    /// The number of records that wait for their dead letters.
+    pub fn dead(&self) -> i64 {
+        self.count(RecordState::Rejected) + self.count(RecordState::Exhausted)
+    }
+
+    /// The number of all records.
+    pub fn total(&self) -> i64 {
+        self.by_state.iter().sum()
+    }
+
+    /// When the next lock or delay ends.
+    pub fn next_due_ms(&self) -> Option<i64> {
+        self.by_due_time.keys().next().copied()
+    }
+
+    /// The memory that is charged.
+    pub fn bytes(&self) -> u64 {
+        self.total() as u64 * RECORD_BYTES + self.worker_bytes
+    }
+
+    /// Sets the state of some records. Their holder must have been added.
+    pub fn put(&mut self, span: Span) {
+        // First, so that a worker which keeps the records is not forgotten in between.
+        self.add_to_totals(span, span.records());
+        self.remove(span.offsets());
+        self.by_start.insert(span.start, span);
+    }
+
+    /// Finishes records.
+    pub fn remove(&mut self, offsets: Range<i64>) {
+        self.split_at(offsets.start);
+        self.split_at(offsets.end);
+        while let Some((_, &span)) = self.by_start.range(offsets.clone()).next() {
+            self.by_start.remove(&span.start);
+            self.add_to_totals(span, -span.records());
+        }
+    }
+
+    fn split_at(&mut self, offset: i64) {
+        if let Some((_, span)) = self.by_start.range_mut(..offset).next_back()
+            && span.end > offset
+        {
+            let rest = Span { start: offset, ..*span };
+            span.end = offset;
+            self.by_start.insert(offset, rest);
+        }
+    }
+
+    fn add_to_totals(&mut self, span: Span, records: i64) {
+        self.by_state[span.state() as usize] += records;
+        if let Some(due_ms) = span.due_ms {
+            let due = self.by_due_time.entry(due_ms).or_default();
+            *due += records;
+            if *due == 0 {
+                self.by_due_time.remove(&due_ms);
+            }
+        }
+        if let Some(key) = span.holder
+            && let Some(known) = self.workers.get_mut(&key)
+        {
+            known.held += records;
+            if known.held == 0 && !known.worker.is_listed {
+                self.remove_worker(key);
+            }
+        }
+    }
+
+    pub fn workers(&self) -> &BTreeMap<u64, KnownWorker> {
+        &self.workers
+    }
+
+    /// Adds a worker unless it is known, and notes its activity.
+    pub fn add_worker(&mut self, worker: &Worker, active_ms: i64) {
+        let known = self.workers.entry(worker.key()).or_insert_with(|| {
+            self.worker_bytes += worker_bytes(worker);
+            KnownWorker {
+                worker: worker.clone(),
+                ..KnownWorker::default()
+            }
+        });
+        known.active_ms = active_ms;
+    }
+
+    /// Forgets a worker that holds nothing.
+    pub fn remove_worker(&mut self, key: u64) {
+        if let Some(known) = self.workers.remove(&key) {
+            self.worker_bytes -= worker_bytes(&known.worker);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The totals of a queue over its partitions, for operators.
+
+use super::{Inspection, QueuePartition};
+use crate::{Broker, OffsetQuery, PartitionQuery};
+use cluster::catalog::{Queue, Topic};
+use partition_log::Offset;
+use std::sync::Arc;
+
+/// The sums of [`WindowSummary`](super::WindowSummary).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct QueueStatus {
+    pub waiting: i64,
+    pub held: i64,
+    pub unwritten: i64,
+    pub archived: i64,
+    /// When the oldest unfinished record was appended, in milliseconds since the epoch.
+    pub oldest_ms: Option<i64>,
+}
+
+impl Broker {
+    /// The status of each queue; `None` if the leader of one of its partitions does not answer.
+    pub async fn queue_statuses(&self, queues: &[(&Arc<Topic>, &Arc<Queue>)]) -> Vec<Option<QueueStatus>> {
+        let mut places = Vec::new();
+        let mut targets = Vec::new();
+        for (place, (topic, queue)) in queues.iter().enumerate() {
+            targets.extend(queue.partitions(topic).map(|index| QueuePartition::new(queue, index)));
+            places.resize(targets.len(), place);
+        }
+        let answers = self.queues.inspect(&targets, Inspection::default()).await;
+        let mut statuses = vec![Some(QueueStatus::default()); queues.len()];
+        let mut oldest = Vec::new();
+        for ((place, target), answer) in places.into_iter().zip(targets).zip(answers) {
+            let (Some(status), Ok(summary)) = (&mut statuses[place], answer.map(|answer| answer.summary)) else {
+                statuses[place] = None;
+                continue;
+            };
+            status.waiting += summary.waiting;
+            status.held += summary.held;
+            status.unwritten += summary.unwritten;
+            status.archived += summary.archived;
+            if summary.lag() > 0 {
+                let query = OffsetQuery::AppendTime(Offset(summary.start));
+                oldest.push((place, PartitionQuery::new(queues[place].0, target.index, query)));
+            }
+        }
+        let (places, queries): (Vec<_>, _) = oldest.into_iter().unzip();
+        for (place, result) in places.into_iter().zip(self.queries.query_offsets(queries).await) {
+            if let Some(status) = &mut statuses[place] {
+                let appended_ms = result.ok().and_then(|result| result.found?.timestamp);
+                status.oldest_ms = status.oldest_ms.into_iter().chain(appended_ms).min();
+            }
+        }
+        statuses
+    }
+}

@@ -1,0 +1,100 @@
+//! The windows of a range. They are part of its applied state, so only its state machine changes them.
+
+use super::QueueError;
+use super::command::{QueuePartition, WindowChange, WindowCommand};
+use super::messages::QueueAnswer;
+use super::window::Window;
+use cluster::catalog::Charges;
+use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::PartitionId;
+
+/// A queue has a window in a partition from its first command there on.
+#[derive(Default)]
+pub(crate) struct WindowTable {
+    windows: BTreeMap<QueuePartition, Window>,
+    charges: Charges,
+    /// Those that have changed since the last [`Self::take_changed`].
+    changed: BTreeSet<QueuePartition>,
+}
+
+impl WindowTable {
+    /// Applies a command, unless the window's account has no room for its effect.
+    pub fn apply(&mut self, command: &WindowCommand) -> Result<QueueAnswer, QueueError> {
+        let stored = self.take(command.target);
+        if command.change == Some(WindowChange::Delete(())) {
+            return Ok(QueueAnswer::default());
+        }
+        let is_new = stored.is_none();
+        let mut window = stored.unwrap_or_else(|| Window::new(command));
+        let (account, bytes) = window.charge();
+        let growth = window.growth(command);
+        let fits = growth == 0 && !is_new || bytes + growth <= self.charges.room(account, command.max_bytes);
+        let answer = if fits {
+            window.apply(command)
+        } else {
+            Err(QueueError::NoRoom)
+        };
+        if answer.is_ok() || !is_new {
+            self.insert(command.target, window);
+        }
+        answer
+    }
+
+    pub fn get(&self, target: QueuePartition) -> Option<&Window> {
+        self.windows.get(&target)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (QueuePartition, &Window)> {
+        self.windows.iter().map(|(target, window)| (*target, window))
+    }
+
+    /// How many more bytes the account of a window may take.
+    pub(super) fn room(&self, window: &Window, max_bytes: u64) -> u64 {
+        self.charges.room(window.charge().0, max_bytes)
+    }
+
+    /// Adds a window that the table does not have.
+    pub fn insert(&mut self, target: QueuePartition, window: Window) {
+        self.charges.add(window.charge());
+        self.windows.insert(target, window);
+    }
+
+    fn take(&mut self, target: QueuePartition) -> Option<Window> {
+        self.changed.insert(target);
+        self.windows
+            .remove(&target)
+            .inspect(|window| self.charges.remove(window.charge()))
+    }
+
+    /// Takes out the windows of the partitions that match.
+    pub fn extract(&mut self, matches: impl Fn(PartitionId) -> bool) -> Vec<(QueuePartition, Window)> {
+        let targets: Vec<_> = self
+            .windows
+            .keys()
+            .copied()
+            .filter(|target| matches(target.partition()))
+            .collect();
+        targets
+            .into_iter()
+            .filter_map(|target| Some((target, self.take(target)?)))
+            .collect()
+    }
+
+    pub fn take_changed(&mut self) -> BTreeSet<QueuePartition> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// At most how many bytes any change of a window adds to the next checkpoint, which writes whole windows.
+    pub fn rewritten_bytes(&self, target: QueuePartition) -> u64 {
+        let unchanged = self.get(target).filter(|_| !self.changed.contains(&target));
+        unchanged.map_or(0, |window| window.encode().len() as u64)
+    }
+
+    /// A hash of all windows.
+    pub fn digest(&self) -> u64 {
+        self.windows
+            .values()
+            .map(|window| u64::from(crc_fast::crc32_iscsi(&window.encode())))
+            .sum()
+    }
+}

@@ -1,0 +1,177 @@
+//! The rules of the window.
+
+use super::Acknowledgement::*;
+use super::spans::ALL;
+use super::*;
+use proptest::prelude::*;
+use std::collections::BTreeSet;
+
+/// One window with locks of 100 ms and three deliveries.
+struct Fixture {
+    table: WindowTable,
+    command: WindowCommand,
+}
+
+fn member(name: &str, session: u64) -> Worker {
+    Worker {
+        name: name.into(),
+        session: Some(session),
+        is_listed: false,
+    }
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let command = WindowCommand {
+            max_bytes: 1 << 20,
+            lock_ms: Some(100),
+            max_deliveries: Some(3),
+            has_dead_letters: true,
+            worker: member("a", 1),
+            ..WindowCommand::default()
+        };
+        Self {
+            table: WindowTable::default(),
+            command,
+        }
+    }
+
+    fn apply(&mut self, change: WindowChange) -> QueueResult {
+        self.table.apply(&WindowCommand {
+            change: Some(change),
+            ..self.command.clone()
+        })
+    }
+
+    fn plan(&mut self, Range { start, end }: Range<i64>, is_gone: bool) -> QueueResult {
+        self.apply(WindowChange::Acquire(Acquisition {
+            runs: vec![OffsetRun { start, end, is_gone }],
+        }))
+    }
+
+    /// Each offset with its number of deliveries.
+    fn acquire(&mut self, offsets: Range<i64>) -> Vec<(i64, u32)> {
+        let spans = self.plan(offsets, false).unwrap().spans;
+        spans
+            .iter()
+            .flat_map(|span| span.offsets().map(|offset| (offset, span.deliveries)))
+            .collect()
+    }
+
+    fn acknowledge(&mut self, outcome: Acknowledgement, offsets: Range<i64>) -> Result<i64, QueueError> {
+        self.apply(WindowChange::acknowledge(outcome, Some(offsets)))
+            .map(|answer| answer.count)
+    }
+
+    fn window(&self) -> &Window {
+        self.table.get(self.command.target).unwrap()
+    }
+}
+
+#[test]
+fn a_bad_acknowledgement_changes_nothing() {
+    let mut queue = Fixture::new();
+    queue.acquire(0..2);
+    let before = queue.window().clone();
+    for offsets in [0..3, -1..1, 0..i64::MAX, i64::MIN..i64::MAX] {
+        assert_eq!(queue.acknowledge(Accept, offsets), Err(QueueError::NotHeld));
+    }
+    for other in [member("b", 1), member("a", 2)] {
+        queue.command.worker = other;
+        assert_eq!(queue.acknowledge(Accept, 0..2), Err(QueueError::NotHeld));
+    }
+    assert_eq!(*queue.window(), before);
+}
+
+#[test]
+fn a_renewed_lock_outlasts_the_others() {
+    let mut queue = Fixture::new();
+    queue.acquire(0..2);
+    queue.command.now_ms = 99;
+    queue.acknowledge(Renew, 0..1).unwrap();
+    queue.command.now_ms = 100;
+    assert_eq!(queue.acquire(0..2), [(1, 2)]);
+}
+
+#[test]
+fn a_new_leader_ends_the_locks_of_sessions_and_counts_no_delivery() {
+    for (worker, expected) in [(member("a", 1), vec![(0, 1)]), (Worker::default(), vec![])] {
+        let mut queue = Fixture::new();
+        queue.command.worker = worker;
+        queue.acquire(0..1);
+        queue.command.term += 1;
+        assert_eq!(queue.acquire(0..1), expected);
+    }
+}
+
+#[test]
+fn the_late_end_of_a_session_spares_the_records_of_the_next() {
+    let mut queue = Fixture::new();
+    queue.acquire(0..1);
+    queue.command.worker = member("a", 2);
+    assert_eq!(queue.acquire(0..1), [(0, 2)]);
+    queue.command.worker = member("a", 1);
+    queue.apply(WindowChange::EndSession(())).unwrap();
+    assert_eq!(queue.window().spans.count(RecordState::Held), 1);
+}
+
+#[test]
+fn a_plan_behind_a_failed_one_skips_nothing() {
+    let mut queue = Fixture::new();
+    assert_eq!(queue.acquire(1..2), []);
+    assert_eq!(queue.acquire(0..1), [(0, 1)]);
+}
+
+/// KAFKA-17351.
+#[test]
+fn removed_records_do_not_stay_available() {
+    let mut queue = Fixture::new();
+    queue.acquire(0..3);
+    queue.acknowledge(Release, 0..2).unwrap();
+    queue.plan(0..1_000_000_000, true).unwrap();
+    assert_eq!((queue.window().next, queue.window().spans.total()), (1_000_000_000, 1));
+}
+
+#[test]
+fn a_full_account_can_finish_its_records_and_leaves_room_for_others() {
+    let mut queue = Fixture::new();
+    queue.acquire(0..5_000);
+    assert_eq!(queue.plan(5_000..6_000, false).err(), Some(QueueError::NoRoom));
+    let own = queue.command.clone();
+    queue.command.target.queue = 2;
+    queue.command.account.user = Some(2);
+    assert_eq!(queue.acquire(0..2_000).len(), 2_000);
+    queue.command = own;
+    queue.acknowledge(Release, 0..5_000).unwrap();
+    assert_eq!(queue.acquire(0..5_000).len(), 5_000);
+}
+
+proptest! {
+    /// The encoding includes holes (KAFKA-18494). Decoding counts the totals anew.
+    #[test]
+    fn each_record_ends_once_and_the_window_survives_its_encoding(steps in prop::collection::vec((0..12, 0..3u64, 0..20i64, 1..6i64), 1..150)) {
+        let mut queue = Fixture::new();
+        let mut accepted = BTreeSet::new();
+        queue.acquire(0..1);
+        for (step, worker, start, count) in steps {
+            let offsets = start..start + count;
+            queue.command.worker = member(["a", "b"][worker as usize % 2], worker);
+            queue.command.now_ms += count;
+            match Acknowledgement::try_from(step) {
+                Ok(Accept) if queue.acknowledge(Accept, offsets.clone()).is_ok() => {
+                    prop_assert!(offsets.into_iter().all(|offset| accepted.insert(offset)));
+                }
+                Ok(outcome) => {
+                    queue.command.worker.session.take_if(|_| outcome == Archive);
+                    let _ = queue.acknowledge(outcome, offsets);
+                }
+                Err(_) if step == 6 => queue.command.term += 1,
+                Err(_) => prop_assert!(queue.acquire(offsets).iter().all(|(offset, count)| *count <= 3 && !accepted.contains(offset))),
+            }
+            let window = queue.window();
+            let unfinished: i64 = window.spans.within(ALL).map(|span| span.records()).sum();
+            prop_assert_eq!(window.next, unfinished + window.archived + accepted.len() as i64);
+            prop_assert_eq!(&Window::decode(&window.encode()).unwrap(), window);
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! The state machine of one queue in one partition. It has no clock and no I/O, and never looks at the log.
+//!
+//! ```text
+//!   new --acquire--> Held --accept--------------------------------------> finished
+//!                    ^  | \--reject, or the last delivery ends--> Rejected, Exhausted --archive--> finished
+//!            acquire |  | release, or the lock ends
+//!                    |  v
+//!                  Available <-- Delayed
+//! ```
+//!
+//! Offsets from `next` on are new. An earlier record is finished unless a span has it.
+
+use super::QueueError;
+use super::command::{Acknowledgement, Acknowledgements, Claim, OffsetRun, Reset, WindowChange, WindowCommand, Worker};
+use super::messages::QueueAnswer;
+use super::spans::{ALL, KnownWorker, RECORD_BYTES, RecordState, Span, Spans, worker_bytes};
+use crate::command::{decode_account, encode_account};
+use cluster::catalog::{Account, Charge};
+use cluster::peer::proto;
+use prost::{DecodeError, Message};
+use std::ops::Range;
+use storage::planted::{self, Bug};
+
+/// Approximate memory of an empty window.
+const WINDOW_BYTES: u64 = 1500;
+
+/// The progress of a queue in one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Window {
+    pub(super) next: i64,
+    pub(super) spans: Spans,
+    /// The number of rejected and exhausted records that are finished.
+    pub(super) archived: i64,
+    /// The term in which sessions have got their records. `None` if they hold none.
+    session_term: Option<u64>,
+    account: Account,
+}
+
+/// A window in checkpoints and snapshots.
+#[derive(Message)]
+struct WindowRow {
+    #[prost(int64, tag = "1")]
+    next: i64,
+    #[prost(message, repeated, tag = "2")]
+    spans: Vec<Span>,
+    #[prost(message, repeated, tag = "3")]
+    workers: Vec<KnownWorker>,
+    #[prost(int64, tag = "4")]
+    archived: i64,
+    #[prost(uint64, optional, tag = "5")]
+    session_term: Option<u64>,
+    #[prost(message, required, tag = "6")]
+    account: proto::Account,
+}
+
+impl Window {
+    /// The window before its first command.
+    pub(super) fn new(command: &WindowCommand) -> Self {
+        Self {
+            next: command.start,
+            account: decode_account(command.account),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn charge(&self) -> Charge {
+        (self.account, WINDOW_BYTES + self.spans.bytes())
+    }
+
+    /// The most bytes by which a command makes it grow.
+    pub(super) fn growth(&self, command: &WindowCommand) -> u64 {
+        let records = match &command.change {
+            Some(WindowChange::Acquire(acquisition)) => {
+                let present = acquisition.runs.iter().filter(|run| !run.is_gone);
+                present
+                    .map(|run| (run.end - run.start.max(self.next)).max(0) as u64)
+                    .sum()
+            }
+            Some(WindowChange::Claim(claim)) if claim.is_forced => claim.offsets.len() as u64,
+            Some(WindowChange::Claim(_) | WindowChange::AddWorker(())) => 0,
+            _ => return 0,
+        };
+        // Other workers end with their records. They must be able to finish those of an account that is full.
+        let adds_worker = command.worker.is_listed && self.known(&command.worker).is_none();
+        records * RECORD_BYTES + if adds_worker { worker_bytes(&command.worker) } else { 0 }
+    }
+
+    /// The worker of the same name.
+    pub(super) fn known(&self, worker: &Worker) -> Option<&Worker> {
+        self.spans.workers().get(&worker.key()).map(|known| &known.worker)
+    }
+
+    /// Whether a lock or a delay has ended, which any command would record.
+    pub(super) fn has_expired(&self, term: u64, now_ms: i64) -> bool {
+        self.session_term.is_some_and(|own| own != term) || self.spans.next_due_ms().is_some_and(|due| due <= now_ms)
+    }
+
+    /// Whether an earlier session of the worker still holds records.
+    pub(super) fn has_other_session(&self, worker: &Worker) -> bool {
+        self.known(worker).is_some_and(|known| known.session != worker.session)
+    }
+
+    /// Applies a command. Locks and delays end first, even if the change is refused.
+    pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<QueueAnswer, QueueError> {
+        self.expire(command);
+        let worker = &command.worker;
+        let mut answer = QueueAnswer::default();
+        match &command.change {
+            Some(WindowChange::Acquire(acquisition)) => answer.spans = self.acquire(&acquisition.runs, command),
+            Some(WindowChange::Acknowledge(all)) => answer.count = self.acknowledge(all, command)?,
+            Some(WindowChange::Claim(claim)) => answer.spans = self.claim(claim, command),
+            Some(WindowChange::Reset(reset)) => self.reset(*reset),
+            Some(WindowChange::EndSession(())) if self.known(worker) == Some(worker) => self.release_all(command),
+            Some(WindowChange::AddWorker(())) if self.known(worker).is_none() => {
+                self.spans.add_worker(worker, command.now_ms);
+                answer.count = 1;
+            }
+            Some(WindowChange::RemoveWorker(())) => {
+                for span in self.held_by(worker, ALL) {
+                    self.spans.remove(span.offsets());
+                    answer.count += span.records();
+                }
+                self.spans.remove_worker(worker.key());
+            }
+            Some(WindowChange::EndSession(()) | WindowChange::AddWorker(()) | WindowChange::Delete(())) | None => {}
+        }
+        if self.spans.count(RecordState::Held) == 0 {
+            self.session_term = None;
+        }
+        answer.count += answer.spans.iter().map(Span::records).sum::<i64>();
+        Ok(answer)
+    }
+
+    fn select(&self, offsets: Range<i64>, matches: impl Fn(&Span) -> bool) -> Vec<Span> {
+        self.spans.within(offsets).filter(matches).collect()
+    }
+
+    fn held_by(&self, worker: &Worker, offsets: Range<i64>) -> Vec<Span> {
+        let key = worker.key();
+        if self.spans.workers().get(&key).is_none_or(|known| known.held == 0) {
+            return Vec::new();
+        }
+        self.select(offsets, |span| span.holder == Some(key))
+    }
+
+    fn expire(&mut self, command: &WindowCommand) {
+        if !self.has_expired(command.term, command.now_ms) {
+            return;
+        }
+        // The sessions have probably ended with the last leader. That is not the fault of their records.
+        if self.session_term.take_if(|term| *term != command.term).is_some() {
+            for span in self.select(ALL, |span| span.holder.is_some()) {
+                self.undo(span);
+            }
+        }
+        for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
+            self.release(span, 0, command);
+            if planted::has(Bug::SkipsExpired) {
+                self.spans.remove(span.offsets());
+            }
+        }
+    }
+
+    /// Takes those of the planned records that are still available or new.
+    fn acquire(&mut self, runs: &[OffsetRun], command: &WindowCommand) -> Vec<Span> {
+        if self.has_other_session(&command.worker) {
+            self.release_all(command);
+        }
+        let mut acquired = Vec::new();
+        for run in runs {
+            let earlier = run.start..run.end.min(self.next);
+            let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
+            // A run beyond `next` was planned behind one that has failed. Taking it would skip records.
+            if run.offsets().contains(&self.next) {
+                spans.push(Span::new(self.next..run.end));
+                self.next = run.end;
+            }
+            for mut span in spans {
+                if run.is_gone {
+                    self.spans.remove(span.offsets());
+                } else {
+                    span.deliveries = span.deliveries.saturating_add(1);
+                    acquired.push(self.hold(span, command.now_ms, command));
+                }
+            }
+        }
+        acquired
+    }
+
+    /// Locks records for the command's worker.
+    fn hold(&mut self, span: Span, delivered_ms: i64, command: &WindowCommand) -> Span {
+        let held = Span {
+            holder: Some(command.worker.key()),
+            delivered_ms,
+            due_ms: command
+                .lock_ms
+                .map(|lock_ms| command.now_ms.saturating_add_unsigned(lock_ms)),
+            ..span.with_state(RecordState::Held)
+        };
+        self.session_term = command.worker.session.map(|_| command.term);
+        self.spans.add_worker(&command.worker, command.now_ms);
+        self.spans.put(held);
+        held
+    }
+
+    fn acknowledge(&mut self, all: &Acknowledgements, command: &WindowCommand) -> Result<i64, QueueError> {
+        let worker = &command.worker;
+        let holds = |offsets: Range<i64>| {
+            let held: i64 = self.held_by(worker, offsets.clone()).iter().map(Span::records).sum();
+            self.known(worker) == Some(worker) && offsets.start.checked_add(held) == Some(offsets.end)
+        };
+        if worker.session.is_some() && !all.runs.iter().all(|run| holds(run.start..run.end)) {
+            return Err(QueueError::NotHeld);
+        }
+        let mut count = 0;
+        for run in &all.runs {
+            let offsets = run.start..run.end;
+            let spans = match run.outcome() {
+                Acknowledgement::Archive => self.select(offsets, Span::is_dead),
+                Acknowledgement::Undo => self.held_by(worker, offsets),
+                _ => self.select(offsets, |span| span.holder.is_some()),
+            };
+            for span in spans {
+                count += span.records();
+                match run.outcome() {
+                    Acknowledgement::Accept => self.spans.remove(span.offsets()),
+                    Acknowledgement::Release => self.release(span, all.delay_ms, command),
+                    Acknowledgement::Reject => self.give_up(span.with_state(RecordState::Rejected), command),
+                    Acknowledgement::Renew => drop(self.hold(span, span.delivered_ms, command)),
+                    Acknowledgement::Undo => self.undo(span),
+                    Acknowledgement::Archive => self.archive(span),
+                }
+            }
+        }
+        Ok(count)
+    }
+
+    fn release(&mut self, span: Span, delay_ms: u64, command: &WindowCommand) {
+        if command.max_deliveries.is_some_and(|max| span.deliveries >= max) {
+            self.give_up(span.with_state(RecordState::Exhausted), command);
+        } else if delay_ms > 0 {
+            let due_ms = Some(command.now_ms.saturating_add_unsigned(delay_ms));
+            self.spans.put(Span {
+                due_ms,
+                ..span.with_state(RecordState::Delayed)
+            });
+        } else {
+            self.spans.put(span.with_state(RecordState::Available));
+        }
+    }
+
+    fn release_all(&mut self, command: &WindowCommand) {
+        for span in self.held_by(&command.worker, ALL) {
+            self.release(span, 0, command);
+        }
+    }
+
+    fn undo(&mut self, mut span: Span) {
+        span.deliveries = span.deliveries.saturating_sub(1);
+        self.spans.put(span.with_state(RecordState::Available));
+    }
+
+    fn give_up(&mut self, span: Span, command: &WindowCommand) {
+        if command.has_dead_letters {
+            self.spans.put(span);
+        } else {
+            self.archive(span);
+        }
+    }
+
+    fn archive(&mut self, span: Span) {
+        self.spans.remove(span.offsets());
+        self.archived += span.records();
+    }
+
+    fn claim(&mut self, claim: &Claim, command: &WindowCommand) -> Vec<Span> {
+        let key = command.worker.key();
+        if self.known(&command.worker).is_none() && command.worker.is_listed {
+            self.spans.add_worker(&command.worker, command.now_ms);
+        }
+        let may_take = |span: &Span| {
+            let is_idle = (command.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
+            span.holder.is_some_and(|holder| holder == key || !claim.only_own) && is_idle
+        };
+        let mut claimed = Vec::new();
+        for offset in claim.offsets.iter().filter(|offset| ALL.contains(offset)) {
+            let offsets = *offset..offset + 1;
+            let mut span = match self.spans.within(offsets.clone()).next() {
+                Some(span) if may_take(&span) => span,
+                None if claim.is_forced => Span {
+                    deliveries: 1,
+                    ..Span::new(offsets)
+                },
+                _ => continue,
+            };
+            let counted = span.deliveries.saturating_add(claim.is_delivery.into());
+            span.deliveries = claim.deliveries.unwrap_or(counted);
+            claimed.push(self.hold(span, command.now_ms.saturating_sub(claim.idle_ms).max(0), command));
+        }
+        claimed
+    }
+
+    fn reset(&mut self, reset: Reset) {
+        for span in self.select(ALL, |span| span.holder.is_none() || !reset.keeps_held) {
+            self.spans.remove(span.offsets());
+        }
+        self.next = reset.to;
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let row = WindowRow {
+            next: self.next,
+            spans: self.spans.within(ALL).collect(),
+            workers: self.spans.workers().values().cloned().collect(),
+            archived: self.archived,
+            session_term: self.session_term,
+            account: encode_account(self.account),
+        };
+        row.encode_to_vec()
+    }
+
+    pub(crate) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
+        let row = WindowRow::decode(row)?;
+        let mut spans = Spans::default();
+        for known in &row.workers {
+            spans.add_worker(&known.worker, known.active_ms);
+        }
+        row.spans.into_iter().for_each(|span| spans.put(span));
+        Ok(Self {
+            next: row.next,
+            spans,
+            archived: row.archived,
+            session_term: row.session_term,
+            account: decode_account(row.account),
+        })
+    }
+}

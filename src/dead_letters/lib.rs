@@ -1,0 +1,183 @@
+//! Writes the dead letters of the queues whose partitions this node leads.
+//!
+//! ```text
+//!   rejected or exhausted --> read the records --> append their letters --> archive them in the window
+//! ```
+//!
+//! A crash between the last two steps doubles a letter, but never loses one. While letters can't be written, their records
+//! stay unfinished, so a queue stops when its window is full of them.
+
+mod letter;
+
+use auth::topic_names::TopicNames;
+use auth::{AccessTarget, Action, Auth, Principal, QuotaClient, Subject, access_rights};
+use broker::queues::{Acknowledgement, QueueError, QueuePartition, WindowChange, Worker};
+use broker::{AppendError, Broker};
+use cluster::catalog::{CatalogState, DeadLetterTopic, QuotaKind, Topic};
+use connections::rate_limited_log::RateLimitedLog;
+use futures::StreamExt;
+use letter::LetterFormat;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Stored bytes that one attempt reads, and how many partitions have one at a time.
+const READ_BYTES: usize = 1 << 20;
+const PARALLEL_PARTITIONS: usize = 16;
+
+/// How long an attempt may take.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause after a round that has archived nothing.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Why dead letters were not written. Each attempt is repeated.
+#[derive(Debug, thiserror::Error)]
+enum LetterError {
+    #[error("their topic does not exist; create it")]
+    NoTopic,
+    #[error("their topic is compacted, or is the queue's own; choose another one")]
+    UnfitTopic,
+    #[error("the user who chose their topic must have the rights to write to it, and to read the queue's topic")]
+    Forbidden,
+    #[error("the user who chose their topic is above its quota")]
+    AboveQuota,
+    #[error(transparent)]
+    Queue(#[from] QueueError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
+/// Writes dead letters.
+pub struct DeadLetterWriter {
+    /// The broker.
+    pub broker: Arc<Broker>,
+    /// Has the quotas.
+    pub auth: Arc<Auth>,
+    /// How Kafka clients name topics.
+    pub names: TopicNames,
+    /// The largest message of topics without a limit of their own, in bytes.
+    pub max_message_bytes: u32,
+}
+
+impl DeadLetterWriter {
+    /// Runs until it is dropped. It sets no timer while no queue changes.
+    pub async fn run(self) {
+        let mut changes = self.broker.queues.changes();
+        let log = RateLimitedLog::every(Duration::from_secs(60));
+        loop {
+            changes.mark_unchanged();
+            let targets = self.broker.queues.with_dead_records();
+            let is_idle = targets.is_empty();
+            let attempts = futures::stream::iter(targets).map(|target| self.attempt(target, &log));
+            let archived: Vec<i64> = attempts.buffer_unordered(PARALLEL_PARTITIONS).collect().await;
+            if archived.iter().all(|count| *count == 0) {
+                sleep(PAUSE).await;
+            }
+            if is_idle && changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the number of records that are archived.
+    async fn attempt(&self, target: QueuePartition, log: &RateLimitedLog) -> i64 {
+        let result = timeout(ATTEMPT_TIMEOUT, self.archive(target)).await;
+        result.unwrap_or_else(|_| Err(QueueError::Unknown.into())).unwrap_or_else(|error| {
+            if let Some(queue) = self.broker.catalog().view().queue(target.partition().topic, target.queue()) {
+                log.log_limited(|more| tracing::warn!(group = ?queue.group, %error, more, "can't write dead letters, will retry"));
+            }
+            0
+        })
+    }
+
+    async fn archive(&self, target: QueuePartition) -> Result<i64, LetterError> {
+        let queues = &self.broker.queues;
+        let state = self.broker.catalog().view();
+        let source = state.topic_by_id(target.partition().topic).ok_or(QueueError::Dropped)?;
+        let queue = state.queue(source.id, target.queue()).ok_or(QueueError::Dropped)?;
+        let offsets = match state.queue_rules(queue).dead_letters {
+            Some(chosen) => {
+                let (topic, subject) = destination(&state, source, &chosen)?;
+                let format = LetterFormat::new(self, &state, queue, (source, target.index), topic);
+                self.write(target, format, &subject).await?
+            }
+            None => {
+                // The setting was removed, unless this node has not heard of it yet.
+                self.broker
+                    .catalog()
+                    .read_barrier()
+                    .await
+                    .map_err(|_| QueueError::NotLeader)?;
+                if self.broker.catalog().view().queue_rules(queue).dead_letters.is_some() {
+                    return Ok(0);
+                }
+                queues.dead_records(target)?.iter().map(|span| span.offsets()).collect()
+            }
+        };
+        let change = WindowChange::acknowledge(Acknowledgement::Archive, offsets);
+        loop {
+            match queues.change(&Worker::default(), target, change.clone()).await {
+                // Until the attempt's time is over, because the next one writes the letters again.
+                Err(QueueError::NoSpace) => sleep(PAUSE).await,
+                result => return Ok(result?.count),
+            }
+        }
+    }
+
+    /// Appends the first letters of a partition. Returns their offsets, and those of records that are deleted by now.
+    async fn write(
+        &self,
+        target: QueuePartition,
+        format: LetterFormat,
+        subject: &Subject,
+    ) -> Result<Vec<std::ops::Range<i64>>, LetterError> {
+        let queues = &self.broker.queues;
+        let client = QuotaClient { subject, id: None };
+        // A producer at its quota always has some debt. Letters must not wait for that to end.
+        if self.auth.quotas.admit(client, QuotaKind::Write).is_err() {
+            return Err(LetterError::AboveQuota);
+        }
+        let found = queues.read(target, queues.dead_records(target)?, READ_BYTES).await?;
+        let runs = found.runs.clone();
+        let encoded = storage::threads::blocking(move || format.encode(&found)).await;
+        let (batch, end) = encoded.map_err(|_| QueueError::Unreadable)??;
+        if let Some(batch) = batch {
+            let bytes = batch.bytes.len();
+            self.broker.appender.append(vec![batch]).await.await.remove(0)?;
+            self.auth.quotas.charge(client, QuotaKind::Write, bytes);
+        }
+        let covered = runs.iter().filter(|run| run.start < end);
+        Ok(covered.map(|run| run.start..run.end.min(end)).collect())
+    }
+}
+
+/// The topic for the letters, and the user in whose name they are written.
+fn destination<'s>(
+    state: &'s CatalogState,
+    source: &Topic,
+    chosen: &DeadLetterTopic,
+) -> Result<(&'s Arc<Topic>, Subject), LetterError> {
+    let [namespace, database, name] = &chosen.path;
+    let topic = state.topic(namespace, database, name).ok_or(LetterError::NoTopic)?;
+    if topic.id == source.id || topic.cleanup.policy.compacts() {
+        return Err(LetterError::UnfitTopic);
+    }
+    let subject = match chosen.user.as_ref().filter(|_| !state.is_open()) {
+        None => Subject::LocalShell,
+        Some(name) => {
+            let user = state.user(name).ok_or(LetterError::Forbidden)?;
+            Subject::User(Principal {
+                name: name.as_str().into(),
+                id: user.id,
+                credential: user.credential,
+            })
+        }
+    };
+    let rights = access_rights(state, &subject).map_err(|_| LetterError::Forbidden)?;
+    if !rights.may(Action::Write, AccessTarget::Topic(topic)) || !rights.may(Action::Read, AccessTarget::Topic(source))
+    {
+        return Err(LetterError::Forbidden);
+    }
+    Ok((topic, subject))
+}

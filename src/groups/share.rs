@@ -1,0 +1,228 @@
+//! Requests to the coordinator of a share group (KIP-932).
+//!
+//! The coordinator declares a queue for each topic that a member may read. Records and acknowledgements never pass through
+//! it: see [`broker::queues`].
+
+use crate::answer::{GroupError, GroupState, GroupType};
+use crate::consumer::{ConsumerHeartbeat, HeartbeatAnswer, Timing, as_share};
+use crate::coordinator::{Coordinator, LiveGroup};
+use crate::group::Group;
+use crate::placement::GroupAddress;
+use auth::{AccessRights, AccessTarget, Action};
+use broker::{GroupMetadata, OffsetQuery, PartitionQuery};
+use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, GroupSetting, Queue, QueueKind, Scope, Topic};
+use jiff::{Span, SpanRelativeTo};
+use std::sync::Arc;
+use storage::ids::{DatabaseId, TopicId};
+
+/// Where a share group begins in a topic: `share.auto.offset.reset`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OffsetReset {
+    /// With the oldest record.
+    Earliest,
+    /// With the next record.
+    #[default]
+    Latest,
+    /// With the first record whose timestamp is at most so many milliseconds old.
+    ByDuration(i64),
+}
+
+impl OffsetReset {
+    /// Reads `earliest`, `latest`, or `by_duration:` with a duration of ISO 8601.
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            _ => {
+                let span: Span = text
+                    .strip_prefix("by_duration:")
+                    .filter(|rest| rest.starts_with(['P', 'p']))?
+                    .parse()
+                    .ok()?;
+                let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+                duration.as_millis().try_into().ok().map(Self::ByDuration)
+            }
+        }
+    }
+}
+
+impl Coordinator {
+    /// ShareGroupHeartbeat. The caller must have checked that the request is well-formed.
+    pub async fn share_heartbeat(
+        &self,
+        address: &GroupAddress,
+        request: &ConsumerHeartbeat,
+    ) -> Result<HeartbeatAnswer, GroupError> {
+        let view = self.topics();
+        let arrived = self.clock.now();
+        let home = self.heartbeat_home(address, request).await?;
+        let settings = self.broker.catalog().view().group_settings(home, &address.group);
+        let timing = Timing::of_share_group(&settings, self.groups.lock().members);
+        let step = |live: &mut LiveGroup, now| match &mut live.group {
+            Group::Share(group) => group.share_heartbeat(request, timing, &view, now),
+            Group::Classic(_) | Group::Consumer(_) => Err(GroupError::WrongType),
+        };
+        let (mut answer, topics) = match request.epoch {
+            0 => {
+                self.on_joining(address, home, as_share(GroupMetadata::default()), step)
+                    .await?
+            }
+            _ => self.on_member(address, home, step).await?,
+        };
+        self.decide_home(address, home, answer.assignment.as_deref().unwrap_or_default())
+            .await?;
+        if let Some(database) = home.database() {
+            let missing = topics
+                .into_iter()
+                .filter(|topic| view.state.share_queue(database, &address.group, *topic).is_none());
+            let may_read = |topic: &&Arc<Topic>| {
+                let rights = AccessRights::of(&view.state, request.client.user);
+                rights.is_some_and(|rights| rights.may(Action::Read, AccessTarget::Topic(topic)))
+            };
+            let missing: Vec<_> = missing
+                .filter_map(|topic| view.state.topic_by_id(topic))
+                .filter(may_read)
+                .collect();
+            Box::pin(self.define_queues(address, database, &missing)).await?;
+        }
+        answer.interval = self
+            .slow_answers
+            .lock()
+            .interval(answer.interval, timing, arrived, self.clock.now());
+        Ok(answer)
+    }
+
+    /// Prepares a reset: checks that the group has no members, and gives it a queue on each topic. That may create the group
+    /// (KAFKA-19662). Returns its database, if it has one.
+    pub async fn prepare_share_reset(
+        &self,
+        address: &GroupAddress,
+        topics: &[&Arc<Topic>],
+    ) -> Result<Option<DatabaseId>, GroupError> {
+        let database = self.placement.record_home(address).await?.database();
+        match self.check_empty_share_group(address).await {
+            Ok(()) | Err(GroupError::UnknownGroup) => {}
+            Err(refusal) => return Err(refusal),
+        }
+        if let Some(database) = database {
+            self.define_queues(address, database, topics).await?;
+        }
+        Ok(database)
+    }
+
+    /// Drops the queues that a share group without members has on these topics.
+    pub async fn delete_share_offsets(&self, address: &GroupAddress, topics: &[TopicId]) -> Result<(), GroupError> {
+        self.check_empty_share_group(address).await?;
+        let Some(database) = self.placement.home(address).database() else {
+            return Ok(());
+        };
+        self.drop_queues(database, &address.group, |topic| topics.contains(&topic))
+            .await
+    }
+
+    async fn check_empty_share_group(&self, address: &GroupAddress) -> Result<(), GroupError> {
+        if address.group.is_empty() {
+            return Err(GroupError::InvalidGroupId);
+        }
+        let group = self.describe(address).await?.ok_or(GroupError::UnknownGroup)?;
+        match (group.group_type, group.state) {
+            (GroupType::Share, GroupState::Empty) => Ok(()),
+            (GroupType::Share, _) => Err(GroupError::NonEmptyGroup),
+            (GroupType::Classic | GroupType::Consumer, _) => Err(GroupError::WrongType),
+        }
+    }
+
+    pub(super) fn has_queues(&self, database: DatabaseId, group: &str) -> bool {
+        self.broker
+            .catalog()
+            .view()
+            .share_queues(database, group)
+            .next()
+            .is_some()
+    }
+
+    /// Drops a group's queues on the topics that match.
+    pub(super) async fn drop_queues(
+        &self,
+        database: DatabaseId,
+        group: &str,
+        matches: impl Fn(TopicId) -> bool,
+    ) -> Result<(), GroupError> {
+        let view = self.broker.catalog().view();
+        let queues: Vec<_> = view
+            .share_queues(database, group)
+            .filter(|queue| matches(queue.topic))
+            .collect();
+        if queues.is_empty() {
+            return Ok(());
+        }
+        self.declare(CatalogCommand::drop_queues(queues)).await
+    }
+
+    async fn define_queues(
+        &self,
+        address: &GroupAddress,
+        database: DatabaseId,
+        topics: &[&Arc<Topic>],
+    ) -> Result<(), GroupError> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        // With outdated settings, the group could begin at the end, and skip records for good.
+        self.broker.catalog().read_barrier().await.map_err(refusal)?;
+        let settings = self
+            .broker
+            .catalog()
+            .view()
+            .group_settings(Scope::Database(database), &address.group);
+        let reset = settings
+            .get(&GroupSetting::OffsetReset)
+            .and_then(|value| OffsetReset::parse(&value.to_string()));
+        let mut commands = Vec::new();
+        for topic in topics {
+            commands.push(CatalogCommand::DefineQueue(Box::new(Queue {
+                id: Default::default(),
+                topic: topic.id,
+                group: address.group.clone(),
+                kind: QueueKind::Share(database),
+                starts: self.starts(topic, reset.unwrap_or_default()).await?,
+                account: address.account,
+            })));
+        }
+        self.declare(CatalogCommand::Batch(commands)).await
+    }
+
+    async fn starts(&self, topic: &Arc<Topic>, reset: OffsetReset) -> Result<Vec<i64>, GroupError> {
+        let query = match reset {
+            OffsetReset::Earliest => return Ok(vec![0; topic.partitions.len()]),
+            OffsetReset::Latest => OffsetQuery::Offsets,
+            OffsetReset::ByDuration(ms) => OffsetQuery::ByTimestamp((self.broker.now_ms() - ms).max(0)),
+        };
+        let queries = (0..topic.partitions.len() as u32).map(|index| PartitionQuery::new(topic, index, query));
+        let mut starts = Vec::new();
+        for result in self.broker.queries.query_offsets(queries.collect()).await {
+            let result = result.map_err(|_| GroupError::CoordinatorLoading)?;
+            starts.push(
+                result
+                    .found
+                    .map_or(result.offsets.high_watermark, |found| found.offset)
+                    .0,
+            );
+        }
+        Ok(starts)
+    }
+
+    async fn declare(&self, command: CatalogCommand) -> Result<(), GroupError> {
+        Box::pin(self.broker.declarations.declare(command))
+            .await
+            .map(drop)
+            .map_err(refusal)
+    }
+}
+
+fn refusal(failure: CatalogFailure) -> GroupError {
+    match failure {
+        CatalogFailure::Refused(CatalogError::NoRoom) => GroupError::GroupFull,
+        CatalogFailure::Refused(_) | CatalogFailure::Range(_) => GroupError::CoordinatorNotAvailable,
+    }
+}

@@ -1,0 +1,225 @@
+//! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92), for `kafka-share-groups`.
+
+use super::consumer::refused;
+use super::{address, reserve_for_group};
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::errors::AdminError;
+use crate::partitions;
+use auth::{AccessTarget, Action};
+use broker::queues::{Inspection, QueueAnswer, QueuePartition, Reset, WindowChange, Worker};
+use cluster::catalog::{Queue, Topic};
+use consumer_groups::GroupAddress;
+use futures::TryFutureExt;
+use itertools::Itertools;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as TopicReset;
+use kafka_protocol::messages::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition as AlteredPartition, AlterShareGroupOffsetsResponseTopic as AlteredTopic,
+};
+use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as GroupQuery;
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as DescribedGroup,
+    DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
+    DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
+};
+use kafka_protocol::messages::*;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+fn queue_of<'s>(access: &Access<'s>, address: &GroupAddress, topic: &Topic) -> Option<&'s Arc<Queue>> {
+    access
+        .state()
+        .share_queue(address.home(access.state()).database()?, &address.group, topic.id)
+}
+
+/// Any member answers it, because the leaders of the partitions have the offsets.
+pub(crate) async fn describe_share_group_offsets(
+    call: &KafkaCall,
+    request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    let mut groups = Vec::with_capacity(request.groups.len());
+    for query in request.groups {
+        let group = DescribedGroup::default().with_group_id(query.group_id.clone());
+        groups.push(match describe(call, query).await {
+            Ok(topics) => group.with_topics(topics),
+            Err(error) => group.with_error_code(error.code()),
+        });
+    }
+    DescribeShareGroupOffsetsResponse::default().with_groups(groups)
+}
+
+async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTopic>, ResponseError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let address = address(call, &access, Action::Describe, &query.group_id, [])?;
+    let wanted = match query.topics {
+        Some(topics) => topics
+            .into_iter()
+            .map(|topic| (topic.topic_name, topic.partitions))
+            .collect(),
+        None => all_partitions(&access, &address),
+    };
+    let count: usize = wanted.iter().map(|(_, indexes)| 1 + indexes.len()).sum();
+    reserve_for_group(call, count * size_of::<QueueAnswer>()).await?;
+    let mut topics = Vec::with_capacity(wanted.len());
+    let mut places = Vec::new();
+    let mut targets = Vec::new();
+    for (name, indexes) in wanted {
+        let topic = access.topic(Action::Describe, &name);
+        let queue = topic.ok().and_then(|topic| queue_of(&access, &address, topic));
+        let forbidden = topic
+            .err()
+            .filter(|error| *error == ResponseError::TopicAuthorizationFailed);
+        let mut described = DescribedTopic::default().with_topic_name(name);
+        described.topic_id = topic.map(|topic| topic.uuid).unwrap_or_default();
+        for index in indexes {
+            if let (Some(queue), Ok(index)) = (queue, topic.and_then(|topic| partitions::index(topic, index))) {
+                places.push((topics.len(), described.partitions.len()));
+                targets.push(QueuePartition::new(queue, index));
+            }
+            let partition = DescribedPartition::default()
+                .with_partition_index(index)
+                .with_start_offset(-1);
+            described
+                .partitions
+                .push(partition.with_error_code(forbidden.map_or(0, |error| error.code())));
+        }
+        topics.push(described);
+    }
+    let answers = call.broker().queues.inspect(&targets, Inspection::default()).await;
+    for ((topic, place), answer) in places.into_iter().zip(answers) {
+        // Tools ask again after this error. They would leave out a partition with an error of its own.
+        let summary = answer.map_err(|_| ResponseError::CoordinatorLoadInProgress)?.summary;
+        let partition = &mut topics[topic].partitions[place];
+        partition.start_offset = summary.start;
+        partition.lag = summary.lag();
+    }
+    Ok(topics)
+}
+
+/// The partitions of a group's queues, as far as the caller may know them.
+fn all_partitions(access: &Access<'_>, address: &GroupAddress) -> Vec<(TopicName, Vec<i32>)> {
+    let state = access.state();
+    let queues = address
+        .home(state)
+        .database()
+        .into_iter()
+        .flat_map(|database| state.share_queues(database, &address.group));
+    queues
+        .filter_map(|queue| state.topic_by_id(queue.topic))
+        .filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
+        .filter_map(|topic| Some((access.listed_name(topic)?, (0..topic.partitions.len() as i32).collect())))
+        .collect()
+}
+
+pub(crate) async fn alter_share_group_offsets(
+    call: &KafkaCall,
+    request: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    let mut response = AlterShareGroupOffsetsResponse::default();
+    match alter(call, request).await {
+        Ok(topics) => response.responses = topics,
+        Err(error) => (response.error_code, response.error_message) = AdminError::fields(Err(error)),
+    }
+    response
+}
+
+async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Result<Vec<AlteredTopic>, AdminError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let names = || request.topics.iter().map(|topic| topic.topic_name.as_str());
+    let address = address(call, &access, Action::Read, &request.group_id, names())?;
+    let topics: Vec<_> = names()
+        .filter_map(|name| access.topic(Action::Read, name).ok())
+        .unique_by(|topic| topic.id)
+        .collect();
+    let mut starts = BTreeMap::new();
+    let mut check = |reset: &TopicReset| {
+        let topic = access.topic(Action::Read, &reset.topic_name);
+        let partitions = reset.partitions.iter().map(|partition| {
+            let found = topic.and_then(|topic| Ok((topic.id, partitions::index(topic, partition.partition_index)?)));
+            starts.extend(found.map(|id| (id, partition.start_offset)));
+            let altered = AlteredPartition::default().with_partition_index(partition.partition_index);
+            altered.with_error_code(found.map_or_else(|error| error.code(), |_| 0))
+        });
+        AlteredTopic::default()
+            .with_topic_name(reset.topic_name.clone())
+            .with_topic_id(topic.map(|topic| topic.uuid).unwrap_or_default())
+            .with_partitions(partitions.collect())
+    };
+    let answers = request.topics.iter().map(&mut check).collect();
+    let reset = async {
+        let database = call
+            .shared
+            .groups
+            .prepare_share_reset(&address, &topics)
+            .await
+            .map_err(refused)?;
+        let state = call.view();
+        let changes = starts.into_iter().map(|((topic, index), to)| {
+            let queue = state.share_queue(database?, &address.group, topic)?;
+            Some((
+                QueuePartition::new(queue, index),
+                WindowChange::Reset(Reset { to, keeps_held: false }),
+            ))
+        });
+        // A reset may be repeated, and tools do so after this error.
+        let again = ResponseError::CoordinatorNotAvailable;
+        let changes = changes.collect::<Option<_>>().ok_or(again)?;
+        let results = call.broker().queues.change_all(&Worker::default(), changes).await;
+        results
+            .into_iter()
+            .try_for_each(|result| result.map(drop))
+            .map_err(|error| AdminError::new(again, error.to_string()))
+    };
+    call.audited(audit_line(&address, &topics), reset)
+        .await
+        .map(|()| answers)
+}
+
+fn audit_line(address: &GroupAddress, topics: &[&Arc<Topic>]) -> String {
+    format!(
+        "{} in {}",
+        address.group,
+        topics.iter().map(|topic| topic.full_name()).join(", ")
+    )
+}
+
+pub(crate) async fn delete_share_group_offsets(
+    call: &KafkaCall,
+    request: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
+    let mut response = DeleteShareGroupOffsetsResponse::default();
+    match delete(call, request).await {
+        Ok(topics) => response.responses = topics,
+        Err(error) => (response.error_code, response.error_message) = AdminError::fields(Err(error)),
+    }
+    response
+}
+
+async fn delete(call: &KafkaCall, request: DeleteShareGroupOffsetsRequest) -> Result<Vec<DeletedTopic>, AdminError> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let address = address(call, &access, Action::Delete, &request.group_id, [])?;
+    let mut topics = Vec::new();
+    let mut answers = Vec::with_capacity(request.topics.len());
+    for name in request.topics.into_iter().map(|topic| topic.topic_name).unique() {
+        let mut answer = DeletedTopic::default();
+        match access.topic(Action::Read, &name) {
+            Ok(topic) if queue_of(&access, &address, topic).is_some() => {
+                answer.topic_id = topic.uuid;
+                topics.push(topic);
+            }
+            Ok(_) => answer.error_code = ResponseError::UnknownTopicOrPartition.code(),
+            Err(error) => answer.error_code = error.code(),
+        }
+        answers.push(answer.with_topic_name(name));
+    }
+    let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
+    let deleted = call.shared.groups.delete_share_offsets(&address, &ids).map_err(refused);
+    call.audited(audit_line(&address, &topics), deleted)
+        .await
+        .map(|()| answers)
+}

@@ -1,0 +1,110 @@
+//! ShareFetch (78) and ShareAcknowledge (79): members of share groups take records, and acknowledge them (KIP-932).
+//!
+//! ```text
+//!   session --> acknowledge --> acquire --> any records or errors? --> respond
+//!                                  ^           no: wait
+//!                                  +-----------+
+//! ```
+
+mod acknowledge;
+mod fetch;
+
+pub(crate) use acknowledge::share_acknowledge;
+pub(crate) use fetch::share_fetch;
+
+use super::groups::address;
+use crate::access::Access;
+use crate::call::KafkaCall;
+use crate::partitions;
+use crate::share_sessions::{SharePartition, ShareSession};
+use auth::{AccessTarget, Action};
+use broker::queues::{MAX_WORKER_NAME, QueuePartition};
+use cluster::catalog::{CatalogState, GroupSetting, GroupSettings, MAX_GROUP_ID, Scope, Topic};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::GroupId;
+use kafka_protocol::protocol::StrBytes;
+
+/// The group of a request, which the caller may read, in one view of the catalog.
+struct ShareAccess<'s> {
+    access: Access<'s>,
+    group: &'s str,
+    home: Scope,
+}
+
+impl<'s> ShareAccess<'s> {
+    fn new(call: &'s KafkaCall, state: &'s CatalogState, group: &'s str) -> Result<Self, ResponseError> {
+        let access = Access::new(call, state);
+        let home = address(call, &access, Action::Read, group, [])?.home(state);
+        Ok(Self { access, group, home })
+    }
+
+    /// The group's queue in a partition that the caller may read. Its coordinator declares it before any member is assigned to it.
+    fn find(&self, (id, index): SharePartition) -> Result<(&'s Topic, QueuePartition), ResponseError> {
+        let topic = self.access.topic_by_id(Action::Read, id)?;
+        if self.could_forge_letters(topic) {
+            return Err(ResponseError::TopicAuthorizationFailed);
+        }
+        let index = partitions::index(topic, index)?;
+        let queue = self
+            .home
+            .database()
+            .and_then(|database| self.access.state().share_queue(database, self.group, topic.id));
+        Ok((
+            topic,
+            QueuePartition::new(queue.ok_or(ResponseError::UnknownTopicOrPartition)?, index),
+        ))
+    }
+
+    /// Whether the caller could use an open group to write where it must not, by rejecting records of its own.
+    fn could_forge_letters(&self, source: &Topic) -> bool {
+        let settings = self.settings();
+        if settings.flag(GroupSetting::CopiesDeadRecords) != Some(true) || self.access.has_group_grants() {
+            return false;
+        }
+        let may_write = |topic: &Topic| self.access.may(Action::Write, AccessTarget::Topic(topic));
+        let letters = settings.share_rules().dead_letters.and_then(|chosen| {
+            let [namespace, database, name] = &chosen.path;
+            self.access.state().topic(namespace, database, name)
+        });
+        may_write(source) && letters.is_some_and(|letters| !may_write(letters))
+    }
+
+    fn settings(&self) -> GroupSettings {
+        self.access.state().group_settings(self.home, self.group)
+    }
+
+    fn lock_ms(&self) -> i32 {
+        self.settings().share_rules().lock_ms.unwrap_or_default() as i32
+    }
+
+    /// Takes the member's session from the connection.
+    fn session(&self, call: &KafkaCall, member: Option<&StrBytes>, epoch: i32) -> Result<ShareSession, ResponseError> {
+        let member = member
+            .filter(|member| is_member_id(member))
+            .ok_or(ResponseError::InvalidRequest)?;
+        call.peer
+            .share_sessions
+            .take(&call.broker().queues, self.group, member, epoch)
+    }
+}
+
+/// Whether a text may be the id of a member.
+pub(crate) fn is_member_id(id: &str) -> bool {
+    !id.trim().is_empty() && id.len() <= MAX_WORKER_NAME
+}
+
+fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
+    id.map(|id| id.as_str())
+        .filter(|id| id.len() <= MAX_GROUP_ID)
+        .ok_or(ResponseError::InvalidRequest)
+}
+
+/// The id and the epoch of the leader in an answer. No hint is needed, because any member forwards. Clients read them only
+/// after this error.
+fn no_leader(error: i16) -> i32 {
+    if error == ResponseError::NotLeaderOrFollower.code() {
+        -1
+    } else {
+        0
+    }
+}

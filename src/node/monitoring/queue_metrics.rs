@@ -1,0 +1,57 @@
+//! The metrics of queues. The coordinator of a topic's database reports them, so that each has one series in the store.
+
+use crate::node::monitoring::collector::max_series;
+use broker::Broker;
+use metrics::{GroupMetrics, escape};
+
+/// Most partitions that a measurement looks at.
+const MAX_PARTITIONS: usize = 50_000;
+
+/// Adds the queues to `metrics`. One is left out while the leader of one of its partitions does not answer.
+pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
+    let catalog = broker.catalog().view();
+    let routes = broker.routes().table();
+    let mut own = Vec::new();
+    let mut partitions = 0;
+    for queue in catalog.queues() {
+        let Some(topic) = catalog.topic_by_id(queue.topic) else {
+            continue;
+        };
+        let coordinator = catalog
+            .coordinator_range(topic.database)
+            .and_then(|range| routes.range(range));
+        if !coordinator.is_some_and(|leader| leader.serves_here) {
+            continue;
+        }
+        if own.len() < max_series(false) && partitions < MAX_PARTITIONS {
+            partitions += queue.partitions(topic).len();
+            own.push((topic, queue));
+        } else {
+            metrics.groups_left_out.inc();
+        }
+    }
+    for ((topic, queue), status) in own.iter().zip(broker.queue_statuses(&own).await) {
+        let Some(status) = status else { continue };
+        let names = vec![
+            ("group", escape(&queue.group)),
+            ("topic", topic.full_name().into()),
+            ("type", queue.type_name().into()),
+        ];
+        // The Redis groups of one name on several partitions add up.
+        metrics
+            .queue_waiting_records
+            .get_or_create(&names)
+            .inc_by(status.waiting);
+        metrics.queue_held_records.get_or_create(&names).inc_by(status.held);
+        metrics.queue_dead_letters.get_or_create(&names).inc_by(status.archived);
+        metrics
+            .queue_unwritten_dead_letters
+            .get_or_create(&names)
+            .inc_by(status.unwritten);
+        let age = metrics.queue_oldest_age_seconds.get_or_create(&names);
+        age.set(
+            age.get()
+                .max(status.oldest_ms.map_or(0, |ms| (broker.now_ms() - ms) / 1000)),
+        );
+    }
+}

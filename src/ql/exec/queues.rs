@@ -1,0 +1,190 @@
+//! Message groups: DEFINE, ALTER and DROP GROUP, ACK and NACK. See [`broker::queues`].
+
+mod info;
+mod read;
+
+pub(super) use info::info_queues;
+pub(super) use read::{QueueRead, is_of_group};
+
+use super::check_writable;
+use super::leader_retry::retry_without_leader;
+use super::rights::Rights;
+use super::start::partitions;
+use crate::MessagePosition;
+use crate::ast::{QueueAction, QueueDefinition, QueueStatement, TopicName};
+use crate::error::ErrorKind;
+use auth::Action;
+use broker::Broker;
+use broker::queues::{Acknowledgement, Acknowledgements, QueuePartition, Reset, WindowChange, Worker};
+use cluster::catalog::{CatalogCommand, CatalogState, DeadLetterTopic, Queue, QueueKind, QueueRules, Topic};
+use consumer_groups::group_of_reader;
+
+type Changes = Vec<(QueuePartition, WindowChange)>;
+
+/// What a statement does, once the caller's rights are checked.
+pub(super) enum QueuePlan {
+    Declare(Box<CatalogCommand>),
+    Reset(Changes),
+    Acknowledge(Changes),
+}
+
+/// Refuses the names under which TessariQL knows Kafka's groups.
+pub fn check_group_name(name: &str) -> Result<(), ErrorKind> {
+    if group_of_reader(name).is_some() {
+        return Err(ErrorKind::InvalidValue(
+            "a name with kafka: stands for a consumer group of Kafka; choose another".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+pub(super) async fn plan(
+    broker: &Broker,
+    statement: &QueueStatement,
+    rights: &Rights<'_>,
+) -> Result<QueuePlan, ErrorKind> {
+    let group = &statement.group;
+    let topic = rights.topic(&statement.topic, Action::Read)?;
+    let action = match statement.action {
+        QueueAction::Define(_) => Action::AlterConfigs,
+        QueueAction::Drop => Action::Delete,
+        QueueAction::StartAt(_) if !rights.access.may_move_groups() => {
+            return Err(ErrorKind::MovesGroup(group.clone()));
+        }
+        QueueAction::StartAt(_) | QueueAction::Ack(_) | QueueAction::Nack { .. } => Action::Read,
+    };
+    rights.may_message_group(action, topic, group)?;
+    check_writable(broker)?;
+    let targets = targets(rights.state, topic, group, statement.partition)?;
+    let acknowledge = |outcome, positions: &[MessagePosition], delay_ms| {
+        let target = match targets[..] {
+            [] => return Err(ErrorKind::NotAGroup(group.clone())),
+            [target] => target,
+            _ => {
+                return Err(ErrorKind::InvalidPosition(format!(
+                    "{} has several partitions; name one with PARTITION",
+                    topic.name
+                )));
+            }
+        };
+        let ends = positions.iter().map(|position| position.next_offset().0);
+        let mut all = Acknowledgements::of(outcome, ends.map(|end| end - 1..end));
+        all.delay_ms = delay_ms;
+        Ok(QueuePlan::Acknowledge(vec![(target, WindowChange::Acknowledge(all))]))
+    };
+    match &statement.action {
+        QueueAction::Define(definition) => define(broker, group, topic, definition, rights)
+            .await
+            .map(|command| QueuePlan::Declare(command.into())),
+        QueueAction::Ack(positions) => acknowledge(Acknowledgement::Accept, positions, 0),
+        QueueAction::Nack { positions, delay_ms } => {
+            acknowledge(Acknowledgement::Release, positions, delay_ms.unwrap_or(0))
+        }
+        _ if targets.is_empty() => Err(ErrorKind::NoSuchGroup(group.clone())),
+        QueueAction::Drop => Ok(QueuePlan::Declare(
+            CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group)).into(),
+        )),
+        QueueAction::StartAt(position) => {
+            let reset = WindowChange::Reset(Reset {
+                to: position.next_offset().0 - 1,
+                keeps_held: false,
+            });
+            Ok(QueuePlan::Reset(
+                targets.iter().map(|target| (*target, reset.clone())).collect(),
+            ))
+        }
+    }
+}
+
+/// The partitions of a message group: one, or all.
+fn targets(
+    state: &CatalogState,
+    topic: &Topic,
+    group: &str,
+    partition: Option<u32>,
+) -> Result<Vec<QueuePartition>, ErrorKind> {
+    let wanted = partitions(topic, partition)?;
+    let all = state
+        .message_queues(topic.id, group)
+        .flat_map(|queue| queue.partitions(topic).map(|index| QueuePartition::new(queue, index)));
+    Ok(all.filter(|target| wanted.contains(&target.index)).collect())
+}
+
+/// The group continues from the position of the reader with its name, if there is one.
+async fn define(
+    broker: &Broker,
+    group: &str,
+    topic: &Topic,
+    definition: &QueueDefinition,
+    rights: &Rights<'_>,
+) -> Result<CatalogCommand, ErrorKind> {
+    check_group_name(group)?;
+    let rules = QueueRules {
+        lock_ms: Some(definition.deadline_ms),
+        max_deliveries: definition.deliveries,
+        max_unfinished: Some(definition.in_flight.unwrap_or(1)),
+        dead_letters: definition
+            .dead_letters
+            .as_ref()
+            .map(|name| dead_letter_topic(name, topic, rights))
+            .transpose()?,
+    };
+    // Until COMMIT, another topic may take the id of a new one.
+    if broker.catalog().view().topic_by_uuid(topic.uuid).is_none() {
+        return Err(ErrorKind::InvalidGroup(
+            "declare the group after the COMMIT of its topic",
+        ));
+    }
+    let positions = retry_without_leader(broker, || async {
+        Ok(broker.positions.of_reader(topic.database, group).await?)
+    });
+    let mut starts = vec![0; topic.partitions.len()];
+    for (id, position) in positions.await?.into_iter().filter(|(id, _)| id.topic == topic.id) {
+        if let Some(start) = starts.get_mut(id.index as usize) {
+            *start = position.offset;
+        }
+    }
+    Ok(CatalogCommand::DefineQueue(Box::new(Queue {
+        id: Default::default(),
+        topic: topic.id,
+        group: group.into(),
+        kind: QueueKind::Message { partition: None, rules },
+        starts,
+        account: rights.access.account(),
+    })))
+}
+
+fn dead_letter_topic(name: &TopicName, source: &Topic, rights: &Rights<'_>) -> Result<DeadLetterTopic, ErrorKind> {
+    let topic = rights.topic(name, Action::Write)?;
+    if topic.id == source.id {
+        return Err(ErrorKind::DeadLetterIsTheTopic);
+    }
+    if topic.cleanup.policy.compacts() {
+        return Err(ErrorKind::InvalidValue(format!(
+            "{} is compacted, so it would lose dead letters",
+            topic.name
+        )));
+    }
+    Ok(DeadLetterTopic {
+        path: [&topic.namespace_name, &topic.database_name, &topic.name].map(String::clone),
+        name: topic.full_name(),
+        user: rights.access.name().map(str::to_owned),
+    })
+}
+
+/// Returns the number of messages that were changed.
+pub(super) async fn change(broker: &Broker, changes: Changes) -> Result<i64, ErrorKind> {
+    let mut count = 0;
+    for (done, (target, change)) in changes.into_iter().enumerate() {
+        let apply = || async { Ok(broker.queues.change(&Worker::default(), target, change.clone()).await?) };
+        count += match retry_without_leader(broker, apply).await {
+            Err(error) if done > 0 => {
+                return Err(ErrorKind::OutcomeUnknown(format!(
+                    "{done} partitions were changed, the next failed: {error}"
+                )));
+            }
+            answer => answer?.count,
+        };
+    }
+    Ok(count)
+}

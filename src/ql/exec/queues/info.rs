@@ -1,0 +1,86 @@
+//! INFO FOR QUEUES, and the groups in INFO FOR TOPIC.
+
+use crate::error::ErrorKind;
+use crate::exec::OBJECT_BYTES;
+use crate::exec::info::duration;
+use crate::exec::rights::Rights;
+use crate::value::Value;
+use auth::{AccessTarget, Action};
+use broker::Broker;
+use broker::queues::QueueStatus;
+use cluster::catalog::{Queue, Scope, Topic};
+
+/// Most partitions that one answer covers, unless a single queue has more. Further queues are left out, so that no user can
+/// make a topic impossible to show.
+const MAX_PARTITIONS: usize = 20_000;
+
+/// The queues of a topic, or those of the selection, as far as the caller may know them.
+pub(in crate::exec) async fn info_queues(
+    broker: &Broker,
+    rights: &Rights<'_>,
+    topic: Option<&Topic>,
+) -> Result<Value, ErrorKind> {
+    let state = rights.state;
+    let all: Vec<_> = match topic {
+        Some(topic) => state.queues_of(topic.id).collect(),
+        None => state.queues().collect(),
+    };
+    let mut shown = Vec::new();
+    let mut partitions = 0;
+    for queue in all {
+        if partitions < MAX_PARTITIONS
+            && let Some(own) = state.topic_by_id(queue.topic)
+            && (topic.is_some() || rights.is_selected(own))
+            && may_know(rights, own, queue)
+        {
+            partitions += queue.partitions(own).len();
+            shown.push((own, queue));
+        }
+    }
+    rights.memory.try_reserve((partitions + shown.len()) * OBJECT_BYTES)?;
+    let statuses = broker.queue_statuses(&shown).await;
+    let rows = shown
+        .into_iter()
+        .zip(statuses)
+        .map(|((topic, queue), status)| describe(rights, topic, queue, status));
+    Ok(Value::Array(rows.collect()))
+}
+
+fn may_know(rights: &Rights<'_>, topic: &Topic, queue: &Queue) -> bool {
+    let knows_group = match queue.share_database() {
+        Some(database) => rights.may_group(Action::Describe, Scope::Database(database), &queue.group),
+        None => rights.access.may_message_group(Action::Describe, topic, &queue.group),
+    };
+    knows_group && rights.sees(AccessTarget::Topic(topic))
+}
+
+fn describe(rights: &Rights<'_>, topic: &Topic, queue: &Queue, status: Option<QueueStatus>) -> Value {
+    let rules = rights.state.queue_rules(queue);
+    Value::object([
+        ("ack_deadline", duration(rules.lock_ms)),
+        (
+            "behind_since",
+            status
+                .and_then(|status| status.oldest_ms)
+                .map(Value::from_millis)
+                .into(),
+        ),
+        (
+            "dead_letter_to",
+            rules.dead_letters.map(|topic| topic.path.join(".")).into(),
+        ),
+        ("dead_letters", status.map(|status| status.archived).into()),
+        ("deliveries", rules.max_deliveries.into()),
+        ("held", status.map(|status| status.held).into()),
+        ("in_flight", rules.max_unfinished.into()),
+        ("name", (*queue.group).into()),
+        ("partition", queue.only_partition().into()),
+        ("topic", topic.full_name().into()),
+        ("type", queue.type_name().into()),
+        (
+            "unwritten_dead_letters",
+            status.map(|status| status.unwritten).filter(|count| *count > 0).into(),
+        ),
+        ("waiting", status.map(|status| status.waiting).into()),
+    ])
+}

@@ -1,0 +1,155 @@
+//! READ for a message group: it acquires messages, and no position moves.
+
+use super::targets;
+use crate::ast::Read;
+use crate::error::ErrorKind;
+use crate::exec::leader_retry::LeaderRetry;
+use crate::exec::read::DEFAULT_LIMIT;
+use crate::exec::rights::Rights;
+use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
+use auth::Action;
+use broker::Broker;
+use broker::queues::{AcquireLimits, QueueAnswer, QueuePartition, Worker};
+use cluster::catalog::{CatalogState, Topic};
+use connections::AnswerMemory;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A statement acquires no further batch once it has so many stored bytes.
+const MAX_BYTES: usize = 4 << 20;
+
+/// Whether the consumer of a statement is a message group.
+pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
+    read.consumer
+        .as_ref()
+        .is_some_and(|name| state.message_queues(topic.id, name).next().is_some())
+}
+
+/// A READ that the caller may run.
+pub(in crate::exec) struct QueueRead<'r> {
+    broker: &'r Broker,
+    read: &'r Read,
+    topic: &'r Arc<Topic>,
+    memory: &'r Arc<AnswerMemory>,
+    targets: Vec<QueuePartition>,
+}
+
+impl<'r> QueueRead<'r> {
+    pub fn new(
+        broker: &'r Broker,
+        read: &'r Read,
+        topic: &'r Arc<Topic>,
+        rights: &Rights<'r>,
+    ) -> Result<Self, ErrorKind> {
+        let group = read.consumer.as_deref().unwrap_or_default();
+        rights.may_message_group(Action::Read, topic, group)?;
+        if read.start.is_some() || read.last.is_some() || read.filter.is_some() {
+            return Err(ErrorKind::AfterOnGroup(group.to_owned()));
+        }
+        check_writable(broker)?;
+        let mut targets = targets(rights.state, topic, group, read.partition)?;
+        if targets.is_empty() {
+            return Err(ErrorKind::NotAGroup(group.to_owned()));
+        }
+        // Any partition may be first, so that a busy one starves no other.
+        let first = rand::random_range(0..targets.len());
+        targets.rotate_left(first);
+        Ok(Self {
+            broker,
+            read,
+            topic,
+            memory: rights.memory,
+            targets,
+        })
+    }
+
+    /// Resolves when there may be messages.
+    pub async fn wait(&self, wait: Duration) {
+        self.broker.queues.wait(&Worker::default(), &self.targets, wait).await;
+    }
+
+    /// Acquires messages. An error counts only if there are none, because the caller must get all that it holds.
+    pub async fn take(&self, budget: &mut ResultBudget) -> Result<Vec<ResultRecord>, ErrorKind> {
+        let limit = self
+            .read
+            .limit
+            .unwrap_or(DEFAULT_LIMIT)
+            .try_into()
+            .unwrap_or(usize::MAX);
+        let max_bytes = budget.left.min(MAX_BYTES);
+        let mut retry = LeaderRetry::new(self.broker);
+        let mut records = Vec::new();
+        loop {
+            self.memory.reserve(max_bytes).await?;
+            let results = self
+                .broker
+                .queues
+                .acquire(&Worker::default(), &self.targets, AcquireLimits::new(limit, max_bytes))
+                .await;
+            let mut failure = None;
+            for (target, result) in self.targets.iter().zip(results) {
+                match async { self.decode(*target, result?, budget).await }.await {
+                    Ok(more) => records.extend(more),
+                    Err(error) => failure = Some(error),
+                }
+            }
+            self.memory.release(max_bytes);
+            match failure.filter(|_| records.is_empty()) {
+                Some(error) if retry.wait_for_retry(&error).await => {}
+                Some(error) => return Err(error),
+                None => return Ok(records),
+            }
+        }
+    }
+
+    /// The messages that fit into the answer. The others are given back.
+    async fn decode(
+        &self,
+        target: QueuePartition,
+        answer: QueueAnswer,
+        budget: &mut ResultBudget,
+    ) -> Result<Vec<ResultRecord>, ErrorKind> {
+        if answer.count == 0 {
+            return Ok(Vec::new());
+        }
+        let partition = (self.read.partition.is_none() && self.topic.partitions.len() > 1).then_some(target.index);
+        let topic = self.topic.clone();
+        let memory = self.memory.clone();
+        let is_first = budget.left == budget.size;
+        let mut left = *budget;
+        let decoded = storage::threads::blocking(move || {
+            let mut records = Vec::new();
+            let mut fits = Ok(());
+            let rest = answer.visit(|found| {
+                let reserve = |()| Ok(memory.try_reserve(message::memory(&found.record, &found.header))?);
+                fits = left.take(message::size(&found.record)).and_then(reserve);
+                if fits.is_err() {
+                    return ControlFlow::Break(());
+                }
+                let value = message::record_value(&found.record, &found.header);
+                let mut record = ResultRecord::message(&topic, partition, found.record.offset, found.append_ms, value);
+                record
+                    .fields
+                    .insert("deliveries".to_owned(), found.span.deliveries.into());
+                records.push(record);
+                ControlFlow::Continue(())
+            });
+            let records = if records.is_empty() {
+                fits.map(|()| records)
+            } else {
+                Ok(records)
+            };
+            (records, rest, left)
+        });
+        let (records, rest, left) = decoded.await.map_err(|error| ErrorKind::Internal(error.to_string()))?;
+        *budget = left;
+        let mut rest = rest?;
+        // A message that fits into no answer uses up its deliveries. Otherwise it would stop the group.
+        if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
+            first.start += 1;
+        }
+        self.broker.queues.give_back(&Worker::default(), target, rest).await;
+        records
+    }
+}

@@ -1,0 +1,96 @@
+//! Parses the statements about message groups.
+
+use super::Parser;
+use super::literal::MAX_INT;
+use crate::MessagePosition;
+use crate::ast::{QueueAction, QueueDefinition, QueueStatement};
+use crate::error::Error;
+use broker::queues::MAX_RECORDS;
+
+impl Parser<'_> {
+    pub(super) fn drop_group(&mut self) -> Result<QueueStatement, Error> {
+        let group = self.reader()?;
+        self.expect("ON")?;
+        self.expect("TOPIC")?;
+        Ok(QueueStatement {
+            group,
+            topic: self.topic()?,
+            partition: None,
+            action: QueueAction::Drop,
+        })
+    }
+
+    pub(super) fn define_group(&mut self) -> Result<QueueStatement, Error> {
+        let named = self.drop_group()?;
+        let mut deadline_ms = None;
+        let mut deliveries = None;
+        let mut in_flight = None;
+        let mut dead_letters = None;
+        while self.clause(&mut deadline_ms, "ACK DEADLINE", |parser| {
+            parser.positive_ms("ACK DEADLINE")
+        })? || self.clause(&mut deliveries, "DELIVERIES", |parser| parser.count(1, i32::MAX as u64))?
+            || self.clause(&mut in_flight, "IN FLIGHT", |parser| {
+                parser.count(1, MAX_RECORDS as u64)
+            })?
+            || self.clause(&mut dead_letters, "DEAD LETTER TO", Self::topic)?
+        {}
+        let deadline_ms = deadline_ms.ok_or_else(|| self.unexpected("ACK DEADLINE"))?;
+        let action = QueueAction::Define(QueueDefinition {
+            deadline_ms,
+            deliveries,
+            in_flight,
+            dead_letters,
+        });
+        Ok(QueueStatement { action, ..named })
+    }
+
+    pub(super) fn alter_group(&mut self) -> Result<QueueStatement, Error> {
+        let mut statement = self.drop_group()?;
+        self.clause(&mut statement.partition, "PARTITION", Self::partition)?;
+        self.expect("START")?;
+        self.expect("AT")?;
+        statement.action = QueueAction::StartAt(self.position()?);
+        Ok(statement)
+    }
+
+    pub(super) fn ack(&mut self) -> Result<QueueStatement, Error> {
+        self.acknowledgement(|_, positions| Ok(QueueAction::Ack(positions)))
+    }
+
+    pub(super) fn nack(&mut self) -> Result<QueueStatement, Error> {
+        self.acknowledgement(|parser, positions| {
+            let mut delay_ms = None;
+            parser.clause(&mut delay_ms, "DELAY", Self::ms)?;
+            Ok(QueueAction::Nack { positions, delay_ms })
+        })
+    }
+
+    /// Parses up to the positions. `rest` parses what follows.
+    fn acknowledgement(
+        &mut self,
+        rest: fn(&mut Self, Vec<MessagePosition>) -> Result<QueueAction, Error>,
+    ) -> Result<QueueStatement, Error> {
+        let topic = self.topic()?;
+        let mut partition = None;
+        let mut group = None;
+        while self.clause(&mut partition, "PARTITION", Self::partition)?
+            || self.clause(&mut group, "FOR CONSUMER", Self::reader)?
+        {}
+        let group = group.ok_or_else(|| self.unexpected("FOR CONSUMER"))?;
+        self.expect("AT")?;
+        let positions = self.list(Self::position)?;
+        if positions.len() > MAX_RECORDS {
+            return Err(self.invalid(format!("a statement may have {MAX_RECORDS} positions at most")));
+        }
+        Ok(QueueStatement {
+            group,
+            topic,
+            partition,
+            action: rest(self, positions)?,
+        })
+    }
+
+    fn position(&mut self) -> Result<MessagePosition, Error> {
+        self.count(1, MAX_INT).map(MessagePosition)
+    }
+}

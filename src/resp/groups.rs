@@ -1,0 +1,229 @@
+//! Consumer groups. They are TessariQL's message groups, and a pending entry is a held record of [`broker::queues`].
+
+mod admin;
+mod claim;
+mod info;
+mod read;
+
+pub(crate) use admin::xgroup;
+pub(crate) use claim::{xautoclaim, xclaim};
+pub(crate) use info::{groups_of, xinfo_consumers, xinfo_groups, xpending};
+pub(crate) use read::xreadgroup;
+
+use crate::call::RespCall;
+use crate::decode::Command;
+use crate::entries;
+use crate::errors::{ErrorWord, RespError};
+use crate::id::{Id, Ids};
+use crate::keys::{Key, shown};
+use crate::number::integer;
+use crate::reply::Reply;
+use crate::stream::StreamPartition;
+use auth::Action;
+use broker::queues::{
+    Acknowledgement, Inspection, MAX_RECORDS, MAX_WORKER_NAME, QueueAnswer, QueueError, QueuePartition, QueueResult,
+    WindowChange, Worker,
+};
+use cluster::catalog::Queue;
+use connections::ResponsePermit;
+use partition_log::Offset;
+use ql::exec::{check_writable, retry_without_leader};
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+/// Bytes of stored batches that one request to a leader reads.
+const READ_BYTES: usize = 1 << 20;
+
+/// A group on a stream, which the caller may use.
+struct StreamGroup<'c> {
+    call: &'c RespCall<'c>,
+    stream: StreamPartition,
+    queue: Arc<Queue>,
+}
+
+/// The stream of a key, if the caller may read it and do `action` with the group. `None` if it does not exist.
+fn find_stream(
+    call: &RespCall<'_>,
+    action: Action,
+    key: &[u8],
+    group: &str,
+) -> Result<Option<StreamPartition>, RespError> {
+    let Some(topic) = call.topic(Action::Read, key)? else {
+        return Ok(None);
+    };
+    if !auth::access_rights(&call.shared.view(), &call.peer.subject())?.may_message_group(action, &topic, group) {
+        return Err(call.forbidden(action, format!("the group {group}").as_bytes()));
+    }
+    if action != Action::Describe {
+        check_writable(&call.shared.broker)?;
+    }
+    StreamPartition::new(&Key::parse(key)?, topic).map(Some)
+}
+
+fn name(text: &[u8]) -> Result<&str, RespError> {
+    std::str::from_utf8(text).map_err(|_| RespError::invalid("the names of groups and consumers must be UTF-8"))
+}
+
+fn consumer(text: &[u8]) -> Result<Worker, RespError> {
+    if !(1..=MAX_WORKER_NAME).contains(&text.len()) {
+        return Err(RespError::invalid(format!(
+            "a consumer's name has 1 to {MAX_WORKER_NAME} bytes"
+        )));
+    }
+    Ok(Worker {
+        name: name(text)?.to_owned(),
+        session: None,
+        is_listed: true,
+    })
+}
+
+/// The argument at this place as a number.
+fn number(command: &Command, at: usize) -> Result<i64, RespError> {
+    integer(command.get(at).ok_or_else(RespError::syntax)?)
+        .ok_or_else(|| RespError::invalid("value is not an integer or out of range"))
+}
+
+/// Takes the memory for a reply of this size.
+async fn reserve(call: &RespCall<'_>, permit: &mut ResponsePermit, bytes: usize) {
+    call.peer
+        .quota()
+        .grow(permit, call.bytes_before() + bytes, call.shared.config.answer_bytes)
+        .await;
+}
+
+impl<'c> StreamGroup<'c> {
+    /// `None` if the stream or the group does not exist.
+    fn find(call: &'c RespCall<'c>, action: Action, key: &[u8], group: &[u8]) -> Result<Option<Self>, RespError> {
+        let group = name(group)?;
+        let Some(stream) = find_stream(call, action, key, group)? else {
+            return Ok(None);
+        };
+        let view = call.shared.view();
+        let mut queues = view.message_queues(stream.topic.id, group);
+        let queue = queues
+            .find(|queue| queue.partitions(&stream.topic).contains(&stream.index))
+            .cloned();
+        Ok(queue.map(|queue| Self { call, stream, queue }))
+    }
+
+    /// The same, but it must exist.
+    fn get(call: &'c RespCall<'c>, action: Action, key: &[u8], group: &[u8]) -> Result<Self, RespError> {
+        Self::find(call, action, key, group)?.ok_or_else(|| {
+            let why = format!("No such key '{}' or consumer group '{}'", shown(key), shown(group));
+            RespError::new(ErrorWord::NoGroup, why)
+        })
+    }
+
+    fn target(&self) -> QueuePartition {
+        QueuePartition::new(&self.queue, self.stream.index)
+    }
+
+    fn id(&self, offset: i64) -> Reply {
+        Reply::text(self.stream.ids().of(Offset(offset)))
+    }
+
+    /// Repeats a request during an election. Workers of Redis expect no error that passes.
+    async fn retry<F: Future<Output = QueueResult>>(&self, request: impl Fn() -> F) -> Result<QueueAnswer, RespError> {
+        let attempt = || async {
+            match request().await {
+                Err(error) if error != QueueError::Dropped => Err(error.into()),
+                ended => Ok(ended),
+            }
+        };
+        Ok(retry_without_leader(&self.call.shared.broker, attempt).await??)
+    }
+
+    async fn change(&self, worker: &Worker, change: WindowChange) -> Result<QueueAnswer, RespError> {
+        self.retry(|| {
+            self.call
+                .shared
+                .broker
+                .queues
+                .change(worker, self.target(), change.clone())
+        })
+        .await
+    }
+
+    async fn inspect(&self, inspection: Inspection) -> Result<QueueAnswer, RespError> {
+        self.retry(|| async {
+            self.call
+                .shared
+                .broker
+                .queues
+                .inspect(&[self.target()], inspection)
+                .await
+                .remove(0)
+        })
+        .await
+    }
+
+    /// Returns how many of the entries were pending.
+    async fn accept(&self, offsets: &[i64]) -> Result<i64, RespError> {
+        let mut count = 0;
+        for offsets in offsets.chunks(MAX_RECORDS) {
+            let change = WindowChange::acknowledge(
+                Acknowledgement::Accept,
+                offsets.iter().map(|offset| *offset..offset + 1),
+            );
+            count += self.change(&Worker::default(), change).await?.count;
+        }
+        Ok(count)
+    }
+
+    /// Checks that the caller may skip entries, or bring finished ones back.
+    fn check_may_move(&self, key: &[u8]) -> Result<(), RespError> {
+        let call = self.call;
+        if !auth::access_rights(&call.shared.view(), &call.peer.subject())?.may_move_groups() {
+            return Err(call.forbidden(Action::Alter, key));
+        }
+        Ok(())
+    }
+}
+
+/// The records of an answer as entries.
+struct Encoded {
+    /// With their offsets.
+    entries: Vec<(i64, Vec<u8>)>,
+    bytes: usize,
+    /// The offsets that were left out.
+    rest: Vec<Range<i64>>,
+}
+
+/// Encodes entries until they have `max_bytes`.
+async fn encode(ids: Ids, answer: QueueAnswer, max_bytes: usize) -> Result<Encoded, RespError> {
+    let work = move || {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let rest = answer.visit(|found| {
+            if bytes >= max_bytes {
+                return ControlFlow::Break(());
+            }
+            let mut entry = Vec::new();
+            entries::write(
+                &found.record,
+                found.header.is_documents(),
+                &ids.of(found.record.offset),
+                &mut entry,
+            );
+            bytes += entry.len();
+            entries.push((found.record.offset.0, entry));
+            ControlFlow::Continue(())
+        })?;
+        Ok(Encoded { entries, bytes, rest })
+    };
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| RespError::invalid("internal error: the read failed"))?
+}
+
+/// XACK key group id ..
+pub(crate) async fn xack(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
+    let Some(group) = StreamGroup::find(call, Action::Read, command.argument(1), command.argument(2))? else {
+        return Ok(Reply::Int(0));
+    };
+    let mut offsets = Vec::new();
+    for id in command.from(3) {
+        offsets.extend(group.stream.ids().exact(Id::parse(id, 0)?).map(|offset| offset.0));
+    }
+    group.accept(&offsets).await.map(Reply::Int)
+}

@@ -1,0 +1,205 @@
+//! XCLAIM and XAUTOCLAIM: move pending entries to another consumer.
+//!
+//! The entries are read first, so that only those in the reply are claimed. The window then checks each one again.
+
+use super::{READ_BYTES, StreamGroup, consumer, encode, number, reserve};
+use crate::call::RespCall;
+use crate::decode::Command;
+use crate::errors::RespError;
+use crate::id::Id;
+use crate::reply::Reply;
+use auth::Action;
+use broker::queues::{Claim, Inspection, MAX_RECORDS, Span, WindowChange, Worker};
+use connections::ResponsePermit;
+use itertools::Itertools;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// XAUTOCLAIM looks at so many pending entries for each one that it may claim, as in Redis.
+const ATTEMPTS: usize = 10;
+
+/// Encoded entries by offset. `None`: the entry is deleted.
+type Loaded = BTreeMap<i64, Option<Vec<u8>>>;
+
+struct Claimed {
+    entries: Vec<Reply>,
+    deleted: Vec<i64>,
+    /// The first offset that did not fit into the reply.
+    left_out: Option<i64>,
+}
+
+impl StreamGroup<'_> {
+    /// Reads the first of these entries, until the reply is full. `bytes`: its size so far.
+    pub(super) async fn load(
+        &self,
+        offsets: BTreeSet<i64>,
+        mut bytes: usize,
+        permit: &mut ResponsePermit,
+    ) -> Result<Loaded, RespError> {
+        let queues = &self.call.shared.broker.queues;
+        let mut loaded = Loaded::new();
+        let mut from = 0;
+        while bytes < self.call.answer_bytes() && offsets.range(from..).next().is_some() {
+            let single = offsets.range(from..).map(|offset| *offset..offset + 1);
+            let joined = single.coalesce(|a, b| {
+                if a.end == b.start {
+                    Ok(a.start..b.end)
+                } else {
+                    Err((a, b))
+                }
+            });
+            let spans = joined.map(Span::new).collect_vec();
+            let mut found = self
+                .retry(|| queues.read(self.target(), spans.clone(), READ_BYTES))
+                .await?;
+            let runs = std::mem::take(&mut found.runs);
+            // The other offsets lie beyond the end.
+            let Some(last) = runs.last() else { break };
+            reserve(self.call, permit, bytes + found.bytes()).await;
+            let encoded = encode(self.stream.ids(), found, self.call.answer_bytes() - bytes).await?;
+            bytes += encoded.bytes;
+            from = encoded.rest.first().map_or(last.end, |rest| rest.start);
+            let gone = runs.iter().filter(|run| run.is_gone && run.end <= from);
+            loaded.extend(gone.flat_map(|run| run.offsets()).map(|offset| (offset, None)));
+            loaded.extend(encoded.entries.into_iter().map(|(offset, entry)| (offset, Some(entry))));
+        }
+        reserve(self.call, permit, bytes).await;
+        Ok(loaded)
+    }
+
+    /// Deleted entries stop being pending. A claim that is no delivery returns only ids.
+    async fn claim(
+        &self,
+        worker: &Worker,
+        mut claim: Claim,
+        permit: &mut ResponsePermit,
+    ) -> Result<Claimed, RespError> {
+        let mut loaded = self.load(claim.offsets.iter().copied().collect(), 0, permit).await?;
+        let left_out = claim
+            .offsets
+            .iter()
+            .copied()
+            .find(|offset| !loaded.contains_key(offset));
+        let deleted = loaded
+            .iter()
+            .filter(|(_, entry)| entry.is_none())
+            .map(|(offset, _)| *offset)
+            .collect_vec();
+        self.accept(&deleted).await?;
+        claim
+            .offsets
+            .retain(|offset| loaded.get(offset).is_some_and(Option::is_some));
+        let has_fields = claim.is_delivery;
+        let spans = self.change(worker, WindowChange::Claim(claim)).await?.spans;
+        let entries = spans.iter().map(|span| match loaded.remove(&span.start).flatten() {
+            Some(entry) if has_fields => Reply::Written(entry),
+            _ => self.id(span.start),
+        });
+        Ok(Claimed {
+            entries: entries.collect(),
+            deleted,
+            left_out,
+        })
+    }
+}
+
+/// What both commands begin with: key group consumer min-idle-time.
+fn begin<'c>(call: &'c RespCall<'c>, command: &Command) -> Result<(StreamGroup<'c>, Worker, Claim), RespError> {
+    let group = StreamGroup::get(call, Action::Read, command.argument(1), command.argument(2))?;
+    let claim = Claim {
+        min_idle_ms: number(command, 4)?,
+        is_delivery: true,
+        ..Claim::default()
+    };
+    Ok((group, consumer(command.argument(3))?, claim))
+}
+
+/// XCLAIM .. id .., with the options IDLE, TIME, RETRYCOUNT, FORCE and JUSTID.
+pub(crate) async fn xclaim(
+    call: &RespCall<'_>,
+    command: &Command,
+    permit: &mut ResponsePermit,
+) -> Result<Reply, RespError> {
+    let (group, worker, mut claim) = begin(call, command)?;
+    let ids = command.from(5).map_while(|id| Id::parse(id, 0).ok()).collect_vec();
+    claim.offsets = ids
+        .iter()
+        .filter_map(|id| Some(group.stream.ids().exact(*id)?.0))
+        .unique()
+        .take(MAX_RECORDS)
+        .collect();
+    let mut at = 5 + ids.len();
+    while let Some(option) = command.get(at) {
+        let mut argument = || {
+            at += 1;
+            number(command, at)
+        };
+        match option.to_ascii_lowercase().as_slice() {
+            b"idle" => claim.idle_ms = argument()?.max(0),
+            b"time" => claim.idle_ms = call.shared.broker.now_ms().saturating_sub(argument()?).max(0),
+            b"retrycount" => claim.deliveries = argument()?.try_into().ok(),
+            b"force" => claim.is_forced = true,
+            b"justid" => claim.is_delivery = false,
+            _ => return Err(RespError::syntax()),
+        }
+        at += 1;
+    }
+    if claim.is_forced {
+        group.check_may_move(command.argument(1))?;
+    }
+    Ok(Reply::Array(group.claim(&worker, claim, permit).await?.entries))
+}
+
+/// XAUTOCLAIM .. start, with the options COUNT and JUSTID.
+pub(crate) async fn xautoclaim(
+    call: &RespCall<'_>,
+    command: &Command,
+    permit: &mut ResponsePermit,
+) -> Result<Reply, RespError> {
+    let (group, worker, mut claim) = begin(call, command)?;
+    let (from, _) = group.stream.ids().range(command.argument(5), b"+")?;
+    let mut count = 100;
+    let mut at = 6;
+    while let Some(option) = command.get(at) {
+        match option.to_ascii_lowercase().as_slice() {
+            b"count" => {
+                at += 1;
+                count = usize::try_from(number(command, at)?).unwrap_or(0);
+            }
+            b"justid" => claim.is_delivery = false,
+            _ => return Err(RespError::syntax()),
+        }
+        at += 1;
+    }
+    if count == 0 {
+        return Err(RespError::invalid("COUNT must be > 0"));
+    }
+    // One more entry is listed, for the cursor.
+    let attempts = count.saturating_mul(ATTEMPTS).min(MAX_RECORDS - 1);
+    let listed = group
+        .inspect(Inspection {
+            records: attempts as u64 + 1,
+            from: from.0,
+            ..Inspection::default()
+        })
+        .await?;
+    let summary = listed.summary;
+    let mut pending = Vec::new();
+    for span in &listed.spans {
+        let is_idle = (summary.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
+        pending.extend(span.offsets().map(|offset| (offset, is_idle || offset < summary.start)));
+    }
+    let mut pending = pending.into_iter();
+    claim.offsets = pending
+        .by_ref()
+        .take(attempts)
+        .filter_map(|(offset, is_due)| is_due.then_some(offset))
+        .take(count)
+        .collect();
+    let claimed = group.claim(&worker, claim, permit).await?;
+    let cursor = claimed.left_out.or_else(|| Some(pending.next()?.0));
+    Ok(Reply::Array(vec![
+        cursor.map_or_else(|| Reply::text("0-0"), |offset| group.id(offset)),
+        Reply::Array(claimed.entries),
+        Reply::Array(claimed.deleted.into_iter().map(|offset| group.id(offset)).collect()),
+    ]))
+}

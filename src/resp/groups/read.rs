@@ -1,0 +1,166 @@
+//! XREADGROUP: gives new entries to a consumer, or its pending ones again.
+
+use super::{READ_BYTES, StreamGroup, consumer, encode, reserve};
+use crate::call::RespCall;
+use crate::decode::Command;
+use crate::errors::RespError;
+use crate::id::Id;
+use crate::reply::{Reply, RespVersion};
+use crate::stream::EncodedEntries;
+use crate::xread::{Start, XreadArguments, written};
+use auth::Action;
+use broker::queues::{AcquireLimits, Claim, Inspection, WindowChange, Worker};
+use connections::ResponsePermit;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// One pass of an XREADGROUP over its streams.
+struct GroupRead<'r> {
+    requested: &'r XreadArguments<'r>,
+    worker: &'r Worker,
+    protocol: RespVersion,
+    permit: &'r mut ResponsePermit,
+    /// The size of the reply so far.
+    bytes: usize,
+}
+
+pub(crate) async fn xreadgroup(
+    call: &RespCall<'_>,
+    command: &Command,
+    protocol: RespVersion,
+    permit: &mut ResponsePermit,
+) -> Result<Reply, RespError> {
+    let shared = call.shared;
+    let requested = &XreadArguments::parse(command)?;
+    let (name, worker) = requested
+        .group
+        .ok_or_else(|| RespError::invalid("Missing GROUP option for XREADGROUP"))?;
+    let worker = &consumer(worker)?;
+    let deadline = requested.deadline(call);
+    let mut changes = shared.changes.any.subscribe();
+    loop {
+        let groups = requested
+            .streams
+            .iter()
+            .map(|(key, _)| StreamGroup::get(call, Action::Read, key, name));
+        let groups = groups.collect::<Result<Vec<_>, _>>()?;
+        let found = GroupRead {
+            requested,
+            worker,
+            protocol,
+            permit,
+            bytes: 0,
+        }
+        .run(&groups)
+        .await?;
+        if !found.is_empty() {
+            return Ok(written(&found, protocol));
+        }
+        if Instant::now() >= deadline {
+            return Ok(Reply::NullArray);
+        }
+        *permit = ResponsePermit::default();
+        let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
+        tokio::select! {
+            () = shared.broker.queues.wait(worker, &targets, deadline - Instant::now()) => {}
+            // Topics or rights may have changed.
+            _ = changes.changed() => {}
+            () = shared.stopping.cancelled() => return Ok(Reply::NullArray),
+        }
+    }
+}
+
+impl<'r> GroupRead<'r> {
+    /// An error counts only if there are no entries before it, because the consumer must get all that it holds.
+    async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
+        let mut found = Vec::new();
+        for (group, &(key, start)) in groups.iter().zip(&self.requested.streams) {
+            if self.bytes >= group.call.answer_bytes() {
+                break;
+            }
+            let entries = match start {
+                Start::After(id) => self.pending_entries(group, id).await,
+                Start::New | Start::Last => self.new_entries(group).await,
+            };
+            match entries {
+                Ok(entries) if entries.len() == 0 && start == Start::New => {}
+                Ok(entries) => {
+                    self.bytes += entries.size();
+                    found.push((key, entries));
+                }
+                Err(_) if self.bytes > 0 => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+
+    async fn new_entries(&mut self, group: &StreamGroup<'_>) -> Result<EncodedEntries, RespError> {
+        let queues = &group.call.shared.broker.queues;
+        let limits = AcquireLimits::new(self.requested.count, READ_BYTES);
+        let worker = self.worker;
+        let answer = group
+            .retry(|| async { queues.acquire(worker, &[group.target()], limits).await.remove(0) })
+            .await?;
+        let mut entries = EncodedEntries::default();
+        if answer.count == 0 {
+            return Ok(entries);
+        }
+        reserve(group.call, self.permit, self.bytes + answer.bytes()).await;
+        let encoded = encode(group.stream.ids(), answer, group.call.answer_bytes() - self.bytes).await?;
+        queues.give_back(worker, group.target(), encoded.rest).await;
+        reserve(group.call, self.permit, self.bytes + encoded.bytes).await;
+        if self.requested.is_noack {
+            let offsets: Vec<_> = encoded.entries.iter().map(|(offset, _)| *offset).collect();
+            if let Err(error) = group.accept(&offsets).await {
+                tracing::info!(%error, "entries that were read with NOACK may stay pending");
+            }
+        }
+        encoded.entries.iter().for_each(|(_, entry)| entries.push(entry));
+        Ok(entries)
+    }
+
+    /// It counts as a delivery. A deleted entry has no fields.
+    async fn pending_entries(&mut self, group: &StreamGroup<'_>, after: Id) -> Result<EncodedEntries, RespError> {
+        let own = Inspection {
+            records: self.requested.count as u64,
+            from: group.stream.ids().after(after).0,
+            holder: Some(self.worker.key()),
+            ..Inspection::default()
+        };
+        let offsets = group
+            .inspect(own)
+            .await?
+            .spans
+            .iter()
+            .flat_map(|span| span.offsets())
+            .collect();
+        let loaded = group.load(offsets, self.bytes, self.permit).await?;
+        let offsets = loaded
+            .iter()
+            .filter(|(_, entry)| entry.is_some())
+            .map(|(offset, _)| *offset)
+            .collect();
+        let claim = Claim {
+            offsets,
+            only_own: true,
+            is_delivery: true,
+            ..Claim::default()
+        };
+        let claimed = group.change(self.worker, WindowChange::Claim(claim)).await?;
+        let claimed: BTreeSet<i64> = claimed.spans.iter().map(|span| span.start).collect();
+        let mut entries = EncodedEntries::default();
+        for (offset, entry) in loaded {
+            match entry {
+                Some(entry) if claimed.contains(&offset) => entries.push(&entry),
+                Some(_) => {}
+                None => {
+                    let mut entry = Vec::new();
+                    Reply::Array(vec![group.id(offset), Reply::NullArray]).write(self.protocol, &mut entry);
+                    entries.push(&entry);
+                }
+            }
+        }
+        Ok(entries)
+    }
+}

@@ -1,0 +1,60 @@
+//! A lock of redis-py that is taken and released within one transaction. taskiq puts one around XAUTOCLAIM.
+//!
+//! ```text
+//!   MULTI, SET name token NX [PX ms], .., EVALSHA <release> 1 name token, EXEC
+//! ```
+//!
+//! In Redis, no other client ever sees such a lock, so it needs no state. Any other use of these commands is refused.
+
+use super::decode::Command;
+use super::dispatch::Request;
+use super::errors::RespError;
+use super::reply::Reply;
+use super::table::CommandKind;
+
+/// The SHA-1 of the script with which redis-py deletes a lock if it has the token.
+const RELEASE_SCRIPT: &[u8] = b"c3f8721cbb97f72bc19e972846bd7aaf91901658";
+
+pub(crate) fn not_supported(command: &str) -> RespError {
+    RespError::not_supported(command, "all keys are streams, and there are no scripts")
+}
+
+/// SCRIPT EXISTS sha ..
+pub(crate) fn script(command: &Command) -> Result<Reply, RespError> {
+    if !command.argument(1).eq_ignore_ascii_case(b"exists") {
+        return Err(not_supported("script"));
+    }
+    Ok(Reply::Array(
+        command
+            .from(2)
+            .map(|sha| Reply::Int((sha == RELEASE_SCRIPT).into()))
+            .collect(),
+    ))
+}
+
+/// The commands of a transaction within its lock, or all if it has none. `None` if they use SET or EVALSHA otherwise.
+pub(crate) fn without_lock(commands: &[Request]) -> Option<&[Request]> {
+    let within = match commands {
+        [take, within @ .., release]
+            if take.is(CommandKind::Set)
+                && release.is(CommandKind::Evalsha)
+                && is_pair(&take.command, &release.command) =>
+        {
+            within
+        }
+        all => all,
+    };
+    within
+        .iter()
+        .all(|request| !request.is(CommandKind::Set) && !request.is(CommandKind::Evalsha))
+        .then_some(within)
+}
+
+fn is_pair(take: &Command, release: &Command) -> bool {
+    let has = |option: &[u8]| take.from(3).any(|given| given.eq_ignore_ascii_case(option));
+    let is_lock = has(b"nx") && take.len() == if has(b"px") { 6 } else { 4 };
+    is_lock
+        && release
+            .from(1)
+            .eq([RELEASE_SCRIPT, b"1", take.argument(1), take.argument(2)])
+}

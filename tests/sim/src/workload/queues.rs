@@ -1,0 +1,329 @@
+//! Workers on two queues: with sessions and dead letters on the plain topic, and without on the compacted one. They accept,
+//! release, reject, renew and abandon records, each through any node.
+
+use super::declare::propose;
+use super::{Clients, Stage};
+use crate::invariants::compaction;
+use crate::invariants::queues::RecordId;
+use broker::Broker;
+use broker::queues::{
+    Acknowledgement, Acknowledgements, AcquireLimits, Inspection, QueueAnswer, QueueError, QueuePartition,
+    WindowChange, Worker,
+};
+use cluster::catalog::{
+    CatalogCommand, DeadLetterTopic, GroupSetting, Queue, QueueKind, QueueRules, Scope, SettingValue, Topic,
+};
+use futures::FutureExt;
+use partition_log::Offset;
+use record::RecordReader;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::{PartitionId, TopicId};
+
+/// The topic for dead letters.
+pub const LETTERS: &str = "letters";
+
+const GROUP: &str = "workers";
+const LOCK_MS: u32 = 900;
+
+/// Works until all records are finished, and then checks the dead letters.
+pub async fn run(clients: Clients) {
+    let endpoints = &clients.endpoints;
+    let letters = DeadLetterTopic {
+        path: ["shop", "orders", LETTERS].map(String::from),
+        name: LETTERS.into(),
+        user: None,
+    };
+    let changes = [
+        (GroupSetting::LockDuration, LOCK_MS.into()),
+        (GroupSetting::DeliveryLimit, 2.into()),
+        (GroupSetting::MaxLocks, 300.into()),
+        (GroupSetting::DeadLetters, SettingValue::Topic(letters)),
+    ];
+    let changes = changes.map(|(setting, value)| (setting, Some(value))).into();
+    let database = clients.topic.database;
+    propose(
+        endpoints,
+        endpoints.some(),
+        CatalogCommand::AlterGroup {
+            scope: Scope::Database(database),
+            group: GROUP.into(),
+            changes,
+        },
+    )
+    .await;
+    let rules = QueueRules {
+        lock_ms: Some(LOCK_MS.into()),
+        ..QueueRules::default()
+    };
+    let shared = SimulatedQueue::define(&clients, &clients.topic, QueueKind::Share(database)).await;
+    let table = SimulatedQueue::define(&clients, &clients.table, QueueKind::Message { partition: None, rules }).await;
+    let workers = [shared.work("a"), shared.work("b"), table.work("c")];
+    tokio::select! {
+        _ = futures::future::join_all(workers) => {}
+        _ = futures::future::join(shared.watch(), table.watch()).boxed() => {}
+    }
+    let topic = clients.topic.id;
+    let letters = ask(&clients, move |broker| read_letters(broker, topic)).await;
+    endpoints.history.report(|i| i.queues.end(&letters));
+}
+
+/// The queue of a restored copy of the plain topic must not begin behind an unfinished record.
+pub async fn check_restored(clients: &Clients, copy: TopicId) {
+    let starts = ask(clients, move |broker| async move {
+        let view = broker.catalog().view();
+        view.topic_by_id(copy).filter(|topic| !topic.is_restoring)?;
+        Some(view.queues_of(copy).next().map(|queue| queue.starts.clone()))
+    });
+    for (index, start) in (0..).zip(starts.await.unwrap_or_default()) {
+        pass(
+            clients,
+            PartitionId {
+                topic: clients.topic.id,
+                index,
+            },
+            start,
+        );
+    }
+}
+
+/// Asks one node after another, until one has an answer.
+async fn ask<T, F>(clients: &Clients, request: impl FnOnce(Arc<Broker>) -> F + Clone + Send + 'static) -> T
+where
+    T: Send + 'static,
+    F: Future<Output = Option<T>> + Send + 'static,
+{
+    let endpoints = &clients.endpoints;
+    loop {
+        let request = request.clone();
+        if let Ok(Some(answer)) = endpoints
+            .ask(endpoints.some(), |life| request(life.node().broker.clone()))
+            .await
+        {
+            return answer;
+        }
+        endpoints.pause(300).await;
+    }
+}
+
+/// Reports the start of a queue in a partition.
+fn pass(clients: &Clients, partition: PartitionId, start: i64) {
+    clients.endpoints.history.record(|i| {
+        let mut stored: Vec<i64> = (i.watermarks.starts(partition.index)[1]..start).collect();
+        if partition.topic == clients.table.id {
+            // Only the last value of a key surely stays. No key returns after 200 offsets.
+            let mut keys = BTreeSet::new();
+            let is_last = |offset: &i64| {
+                let (key, value) = compaction::record(*offset);
+                keys.insert(key) && value.is_some() && *offset < start
+            };
+            stored = (0..start + 200).rev().filter(is_last).collect();
+        }
+        i.queues.pass(stored.into_iter().map(|offset| (partition, offset)));
+    });
+}
+
+/// The records of this topic that have a dead letter.
+async fn read_letters(broker: Arc<Broker>, topic: TopicId) -> Option<BTreeSet<RecordId>> {
+    let letters = broker.catalog().view().topic("shop", "orders", LETTERS)?.clone();
+    let mut found = BTreeSet::new();
+    let mut at = Offset(0);
+    loop {
+        let run = broker.queries.read_batches(&letters, 0, at, 1 << 20).await.ok()?;
+        for (_, batch) in &run.batches {
+            let mut records = RecordReader::new(batch, 1 << 20).expect("a valid batch");
+            while let Some(record) = records.next().expect("a valid record") {
+                let numbers = record
+                    .headers
+                    .filter_map(|header| str::from_utf8(header.value?).ok()?.parse().ok());
+                let [index, offset, _deliveries] = numbers.collect::<Vec<i64>>()[..] else {
+                    panic!("{record:?}")
+                };
+                found.insert((
+                    PartitionId {
+                        topic,
+                        index: index as u32,
+                    },
+                    offset,
+                ));
+                at = record.offset + 1;
+            }
+        }
+        if at >= run.offsets.high_watermark {
+            return Some(found);
+        }
+    }
+}
+
+struct SimulatedQueue<'c> {
+    clients: &'c Clients,
+    targets: Vec<QueuePartition>,
+    has_sessions: bool,
+}
+
+impl<'c> SimulatedQueue<'c> {
+    async fn define(clients: &'c Clients, topic: &Topic, kind: QueueKind) -> Self {
+        let id = topic.id;
+        let queue = Queue {
+            id: Default::default(),
+            topic: id,
+            group: GROUP.into(),
+            kind,
+            starts: Vec::new(),
+            account: Default::default(),
+        };
+        let queue = ask(clients, move |broker| async move {
+            // An earlier attempt may have succeeded.
+            let _ = broker
+                .catalog()
+                .propose(CatalogCommand::DefineQueue(Box::new(queue)))
+                .await;
+            broker.catalog().view().queues_of(id).next().cloned()
+        });
+        let queue = queue.await;
+        let targets = queue
+            .partitions(topic)
+            .map(|index| QueuePartition::new(&queue, index))
+            .collect();
+        Self {
+            clients,
+            targets,
+            has_sessions: queue.share_database().is_some(),
+        }
+    }
+
+    /// Reports the starts now and then, until all is produced and finished.
+    async fn watch(&self) {
+        loop {
+            self.clients
+                .endpoints
+                .pause(if self.clients.is_over() { 400 } else { 1_500 })
+                .await;
+            let is_produced = *self.clients.stage.borrow() == Stage::Produced;
+            let targets = self.targets.clone();
+            let answers = ask(self.clients, |broker| async move {
+                Some(broker.queues.inspect(&targets, Inspection::default()).await)
+            })
+            .await;
+            for (target, answer) in self.targets.iter().zip(&answers) {
+                self.clients.endpoints.history.note(format_args!(
+                    "{target:?}: {:?}",
+                    answer.as_ref().map(|answer| answer.summary)
+                ));
+                if let Ok(answer) = answer {
+                    pass(self.clients, target.partition(), answer.summary.start);
+                }
+            }
+            if is_produced
+                && answers
+                    .iter()
+                    .all(|answer| answer.as_ref().is_ok_and(|answer| answer.summary.lag() == 0))
+            {
+                return;
+            }
+        }
+    }
+
+    /// Runs until it is dropped.
+    async fn work(&self, name: &str) {
+        let endpoints = &self.clients.endpoints;
+        let mut worker = Worker {
+            name: name.into(),
+            session: self.has_sessions.then_some(0),
+            is_listed: !self.has_sessions,
+        };
+        loop {
+            let is_over = self.clients.is_over();
+            endpoints.pause(if is_over { 200 } else { 900 }).await;
+            worker.session = worker.session.map(|session| session + u64::from(endpoints.any(8) == 0));
+            let mut limits = AcquireLimits::new(
+                if is_over {
+                    1_000
+                } else {
+                    1 + endpoints.any(100) as usize
+                },
+                100_000,
+            );
+            limits.completes_batch = endpoints.any(2) == 0;
+            let mut targets = self.targets.clone();
+            targets.rotate_left(endpoints.any(self.targets.len() as u64) as usize);
+            let requested = endpoints.history.now();
+            let acquiring = worker.clone();
+            let answers = endpoints.ask(endpoints.some(), move |life| async move {
+                let queues = &life.node().broker.queues;
+                queues.wait(&acquiring, &targets, Duration::from_secs(2)).await;
+                let answers = queues.acquire(&acquiring, &targets, limits).await;
+                targets.into_iter().zip(answers)
+            });
+            for (target, answer) in answers.await.into_iter().flatten() {
+                if let Some(answer) = answer.ok().filter(|answer| answer.count > 0) {
+                    self.acknowledge(&worker, target, self.receive(target, &answer, requested))
+                        .await;
+                }
+            }
+        }
+    }
+
+    /// The records of an answer, which must have all that it has acquired.
+    fn receive(&self, target: QueuePartition, answer: &QueueAnswer, requested: u64) -> Vec<RecordId> {
+        let mut records = Vec::new();
+        let visited = answer.visit(|found| {
+            records.push((target.partition(), found.record.offset.0));
+            ControlFlow::Continue(())
+        });
+        if visited.is_err() || records.len() as i64 != answer.count {
+            self.clients
+                .wrong("worker", format!("{records:?} for {:?}", answer.spans));
+        }
+        self.clients.endpoints.history.report(|i| {
+            records
+                .iter()
+                .try_for_each(|record| i.queues.deliver(*record, requested))
+        });
+        records
+    }
+
+    async fn acknowledge(&self, worker: &Worker, target: QueuePartition, records: Vec<RecordId>) {
+        let endpoints = &self.clients.endpoints;
+        let history = &endpoints.history;
+        let mut all = Acknowledgements::default();
+        all.delay_ms = 300 * endpoints.any(2);
+        let mut accepted = Vec::new();
+        let mut count = 0;
+        for record @ (_, offset) in records {
+            let outcome = match endpoints.any(60) {
+                _ if self.clients.is_over() => Acknowledgement::Accept,
+                0 | 1 => continue,
+                2 | 3 => Acknowledgement::Release,
+                4 => Acknowledgement::Renew,
+                5 if self.has_sessions => Acknowledgement::Reject,
+                _ => Acknowledgement::Accept,
+            };
+            all.push(outcome, offset..offset + 1);
+            accepted.extend((outcome == Acknowledgement::Accept).then_some(record));
+            count += 1;
+        }
+        history.record(|i| i.queues.try_accept(&accepted, 1));
+        let worker = worker.clone();
+        let answer = endpoints.ask(endpoints.some(), move |life| async move {
+            life.node()
+                .broker
+                .queues
+                .change(&worker, target, WindowChange::Acknowledge(all))
+                .await
+        });
+        match answer.await {
+            Ok(Ok(answer)) if answer.count == count => {
+                history.report(|i| {
+                    accepted
+                        .iter()
+                        .try_for_each(|record| i.queues.confirm(*record, history.now()))
+                });
+            }
+            Ok(Ok(_) | Err(QueueError::Unknown)) | Err(_) => {}
+            Ok(Err(_)) => history.record(|i| i.queues.try_accept(&accepted, -1)),
+        }
+    }
+}
