@@ -478,7 +478,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 15 + 11 + 7 + 14 + 5 + 2 + 2 + 3 * 6 + 1 + 2 + 3);
+        assert_eq!(count, 85);
     }
 
     #[test]
