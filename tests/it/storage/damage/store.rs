@@ -19,13 +19,15 @@ pub const TOPIC: &str = "shop.orders.events";
 /// A reader whose position the store must keep.
 const READ: &str = "READ FROM shop.orders.events FOR CONSUMER 'reader' LIMIT 1";
 
-const FLAGS: [&str; 10] = [
+const FLAGS: [&str; 12] = [
     "--scrub-pause-seconds",
     "2",
     "--scrub-bytes-per-second",
     "200000000",
     "--checkpoint-seconds",
     "1",
+    "--checkpoint-bytes",
+    "33554432",
     "--retention-check-seconds",
     "1",
     "--segment-bytes",
@@ -136,7 +138,7 @@ impl Store {
         }
     }
 
-    /// Writes until a member's log has released a file with large records. A log may span 512 MiB, so
+    /// Writes until a member's log has released a file with large records. With [`FLAGS`], a log may span 384 MiB, so
     /// the writes go to a topic that is dropped afterwards.
     pub fn release_log_files(&mut self, member: usize) {
         self.append(30);
@@ -153,10 +155,12 @@ impl Store {
             self.until_checkpoint(member);
             (1..=8).contains(&files(&folder, ".data").len())
         });
-        // The scrubber would pause for minutes after a round with so many bytes.
-        self.cluster.nodes[member].terminate();
-        self.restart(member);
-        self.until_in_sync();
+        // The scrubbers would pause for minutes after a round with so many bytes.
+        for member in self.running() {
+            self.cluster.nodes[member].terminate();
+            self.restart(member);
+            self.until_in_sync();
+        }
     }
 
     /// No longer expects the record at an offset.
