@@ -250,7 +250,7 @@ struct WalShared {
     writer: Mutex<Option<Writer>>,
     /// Number of jobs in the last write, and its duration.
     last_write: Mutex<(usize, Duration)>,
-    scheduler: Arc<WriteScheduler>,
+    scheduler: WriteScheduler,
     /// Notified after each sync.
     synced: Notify,
     times: WalTimes,
@@ -294,7 +294,7 @@ impl Wal {
             groups,
         } = recover::recover(files, dir, &config)?;
         let shared = Arc::new(WalShared {
-            scheduler: Arc::new(WriteScheduler::new(config.large_bytes)),
+            scheduler: WriteScheduler::new(config.large_bytes),
             config,
             segments: Arc::new(segments),
             groups: RwLock::new(groups.iter().map(|(id, group)| (*id, group.log.clone())).collect()),
@@ -350,7 +350,7 @@ impl Wal {
     }
 
     /// Decides when large commands are proposed.
-    pub fn scheduler(&self) -> &Arc<WriteScheduler> {
+    pub fn scheduler(&self) -> &WriteScheduler {
         &self.shared.scheduler
     }
 

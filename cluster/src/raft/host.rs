@@ -298,7 +298,6 @@ impl RangeHost {
             range: id,
             peers: inner.peers.clone(),
             heartbeats: inner.heartbeat_streams.clone(),
-            scheduler: inner.log.wal.scheduler().clone(),
             floor: state.floor.subscribe(),
         };
         let store = LogStore::new(group.clone(), state.sole_voter.clone());

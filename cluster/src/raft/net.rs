@@ -37,11 +37,8 @@ use openraft::raft::{
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::error::Error;
 use std::future::{Future, ready};
-use std::sync::Arc;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
-use storage::wal::WriteScheduler;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// The largest snapshot. It has no records, but all that the limits on groups, positions and declarations admit.
 pub const MAX_SNAPSHOT: usize = 1 << 30;
@@ -55,7 +52,6 @@ pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
-    pub scheduler: Arc<WriteScheduler>,
     /// Members that lack an entry up to this index are no longer sent the log.
     pub floor: watch::Receiver<u64>,
 }
@@ -127,10 +123,8 @@ impl RaftNetworkV2<Types> for RangeClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let request = convert::append_to(self.network.range, rpc).map_err(invalid_message)?;
-        let begin = Instant::now();
         let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
         let answer = within(option, sent).await?;
-        self.network.scheduler.note_round_trip(begin.elapsed());
         Ok(convert::appended_from(answer).map_err(invalid_message)?.into())
     }
 

@@ -32,12 +32,11 @@ const APPLIES_FOR: Duration = Duration::from_secs(1);
 const MIN_WINDOW_BYTES: usize = 1_100_000;
 /// A write is worth a sync of its own if it takes this many times as long as the smallest one.
 const SYNC_RATIO: f64 = 8.0;
-/// A minimum rises only after this many durations.
+/// A period of a [`RecentMinimum`] has at least this length, and this many durations.
+const MIN_PERIOD: Duration = Duration::from_secs(1);
 const MIN_SAMPLES: u32 = 16;
 /// A turn lasts at most as long as this many large writes. So slow or stalled followers can't stop the window.
 const TURN_WRITES: u32 = 8;
-/// If no follower answers sooner, a turn lasts only one write. To wait for the commit would leave the disks idle.
-const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
 
 /// The policy of one node's log.
 pub struct WriteScheduler {
@@ -55,17 +54,15 @@ struct Measured {
     /// The moving averages of the duration and the size of large writes.
     large_write: Duration,
     large_write_bytes: usize,
-    round_trip: RecentMinimum,
 }
 
 impl WriteScheduler {
     pub(super) fn new(large_bytes: usize) -> Self {
         let measured = Measured {
             last_small: None,
-            least_write: RecentMinimum::over(Duration::from_secs(1)),
+            least_write: RecentMinimum::new(),
             large_write: Duration::from_millis(2),
             large_write_bytes: 1_000_000,
-            round_trip: RecentMinimum::over(Duration::from_secs(60)),
         };
         Self {
             large_bytes,
@@ -84,11 +81,6 @@ impl WriteScheduler {
         }
         let (limit, lasts) = self.measured.lock().window()?;
         self.window.enter(bytes, limit, lasts).await
-    }
-
-    /// Reports the time from a heartbeat to its answer.
-    pub fn note_round_trip(&self, duration: Duration) {
-        self.measured.lock().round_trip.note(duration, Instant::now());
     }
 
     /// Puts queued jobs into the order of their writes. Returns how many of the first get a write of their own.
@@ -151,11 +143,9 @@ impl Measured {
     /// The size of the window and the longest turn, if the window applies.
     fn window(&self) -> Option<(usize, Duration)> {
         self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
-        let is_distant = self.round_trip.value.is_some_and(|least| least >= NEAR_ROUND_TRIP);
-        let writes = if is_distant { 1 } else { TURN_WRITES };
         Some((
             MIN_WINDOW_BYTES.max(self.bytes_worth_a_sync()),
-            writes * self.large_write,
+            TURN_WRITES * self.large_write,
         ))
     }
 }
@@ -176,17 +166,15 @@ fn is_small(command: &Payload) -> bool {
 /// The shortest of the durations in this period and the last. Load lengthens the others.
 struct RecentMinimum {
     value: Option<Duration>,
-    period: Duration,
     period_begun: Instant,
     of_period: Duration,
     samples: u32,
 }
 
 impl RecentMinimum {
-    fn over(period: Duration) -> Self {
+    fn new() -> Self {
         Self {
             value: None,
-            period,
             period_begun: Instant::now(),
             of_period: Duration::MAX,
             samples: 0,
@@ -196,7 +184,7 @@ impl RecentMinimum {
     fn note(&mut self, duration: Duration, now: Instant) {
         self.lower(duration);
         self.samples += 1;
-        if self.samples >= MIN_SAMPLES && now >= self.period_begun + self.period {
+        if self.samples >= MIN_SAMPLES && now >= self.period_begun + MIN_PERIOD {
             self.samples = 0;
             self.value = Some(std::mem::replace(&mut self.of_period, Duration::MAX));
             self.period_begun = now;
@@ -248,16 +236,5 @@ mod tests {
         measured.least_write.lower(2 * MS);
         measured.large_write = 20 * MS;
         assert_eq!(measured.window().unwrap().0, MIN_WINDOW_BYTES);
-    }
-
-    #[test]
-    fn a_turn_does_not_wait_for_distant_followers() {
-        let mut measured = beside_small_records();
-        measured.large_write = MS;
-        let turns = [20, 1, 20].map(|round_trip| {
-            measured.round_trip.note(round_trip * MS, Instant::now());
-            measured.window().unwrap().1
-        });
-        assert_eq!(turns, [MS, TURN_WRITES * MS, TURN_WRITES * MS]);
     }
 }
