@@ -188,9 +188,9 @@ impl Gossip {
         self.one_ended.notified().await;
     }
 
-    /// Whether the process of `node` is known to have ended since its last report.
-    pub fn has_ended(&self, node: NodeId) -> bool {
-        self.ended.lock().contains(&node)
+    /// The members whose process is known to have ended since their last report.
+    pub fn ended(&self) -> BTreeSet<NodeId> {
+        self.ended.lock().clone()
     }
 
     /// Members with a recent report, whose process is not known to have ended.
@@ -208,6 +208,7 @@ impl Gossip {
     /// Removes reports of former members.
     pub fn retain(&self, members: impl Fn(NodeId) -> bool) {
         self.reported.lock().retain(|node, _| members(*node));
+        self.ended.lock().retain(|node| members(*node));
     }
 
     /// The current clock times of the other members, from recent reports. Milliseconds since the epoch.

@@ -15,7 +15,7 @@ use super::probation::Probation;
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
-use super::status::status;
+use super::status::{hide_ended, status};
 use super::steps::{Step, next_step};
 use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
 use crate::peer::proto::MemberLoad;
@@ -270,10 +270,7 @@ impl Membership {
             let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
             status.moved = self.inner.identity.moved.borrow().clone();
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
-            // A leader would report it only after some seconds, and send consumers of its rack there meanwhile.
-            for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
-                in_sync.retain(|node| !self.inner.gossip.has_ended(*node));
-            }
+            hide_ended(&mut status, &self.inner.gossip.ended());
             status
         });
     }

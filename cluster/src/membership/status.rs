@@ -6,7 +6,7 @@ use super::gossip::ClusterView;
 use crate::catalog::{CatalogState, RangeRow};
 use crate::raft::DiskState;
 use crate::routes::{MemberStatus, Move, NoMajority};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
@@ -63,6 +63,18 @@ pub(super) fn status(
         diverged: disks::diverged(seen),
         moved: Default::default(),
         stuck: Default::default(),
+    }
+}
+
+/// Hides the members whose process has ended, some seconds before their silence would. Until then, consumers of their
+/// rack would be sent to them, and Java's share consumer would not turn to the new leader.
+pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
+    for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
+        in_sync.retain(|node| !ended.contains(node));
+    }
+    // While a whole store stops, its clients must not forget all members but the last.
+    if (&status.unreachable | ended).len() * 2 < status.catalog_voters.len() {
+        status.unreachable.extend(ended);
     }
 }
 
@@ -185,6 +197,16 @@ mod tests {
             false,
         );
         assert_eq!(status.unreachable, [].into());
+    }
+
+    #[test]
+    fn a_member_whose_process_has_ended_is_hidden_at_once_if_a_majority_remains() {
+        let all = [ONE, TWO, THREE];
+        let mut status = status(&three(), ONE, &seen(&all, &all), all.to_vec(), false);
+        hide_ended(&mut status, &[TWO, THREE].into());
+        assert_eq!(status.unreachable, [].into());
+        hide_ended(&mut status, &[TWO].into());
+        assert_eq!(status.unreachable, [TWO].into());
     }
 
     /// After `unsafe-recover`, the rows of the lost members stay until they are dropped.

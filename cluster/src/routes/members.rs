@@ -7,7 +7,8 @@ use storage::ids::{NodeId, RangeId};
 /// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Members that neither this node nor the leader of any range can reach, or that are cut off from the majority.
+    /// Members that neither this node nor the leader of any range can reach, that are cut off from the majority, or whose
+    /// process has ended.
     pub unreachable: BTreeSet<NodeId>,
     /// Members that this node can't call now, not even through others. It learns this some seconds earlier.
     pub cut_off: BTreeSet<NodeId>,
