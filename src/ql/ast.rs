@@ -102,6 +102,8 @@ pub enum QueueAction {
     Define(QueueDefinition),
     /// `ALTER GROUP .. START AT`: the position of the next message.
     StartAt(MessagePosition),
+    /// `ALTER GROUP .. DEAD LETTER TO`.
+    DeadLetterTo(TopicName),
     /// `DROP GROUP`.
     Drop,
     /// `ACK`.

@@ -81,7 +81,10 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
             (Statement::Commit | Statement::Cancel, None) => return invalid("there is no BEGIN before this"),
             (Statement::Use { .. } | Statement::Declare(_) | Statement::Administer(_), _) | (_, None) => {}
             (Statement::Queue(statement), _)
-                if matches!(statement.action, QueueAction::Define(_) | QueueAction::Drop) => {}
+                if matches!(
+                    statement.action,
+                    QueueAction::Define(_) | QueueAction::DeadLetterTo(_) | QueueAction::Drop
+                ) => {}
             (_, Some(_)) => return invalid("only USE and declarations may stand between BEGIN and COMMIT"),
         }
         if statements.len() == MAX_STATEMENTS {

@@ -127,6 +127,9 @@ impl Display for QueueStatement {
                 clause(f, "PARTITION", self.partition)?;
                 return write!(f, " START AT {position}");
             }
+            QueueAction::DeadLetterTo(to) => {
+                return write!(f, "ALTER GROUP {group} ON TOPIC {topic} DEAD LETTER TO {to}");
+            }
             QueueAction::Drop => return write!(f, "DROP GROUP {group} ON TOPIC {topic}"),
             QueueAction::Ack(positions) => ("ACK", positions, None),
             QueueAction::Nack { positions, delay_ms } => ("NACK", positions, *delay_ms),

@@ -11,7 +11,7 @@ use super::grants::Grant;
 use super::group_settings::{GroupSetting, SettingValue};
 use super::member::MemberCommand;
 use super::model::{Acknowledge, PasswordHash, Role, Scope, Topic, User};
-use super::queues::Queue;
+use super::queues::{DeadLetterTopic, Queue};
 use super::quotas::{QuotaEntity, QuotaKind};
 use super::sign_ins::Guess;
 use super::state::GroupRecord;
@@ -218,6 +218,12 @@ pub enum CatalogCommand {
     },
     /// Declares a queue. If a share group has one on the topic already, that one stays.
     DefineQueue(Box<Queue>),
+    /// Chooses another topic for the dead letters of a message group, also for those that wait.
+    RedirectDeadLetters {
+        topic: TopicId,
+        group: String,
+        to: Box<DeadLetterTopic>,
+    },
     /// Drops those of the queues that exist.
     DropQueues(Vec<(TopicId, QueueId)>),
     /// A command on behalf of a user whose rights were checked before. It is refused if those rights have changed

@@ -43,6 +43,7 @@ impl CatalogCommand {
             | Self::AlterQuota { .. }
             | Self::RecordGroup(_)
             | Self::DefineQueue(_)
+            | Self::RedirectDeadLetters { .. }
             | Self::AlterGroup { .. } => SpaceUse::Growth,
             Self::Backup(command) => match **command {
                 BackupCommand::Schedule(_) => SpaceUse::Upkeep,

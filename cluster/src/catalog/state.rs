@@ -385,6 +385,9 @@ impl CatalogState {
             CatalogCommand::RecordGroup(record) => return self.record_group(record),
             CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(scope, group, changes)?,
             CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
+            CatalogCommand::RedirectDeadLetters { topic, group, to } => {
+                self.redirect_dead_letters(topic, &group, &to)?
+            }
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
             CatalogCommand::MarkEndingGroups { database, groups } => self.mark_ending_groups(database, &groups),
             CatalogCommand::ForgetGroups { database, groups } => self.forget_groups(database, &groups),

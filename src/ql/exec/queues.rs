@@ -46,7 +46,7 @@ pub(super) async fn plan(
     let group = &statement.group;
     let topic = rights.topic(&statement.topic, Action::Read)?;
     let action = match statement.action {
-        QueueAction::Define(_) => Action::AlterConfigs,
+        QueueAction::Define(_) | QueueAction::DeadLetterTo(_) => Action::AlterConfigs,
         QueueAction::Drop => Action::Delete,
         QueueAction::StartAt(_) if !rights.access.may_move_groups() => {
             return Err(ErrorKind::MovesGroup(group.clone()));
@@ -81,6 +81,11 @@ pub(super) async fn plan(
             acknowledge(Acknowledgement::Release, positions, delay_ms.unwrap_or(0))
         }
         _ if targets.is_empty() => Err(ErrorKind::NoSuchGroup(group.clone())),
+        QueueAction::DeadLetterTo(name) => Ok(QueuePlan::Declare(Box::new(CatalogCommand::RedirectDeadLetters {
+            topic: topic.id,
+            group: group.clone(),
+            to: dead_letter_topic(name, topic, rights)?.into(),
+        }))),
         QueueAction::Drop => Ok(QueuePlan::Declare(
             CatalogCommand::drop_queues(rights.state.message_queues(topic.id, group)).into(),
         )),

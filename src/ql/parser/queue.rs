@@ -46,6 +46,12 @@ impl Parser<'_> {
 
     pub(super) fn alter_group(&mut self) -> Result<QueueStatement, Error> {
         let mut statement = self.drop_group()?;
+        if self.eat("DEAD")? {
+            self.expect("LETTER")?;
+            self.expect("TO")?;
+            statement.action = QueueAction::DeadLetterTo(self.topic()?);
+            return Ok(statement);
+        }
         self.clause(&mut statement.partition, "PARTITION", Self::partition)?;
         self.expect("START")?;
         self.expect("AT")?;

@@ -97,6 +97,10 @@ fn statements_print_in_their_full_form() {
             "alter group 'g' on topic t partition 1 start at 7",
             "ALTER GROUP 'g' ON TOPIC t PARTITION 1 START AT 7",
         ),
+        (
+            "alter group 'g' on topic t dead letter to u",
+            "ALTER GROUP 'g' ON TOPIC t DEAD LETTER TO u",
+        ),
         ("drop group 'g' on topic t", "DROP GROUP 'g' ON TOPIC t"),
         (
             "ack t for consumer 'g' partition 2 at 1,2",

@@ -7,6 +7,7 @@ use crate::call::RespCall;
 use crate::decode::Command;
 use crate::errors::RespError;
 use crate::id::Id;
+use crate::keys::shown;
 use crate::reply::Reply;
 use auth::Action;
 use broker::queues::{Claim, Inspection, MAX_RECORDS, Span, WindowChange, Worker};
@@ -143,10 +144,22 @@ pub(crate) async fn xclaim(
         }
         at += 1;
     }
+    let mut audit = None;
     if claim.is_forced {
         group.check_may_move(command.argument(1))?;
+        audit = Some(call.peer.begin_audit(format!(
+            "xclaim: FORCE {}/{} {}, {} entries",
+            group.stream.topic.full_name(),
+            group.stream.index,
+            shown(command.argument(2)),
+            claim.offsets.len()
+        )));
     }
-    Ok(Reply::Array(group.claim(&worker, claim, permit).await?.entries))
+    let claimed = group.claim(&worker, claim, permit).await;
+    if let Some(audit) = audit {
+        audit.finish(&claimed, |_| true);
+    }
+    Ok(Reply::Array(claimed?.entries))
 }
 
 /// XAUTOCLAIM .. start, with the options COUNT and JUSTID.

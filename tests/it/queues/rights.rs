@@ -56,6 +56,40 @@ fn a_dead_letter_needs_the_right_to_write_when_it_is_written() {
 }
 
 #[test]
+fn another_user_can_take_over_the_dead_letters_of_a_dropped_user() {
+    const ALTER: &str = "ALTER GROUP 'g' ON TOPIC jobs DEAD LETTER TO dead";
+    let node = with_users();
+    run(
+        &node,
+        "root",
+        "GRANT read ON jobs TO app; GRANT write ON dead TO app; GRANT all ON GROUP 'g' TO app",
+    );
+    run(&node, "app", DEFINE);
+    run(
+        &node,
+        "root",
+        "DROP USER app; READ FROM jobs FOR CONSUMER 'g'; NACK jobs FOR CONSUMER 'g' AT 1",
+    );
+    until("the node refuses", || node.log().contains("must have the rights"));
+    run(
+        &node,
+        "root",
+        "GRANT read ON jobs TO viewer; GRANT all ON GROUP 'g' TO viewer",
+    );
+    assert_forbidden(&node, "viewer", ALTER);
+    run(&node, "root", ALTER);
+    assert!(run(&node, "root", "READ FROM dead WAIT 30s").contains("group: 'g'"));
+}
+
+#[test]
+fn a_forced_claim_is_in_the_audit_log() {
+    let node = node();
+    node.script(DEFINE);
+    Wire::connect(node.resp).ask(&["XCLAIM", "jobs", "g", "c", "0", "2-0", "FORCE"]);
+    until("its line", || node.log().contains("xclaim: FORCE"));
+}
+
+#[test]
 fn a_viewer_works_in_open_groups_but_can_neither_move_nor_drop_them() {
     let node = with_users();
     run(&node, "root", DEFINE);

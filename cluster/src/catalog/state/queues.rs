@@ -7,7 +7,7 @@ use crate::catalog::command::CatalogReply;
 use crate::catalog::error::{CatalogError, ObjectKind};
 use crate::catalog::model::Scope;
 use crate::catalog::names::MAX_GROUP_ID;
-use crate::catalog::queues::{Queue, QueueKind, QueueRules};
+use crate::catalog::queues::{DeadLetterTopic, Queue, QueueKind, QueueRules};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -89,6 +89,23 @@ impl DeclaredQueues {
             return Err(CatalogError::NoRoom);
         }
         Ok(())
+    }
+
+    /// A copy in which some of the queues are changed, if their accounts have room for that.
+    fn with_changed<'q>(
+        &self,
+        queues: impl Iterator<Item = &'q Arc<Queue>>,
+        change: impl Fn(&mut Queue),
+    ) -> Result<Self, CatalogError> {
+        let mut changed = self.clone();
+        for queue in queues {
+            changed.charges.remove(charge(queue));
+            let mut queue = Queue::clone(queue);
+            change(&mut queue);
+            changed.check_room(&queue)?;
+            changed.insert(Arc::new(queue));
+        }
+        Ok(changed)
     }
 
     fn insert(&mut self, queue: Arc<Queue>) {
@@ -198,19 +215,29 @@ impl CatalogState {
 
     /// Charges a topic's queues for a larger number of partitions.
     pub(super) fn grow_queues(&mut self, topic: TopicId, partitions: u32) -> Result<(), CatalogError> {
-        let mut grown = self.queues.clone();
-        for queue in self.queues_of(topic).filter(|queue| queue.only_partition().is_none()) {
-            grown.charges.remove(charge(queue));
-            let mut queue = Queue::clone(queue);
-            queue.starts.resize(partitions as usize, 0);
-            grown.check_room(&queue).map_err(|_| {
-                CatalogError::InvalidValue(format!(
-                    "the topic has too many queues for {partitions} partitions; drop some of their groups"
-                ))
-            })?;
-            grown.insert(Arc::new(queue));
-        }
-        self.queues = grown;
+        let queues = self.queues_of(topic).filter(|queue| queue.only_partition().is_none());
+        let grown = self
+            .queues
+            .with_changed(queues, |queue| queue.starts.resize(partitions as usize, 0));
+        self.queues = grown.map_err(|_| {
+            CatalogError::InvalidValue(format!(
+                "the topic has too many queues for {partitions} partitions; drop some of their groups"
+            ))
+        })?;
+        Ok(())
+    }
+
+    pub(super) fn redirect_dead_letters(
+        &mut self,
+        topic: TopicId,
+        group: &str,
+        to: &DeadLetterTopic,
+    ) -> Result<(), CatalogError> {
+        self.queues = self.queues.with_changed(self.message_queues(topic, group), |queue| {
+            if let QueueKind::Message { rules, .. } = &mut queue.kind {
+                rules.dead_letters = Some(to.clone());
+            }
+        })?;
         Ok(())
     }
 
