@@ -66,8 +66,8 @@ pub(super) fn status(
     }
 }
 
-/// Hides the members whose process has ended, some seconds before their silence would. Until then, consumers of their
-/// rack would be sent to them, and Java's share consumer would not turn to the new leader.
+/// Hides the members whose process has ended, without waiting for a timeout. While such a member is listed, consumers of
+/// its rack are sent to it, and Java's share consumer does not turn to the new leader.
 pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
         in_sync.retain(|node| !ended.contains(node));
