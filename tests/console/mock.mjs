@@ -52,6 +52,9 @@ function makeTopics() {
 export class Mock {
   constructor({ closed = false } = {}) {
     this.topics = makeTopics();
+    this.queues = [
+      { name: "receipts", type: "share", topic: "shop.orders.payments", waiting: 1200, held: 40, dead_letters: 3 },
+    ];
     this.away = new Set();
     /** `starting` or `silent`: this member itself has trouble. */
     this.trouble = null;
@@ -138,9 +141,7 @@ export class Mock {
           retain_bytes, compact: one.compact, leaderless: 0, under_replicated: under,
           written: Array.from({ length: partitions }, (_, at) => this.end(one, at)).reduce((a, b) => a + b) };
       }),
-      QUEUES: () => [
-        { name: "receipts", type: "share", topic: "shop.orders.payments", waiting: 1200, held: 40, dead_letters: 3 },
-      ],
+      QUEUES: () => this.queues,
       GROUPS: () => this.groups().map(({ client, ...one }) => one),
       USERS: () => this.users.map(({ password, ...one }) => one),
       HEALTH: () => {
@@ -314,6 +315,7 @@ export class Mock {
     }
     if (/^PRODUCE /.test(statement)) return this.produce(statement);
     if (/^RESET /.test(statement)) return { kind: "value", value: this.reset(statement) };
+    const queue = /^DEFINE GROUP ('[^']*') ON TOPIC (\S+)/.exec(statement);
     const define = /^DEFINE TOPIC (\S+)(?: PARTITIONS (\d+))?/.exec(statement),
     drop = /^DROP TOPIC (\S+)/.exec(statement),
     user = /^DEFINE USER (\S+).* ROLE (\w+) PASSWORD '(.*)'$/.exec(statement);
@@ -323,6 +325,8 @@ export class Mock {
       / COMPACT$/.test(statement) ? { compact: {}, retain: undefined } : {}));
     else if (drop) this.topics.splice(this.topics.indexOf(this.find(drop[1])), 1);
     else if (alter) this.find(alter[1]).partitions = Number(alter[2]);
+    else if (queue) this.queues.push({ name: unquote(queue[1]), type: "message", topic: queue[2].replaceAll("`", ""),
+      in_flight: 1, waiting: 0, held: 0, dead_letters: 0 });
     else if (user) this.users.push({ name: user[1], role: user[2], password: user[3] });
     else if (!/^(USE|BEGIN|COMMIT|DEFINE|ALTER|DROP|GRANT|REVOKE)\b/.test(statement)) throw new Refusal(400, "invalid",
       `expected a statement, found \`${statement.split(" ")[0]}\` (at 0..${statement.split(" ")[0].length})`);

@@ -81,8 +81,8 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
             (class.as_str(), says.as_str()),
             ("ResponseError", "unknown command 'GET'")
         );
-        let (_, says) = python.error(client, "xgroup_create", json!(["t", "g"]));
-        assert!(says.contains("consumer groups"), "{says}");
+        let (_, says) = python.error(client, "xdel", json!(["t", "1-0"]));
+        assert!(says.contains("append-only"), "{says}");
     }
     let many: Vec<Value> = (0..200).map(|n| json!(["xadd", "t", {"n": n.to_string()}])).collect();
     let answer = python.ask(&json!({"client": "three", "pipeline": many, "transaction": false}));

@@ -188,13 +188,22 @@ fn arguments(command: &str) -> (&'static str, &'static [&'static str]) {
         "command" => ("info", &["xread"]),
         "discard" | "exec" | "multi" | "reset" => ("", &[]),
         "echo" | "ping" | "select" | "type" | "xlen" => ("big", &[]),
+        "evalsha" => ("sha 1 big", &["token"]),
         "exists" | "quit" => ("", &["big"]),
         "hello" => ("2", &["setname"]),
         "info" => ("", &["all"]),
+        "script" => ("exists", &["sha"]),
+        "set" => ("big token", &["nx"]),
+        "xack" => ("big/0 big", &["1-0"]),
         "xadd" => ("big/0 *", &["field", "value"]),
+        "xautoclaim" => ("big/0 big worker 0 0 count 10000", &[]),
+        "xclaim" => ("big/0 big worker 0", &["2-0"]),
+        "xgroup" => ("createconsumer big/0 big worker", &[]),
         "xinfo" => ("stream big/0", &[]),
+        "xpending" => ("big/0 big - + 10000", &[]),
         "xrange" => ("big/0 - +", &[]),
         "xread" => ("streams", &["big/0", "0"]),
+        "xreadgroup" => ("group big worker streams", &["big/0", ">"]),
         "xrevrange" => ("big/0 + -", &[]),
         "xtrim" => ("big/0 maxlen 100", &[]),
         other => panic!("add the arguments of {other}"),
@@ -210,11 +219,21 @@ fn no_redis_command_exhausts_the_node() {
         assert_eq!(wire.ask(&["AUTH", BIG, PASSWORD]), "+OK");
         wire
     };
-    for name in connect(&tenants.store)
-        .ask(&["COMMAND", "LIST"])
-        .trim_matches(['[', ']'])
-        .split(' ')
-    {
+    let mut wire = connect(&tenants.store);
+    assert_eq!(wire.ask(&["XGROUP", "CREATE", "big/0", BIG, "0"]), "+OK");
+    // The commands that claim or list pending entries need some.
+    wire.ask(&[
+        "XREADGROUP",
+        "GROUP",
+        BIG,
+        "first",
+        "COUNT",
+        "8",
+        "STREAMS",
+        "big/0",
+        ">",
+    ]);
+    for name in wire.ask(&["COMMAND", "LIST"]).trim_matches(['[', ']']).split(' ') {
         let (once, repeated) = arguments(name);
         let command = |count| -> Vec<&str> {
             let repeated = repeated
