@@ -109,6 +109,10 @@ impl QueueLeader {
         for target in targets {
             let answer = async {
                 let led = self.find(*target, &Worker::default())?;
+                if led.has_expired() {
+                    // No timer notices a clock that is set back.
+                    self.changes.send_replace(());
+                }
                 let range = &led.held.range;
                 let passed = match barriers.get(&range.id()) {
                     Some(passed) => *passed,

@@ -77,6 +77,11 @@ impl LedWindow {
         }
     }
 
+    /// See [`Window::has_expired`].
+    pub fn has_expired(&self) -> bool {
+        self.look(|window, _| window.has_expired(self.command.term, self.command.now_ms))
+    }
+
     fn log(&self) -> Option<Arc<PartitionLog>> {
         self.held
             .view

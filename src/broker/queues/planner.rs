@@ -184,8 +184,7 @@ impl Planner {
 
 /// Whether an acquisition would first make records available.
 fn has_ended_locks(led: &LedWindow) -> bool {
-    let command = &led.command;
-    led.look(|window, _| window.has_expired(command.term, command.now_ms) || window.has_other_session(&command.worker))
+    led.has_expired() || led.look(|window, _| window.has_other_session(&led.command.worker))
 }
 
 /// Finds the first candidates in the log.

@@ -51,6 +51,9 @@ pub struct Span {
     /// The end of the lock or the delay, if there is one.
     #[prost(int64, optional, tag = "7")]
     pub(super) due_ms: Option<i64>,
+    /// When that lock or delay began.
+    #[prost(int64, tag = "8")]
+    pub(super) timed_ms: i64,
 }
 
 impl Span {
@@ -228,6 +231,20 @@ impl Spans {
             }
         });
         known.active_ms = active_ms;
+    }
+
+    /// Moves back all that began after `now_ms`, so that it begins now. Locks and delays keep their length.
+    pub fn move_back_to(&mut self, now_ms: i64) {
+        for mut span in self.within(ALL).collect::<Vec<_>>() {
+            let ahead_ms = (span.timed_ms - now_ms).max(0);
+            span.timed_ms -= ahead_ms;
+            span.due_ms = span.due_ms.map(|due_ms| due_ms - ahead_ms);
+            span.delivered_ms = span.delivered_ms.min(now_ms);
+            self.put(span);
+        }
+        for known in self.workers.values_mut() {
+            known.active_ms = known.active_ms.min(now_ms);
+        }
     }
 
     /// Forgets a worker that holds nothing.

@@ -94,6 +94,64 @@ fn a_renewed_lock_outlasts_the_others() {
 }
 
 #[test]
+fn locks_and_delays_keep_their_length_when_the_clock_is_set_back() {
+    const MONTH_MS: i64 = 30 * 86_400_000;
+    let mut queue = Fixture::new();
+    queue.command.now_ms = MONTH_MS;
+    queue.acquire(0..2);
+    let mut delayed = Acknowledgements::default();
+    delayed.delay_ms = 50;
+    delayed.push(Release, 1..2);
+    queue.apply(WindowChange::Acknowledge(delayed)).unwrap();
+
+    assert!(queue.window().has_expired(queue.command.term, 0));
+    for (now_ms, expected) in [(0, vec![]), (49, vec![]), (50, vec![(1, 2)]), (100, vec![(0, 2)])] {
+        queue.command.now_ms = now_ms;
+        assert_eq!(queue.acquire(0..2), expected);
+    }
+}
+
+#[test]
+fn a_pending_record_becomes_idle_after_the_clock_is_set_back() {
+    let mut queue = Fixture::new();
+    queue.command.lock_ms = None;
+    queue.command.now_ms = 3_600_000;
+    queue.acquire(0..1);
+    let claim = Claim {
+        offsets: vec![0],
+        min_idle_ms: 10,
+        ..Claim::default()
+    };
+    for (now_ms, expected) in [(0, 0), (10, 1)] {
+        queue.command.now_ms = now_ms;
+        assert_eq!(queue.apply(WindowChange::Claim(claim.clone())).unwrap().count, expected);
+        assert!(
+            queue
+                .window()
+                .spans
+                .workers()
+                .values()
+                .all(|known| known.active_ms == now_ms)
+        );
+    }
+}
+
+#[test]
+fn a_lock_keeps_its_end_if_the_clock_only_wavers() {
+    // A command that has waited for its turn, and a clock that is ahead for a while.
+    for wrong_ms in [0, 100_000] {
+        let mut queue = Fixture::new();
+        queue.command.lock_ms = Some(100_000);
+        queue.command.now_ms = 10_000;
+        queue.acquire(0..1);
+        for now_ms in [wrong_ms, 10_000, 109_999] {
+            queue.command.now_ms = now_ms;
+            assert_eq!(queue.acquire(0..1), []);
+        }
+    }
+}
+
+#[test]
 fn a_new_leader_ends_the_locks_of_sessions_and_counts_no_delivery() {
     for (worker, expected) in [(member("a", 1), vec![(0, 1)]), (Worker::default(), vec![])] {
         let mut queue = Fixture::new();

@@ -24,6 +24,10 @@ use storage::planted::{self, Bug};
 /// Approximate memory of an empty window.
 const WINDOW_BYTES: u64 = 1500;
 
+/// A command that is this much older than an earlier one shows that the clock was set back. A command that has only waited
+/// for its turn is at most half as old.
+const SET_BACK_MS: i64 = 20_000;
+
 /// The progress of a queue in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Window {
@@ -33,6 +37,8 @@ pub(crate) struct Window {
     pub(super) archived: i64,
     /// The term in which sessions have got their records. `None` if they hold none.
     session_term: Option<u64>,
+    /// The latest time of a command since the clock was last set back.
+    latest_ms: i64,
     account: Account,
 }
 
@@ -51,6 +57,8 @@ struct WindowRow {
     session_term: Option<u64>,
     #[prost(message, required, tag = "6")]
     account: proto::Account,
+    #[prost(int64, tag = "7")]
+    latest_ms: i64,
 }
 
 impl Window {
@@ -90,9 +98,15 @@ impl Window {
         self.spans.workers().get(&worker.key()).map(|known| &known.worker)
     }
 
-    /// Whether a lock or a delay has ended, which any command would record.
+    /// Whether a lock or a delay has ended, or the clock was set back. Any command would record that.
     pub(super) fn has_expired(&self, term: u64, now_ms: i64) -> bool {
-        self.session_term.is_some_and(|own| own != term) || self.spans.next_due_ms().is_some_and(|due| due <= now_ms)
+        self.session_term.is_some_and(|own| own != term)
+            || self.spans.next_due_ms().is_some_and(|due| due <= now_ms)
+            || self.is_set_back(now_ms)
+    }
+
+    fn is_set_back(&self, now_ms: i64) -> bool {
+        self.latest_ms - now_ms > SET_BACK_MS
     }
 
     /// Whether an earlier session of the worker still holds records.
@@ -102,6 +116,7 @@ impl Window {
 
     /// Applies a command. Locks and delays end first, even if the change is refused.
     pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<QueueAnswer, QueueError> {
+        self.follow_clock(command.now_ms);
         self.expire(command);
         let worker = &command.worker;
         let mut answer = QueueAnswer::default();
@@ -141,6 +156,16 @@ impl Window {
             return Vec::new();
         }
         self.select(offsets, |span| span.holder == Some(key))
+    }
+
+    /// Without this, a clock that was a month ahead would hold its locked and delayed records for a month.
+    fn follow_clock(&mut self, now_ms: i64) {
+        if self.is_set_back(now_ms) {
+            self.spans.move_back_to(now_ms);
+            self.latest_ms = now_ms;
+        } else {
+            self.latest_ms = self.latest_ms.max(now_ms);
+        }
     }
 
     fn expire(&mut self, command: &WindowCommand) {
@@ -195,6 +220,7 @@ impl Window {
             due_ms: command
                 .lock_ms
                 .map(|lock_ms| command.now_ms.saturating_add_unsigned(lock_ms)),
+            timed_ms: command.now_ms,
             ..span.with_state(RecordState::Held)
         };
         self.session_term = command.worker.session.map(|_| command.term);
@@ -242,6 +268,7 @@ impl Window {
             let due_ms = Some(command.now_ms.saturating_add_unsigned(delay_ms));
             self.spans.put(Span {
                 due_ms,
+                timed_ms: command.now_ms,
                 ..span.with_state(RecordState::Delayed)
             });
         } else {
@@ -314,6 +341,7 @@ impl Window {
             workers: self.spans.workers().values().cloned().collect(),
             archived: self.archived,
             session_term: self.session_term,
+            latest_ms: self.latest_ms,
             account: encode_account(self.account),
         };
         row.encode_to_vec()
@@ -331,6 +359,7 @@ impl Window {
             spans,
             archived: row.archived,
             session_term: row.session_term,
+            latest_ms: row.latest_ms,
             account: decode_account(row.account),
         })
     }
