@@ -73,7 +73,8 @@ pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
         in_sync.retain(|node| !ended.contains(node));
     }
     // While a whole store stops, its clients must not forget all members but the last.
-    if (&status.unreachable | ended).len() * 2 < status.catalog_voters.len() {
+    let is_up = |node: &&NodeId| !status.unreachable.contains(node) && !ended.contains(node);
+    if status.catalog_voters.iter().filter(is_up).count() * 2 > status.catalog_voters.len() {
         status.unreachable.extend(ended);
     }
 }
@@ -207,6 +208,16 @@ mod tests {
         assert_eq!(status.unreachable, [].into());
         hide_ended(&mut status, &[TWO].into());
         assert_eq!(status.unreachable, [TWO].into());
+    }
+
+    #[test]
+    fn members_without_a_vote_do_not_count_against_that_majority() {
+        let mut status = MemberStatus {
+            catalog_voters: vec![ONE],
+            ..MemberStatus::default()
+        };
+        hide_ended(&mut status, &[TWO, THREE].into());
+        assert_eq!(status.unreachable, [TWO, THREE].into());
     }
 
     /// After `unsafe-recover`, the rows of the lost members stay until they are dropped.
