@@ -90,7 +90,8 @@ pub(super) async fn info_health(engine: &Engine, rights: &Rights<'_>) -> Value {
     };
     let mut backup_lag = Value::None;
     if rights.sees(AccessTarget::Store) {
-        backup_lag = backup.as_ref().map(super::backups::lag).into();
+        let scheduled = rights.state.backup_schedule().and(backup.as_ref());
+        backup_lag = scheduled.map(super::backups::lag).into();
         problems.extend(members);
     }
     match no_majority {

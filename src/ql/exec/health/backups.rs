@@ -1,4 +1,4 @@
-//! A backup that is late or damaged.
+//! A backup that is late or damaged, and a restore that makes no progress.
 
 use super::{Problem, WARNING};
 use crate::exec::Engine;
@@ -6,9 +6,11 @@ use crate::exec::backups::lag;
 use backup::Status;
 use cluster::catalog::CatalogState;
 
-/// `None` if the backup is off, or if the catalog's leader does not answer. Other problems report that.
+/// `None` if neither the backup nor a restore runs, or if the catalog's leader does not answer. Other problems report that.
 pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<Status> {
-    catalog.backup_schedule()?;
+    if catalog.backup_schedule().is_none() && catalog.running_restores().next().is_none() {
+        return None;
+    }
     engine.backup.as_ref()?.status().await.ok()
 }
 
@@ -22,6 +24,11 @@ pub(super) fn problems(status: &Status) -> Vec<Problem> {
     if let Some(object) = &status.damaged {
         let what = format!("the object {object} of the backup is lost or damaged");
         let advice = "The members upload its records again. Find out what else changes the bucket.";
+        problems.push(Problem::new(WARNING, "backup", what, advice));
+    }
+    if status.restore.why.is_some() {
+        let what = "a restore repeats a step that has failed".to_owned();
+        let advice = "INFO FOR BACKUP says why. The restore goes on once that is mended, and CANCEL RESTORE ends it.";
         problems.push(Problem::new(WARNING, "backup", what, advice));
     }
     problems

@@ -183,6 +183,26 @@ fn a_restore_serves_nothing_until_its_end_survives_a_kill_and_can_be_cancelled()
 }
 
 #[test]
+fn health_warns_while_a_restore_cannot_read_the_bucket() {
+    let bucket = Folder::new();
+    drop(bucket.node());
+    // A link to itself is there, but can't be read.
+    let object = bucket.objects("data").remove(0);
+    let aside = bucket.0.path().join("aside");
+    fs::rename(&object, &aside).expect("an object");
+    std::os::unix::fs::symlink(&object, &object).expect("a link");
+
+    let node = bucket.empty_node();
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.ask("RESTORE STORE"));
+        until_says(&node, "INFO FOR HEALTH", "a restore repeats a step");
+        fs::rename(aside, object).expect("an object");
+        until_says(&node, "INFO FOR BACKUP", "state: 'done'");
+    });
+    assert_says(&node, "INFO FOR HEALTH", "state: 'ok'");
+}
+
+#[test]
 fn a_stop_of_the_backup_does_not_shorten_keep() {
     let script = "ALTER STORE BACKUP KEEP 720h; ALTER STORE BACKUP NONE; ALTER STORE BACKUP; INFO FOR BACKUP";
     assert_says(&Folder::new().node(), script, "keep: 720h");
