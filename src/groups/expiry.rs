@@ -12,7 +12,7 @@ use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
 use broker::{PositionError, ReaderChange, StoredReader};
 use cluster::catalog::Scope;
-use cluster::catalog::{CatalogCommand, CatalogFailure, GroupRecord};
+use cluster::catalog::{CatalogCommand, CatalogFailure};
 use futures::future::join_all;
 use partition_log::Offset;
 use std::collections::BTreeMap;
@@ -20,6 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 /// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -174,20 +175,28 @@ impl Coordinator {
 
     /// Deletes the catalog's records of those groups that are not in use. If this fails, the next check does it.
     ///
-    /// They are marked first. A commit before that shows in the second look, and a later one takes the mark away. So this
-    /// node may end at any step.
+    /// They are marked first. A commit that begins before the second look shows in it, and a later one takes the mark away.
+    /// So this node may end at any step.
     pub(super) async fn remove_records(&self, database: DatabaseId, groups: &[Arc<str>]) {
         let catalog = self.broker.catalog();
+        let removal = Uuid::new_v4();
         let remove = async {
-            if let Some(groups) = self.unused_groups(database, groups, |record| !record.is_ending).await {
-                catalog
-                    .propose(CatalogCommand::MarkEndingGroups { database, groups })
-                    .await?;
-            }
-            if let Some(groups) = self.unused_groups(database, groups, |record| record.is_ending).await {
-                catalog
-                    .propose(CatalogCommand::ForgetGroups { database, groups })
-                    .await?;
+            let Some(marked) = self.unused_groups(database, groups).await else {
+                return Ok(());
+            };
+            let mark = CatalogCommand::MarkEndingGroups {
+                database,
+                groups: marked,
+                removal,
+            };
+            catalog.propose(mark).await?;
+            if let Some(groups) = self.unused_groups(database, groups).await {
+                let forget = CatalogCommand::ForgetGroups {
+                    database,
+                    groups,
+                    removal,
+                };
+                catalog.propose(forget).await?;
             }
             Ok::<_, CatalogFailure>(())
         };
@@ -196,19 +205,11 @@ impl Coordinator {
         }
     }
 
-    /// Those of the groups that have such a record, and are not in use. `None` if there are none.
-    async fn unused_groups(
-        &self,
-        database: DatabaseId,
-        groups: &[Arc<str>],
-        matches: fn(&GroupRecord) -> bool,
-    ) -> Option<Vec<String>> {
+    /// Those of the groups that have a record, and are not in use. `None` if there are none.
+    async fn unused_groups(&self, database: DatabaseId, groups: &[Arc<str>]) -> Option<Vec<String>> {
         let view = self.broker.catalog().view();
         let term = self.confirm(database).await.ok()?;
-        let has_record = |group: &str| {
-            view.records_of_group(group)
-                .any(|record| record.database == database && matches(record))
-        };
+        let has_record = |group: &str| view.records_of_group(group).any(|record| record.database == database);
         let unused = groups
             .iter()
             .filter(|group| has_record(group) && !self.is_in_use(database, group));

@@ -14,7 +14,7 @@ use broker::{MemberRows, Position, ReaderChange};
 use cluster::catalog::Scope;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::PartitionId;
+use storage::ids::{DatabaseId, PartitionId};
 
 /// A partition in an OffsetCommit request.
 #[derive(Clone, Debug)]
@@ -51,17 +51,17 @@ impl Coordinator {
         let begun = home
             .database()
             .map(|database| self.commits.begin(database, &address.group));
-        let topics = self.topics();
-        let checked = self.step(address, home, None, |live, now| {
-            live.group.check_commit(claim, &mut commits, &topics, now)
-        });
-        match checked.await? {
-            GroupLookup::Live(checked) => self.confirm_refusal(home, checked.err()).await.and(checked)?,
-            GroupLookup::Stored(Some(stored)) if stored.is_share => return Err(GroupError::WrongType),
-            // A group without members accepts only commits that claim no membership.
-            GroupLookup::Stored(_) if claim.generation < 0 => {}
-            GroupLookup::Stored(None) => return Err(GroupError::UnknownGroup),
-            GroupLookup::Stored(Some(_)) => return Err(GroupError::UnknownMember),
+        self.check_commit(address, home, claim, &mut commits).await?;
+        // Until its first offsets, a group may look unused, and this node's catalog may not show that its record is being
+        // removed. The pending commit stops later removals.
+        if let Some(database) = home.database()
+            && self.is_first_commit(address, database, &commits)
+        {
+            if self.placement.record(address, database).await? != home {
+                return Err(GroupError::NotCoordinator);
+            }
+            // The member may have lost its partitions meanwhile.
+            self.check_commit(address, home, claim, &mut commits).await?;
         }
         // The request has no partitions, so there is nothing to write.
         let Some(database) = home.database() else { return Ok(()) };
@@ -91,13 +91,37 @@ impl Coordinator {
             drop(begun);
             changed
         });
-        work.await.map_err(|_| GroupError::CoordinatorNotAvailable)??;
-        // The record of a group without offsets may have been removed meanwhile.
-        let address = GroupAddress {
-            default_database: Some(database),
-            ..address.clone()
-        };
-        self.placement.record_home(&address).await.map(drop)
+        Ok(work.await.map_err(|_| GroupError::CoordinatorNotAvailable)??)
+    }
+
+    async fn check_commit(
+        &self,
+        address: &GroupAddress,
+        home: Scope,
+        claim: &MemberClaim,
+        commits: &mut Vec<PartitionCommit>,
+    ) -> Result<(), GroupError> {
+        let topics = self.topics();
+        let checked = self.step(address, home, None, |live, now| {
+            live.group.check_commit(claim, commits, &topics, now)
+        });
+        match checked.await? {
+            GroupLookup::Live(checked) => self.confirm_refusal(home, checked.err()).await.and(checked),
+            GroupLookup::Stored(Some(stored)) if stored.is_share => Err(GroupError::WrongType),
+            // A group without members accepts only commits that claim no membership.
+            GroupLookup::Stored(_) if claim.generation < 0 => Ok(()),
+            GroupLookup::Stored(None) => Err(GroupError::UnknownGroup),
+            GroupLookup::Stored(Some(_)) => Err(GroupError::UnknownMember),
+        }
+    }
+
+    /// Whether these are the first offsets of a group that needs a record. The users of a database find theirs without one.
+    fn is_first_commit(&self, address: &GroupAddress, database: DatabaseId, commits: &[PartitionCommit]) -> bool {
+        let has_offsets = |stored: &StoredReader| !stored.positions.is_empty();
+        let reader = reader_name(&address.group);
+        address.scope != Scope::Database(database)
+            && commits.iter().any(|commit| commit.offset >= Offset(0))
+            && self.broker.positions.local_reader(database, &reader, has_offsets) != Some(true)
     }
 
     /// The group's committed offsets, including all commits accepted before. Empty for an unknown group. If they can't

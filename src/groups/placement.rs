@@ -104,10 +104,16 @@ impl GroupPlacement {
         let view = self.broker.catalog().view();
         let home = address.home_with_topics(&view);
         let known = view.group_record(address.scope, &address.group);
-        let is_new = address.topic_database.is_some() && known.is_none_or(|record| record.is_ending);
-        let Some(database) = home.database().filter(|_| is_new) else {
-            return Ok(home);
-        };
+        let is_new = address.topic_database.is_some() && known.is_none_or(|record| record.removal.is_some());
+        match home.database().filter(|_| is_new) {
+            Some(database) => self.record(address, database).await,
+            None => Ok(home),
+        }
+    }
+
+    /// Records a database for the group, whatever this node's catalog shows, and stops a removal of its record. Returns its
+    /// home, which differs if another database was recorded first.
+    pub async fn record(&self, address: &GroupAddress, database: DatabaseId) -> Result<Scope, GroupError> {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
@@ -116,9 +122,11 @@ impl GroupPlacement {
             scope: address.scope,
             database,
             account: address.account,
-            is_ending: false,
+            removal: None,
         };
-        let recorded = if known.is_some() || view.has_room_for_group(&record) {
+        let view = self.broker.catalog().view();
+        let recorded = if view.group_record(address.scope, &address.group).is_some() || view.has_room_for_group(&record)
+        {
             Box::pin(self.broker.catalog().propose(CatalogCommand::RecordGroup(record))).await
         } else {
             Err(CatalogError::NoRoom.into())
@@ -126,7 +134,7 @@ impl GroupPlacement {
         match recorded {
             Ok(CatalogReply::Database(decided)) => Ok(Scope::Database(decided)),
             // The users of a database need no record. It only lets the tools of other users find the group.
-            _ if home == address.scope => Ok(home),
+            _ if address.scope == Scope::Database(database) => Ok(address.scope),
             Err(CatalogFailure::Refused(CatalogError::NoRoom)) => Err(GroupError::NoRoomForOffsets),
             Ok(_) | Err(CatalogFailure::Refused(_)) => Err(GroupError::CoordinatorNotAvailable),
             Err(CatalogFailure::Range(error)) => Err(error.into()),

@@ -206,10 +206,18 @@ pub enum CatalogCommand {
     DropTopic { topic: TopicId },
     /// Records the database of a group. The first record for its scope wins.
     RecordGroup(GroupRecord),
-    /// Marks the records of unused groups as ending, as far as they name this database.
-    MarkEndingGroups { database: DatabaseId, groups: Vec<String> },
-    /// Removes those of them that are still marked.
-    ForgetGroups { database: DatabaseId, groups: Vec<String> },
+    /// Marks the records of unused groups with the id of a removal, as far as they name this database.
+    MarkEndingGroups {
+        database: DatabaseId,
+        groups: Vec<String>,
+        removal: Uuid,
+    },
+    /// Removes those of them that still have this mark, and no queues.
+    ForgetGroups {
+        database: DatabaseId,
+        groups: Vec<String>,
+        removal: Uuid,
+    },
     /// Sets or removes settings of a group.
     AlterGroup {
         scope: Scope,

@@ -389,8 +389,16 @@ impl CatalogState {
                 self.redirect_dead_letters(topic, &group, &to)?
             }
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),
-            CatalogCommand::MarkEndingGroups { database, groups } => self.mark_ending_groups(database, &groups),
-            CatalogCommand::ForgetGroups { database, groups } => self.forget_groups(database, &groups),
+            CatalogCommand::MarkEndingGroups {
+                database,
+                groups,
+                removal,
+            } => self.mark_ending_groups(database, &groups, removal),
+            CatalogCommand::ForgetGroups {
+                database,
+                groups,
+                removal,
+            } => self.forget_groups(database, &groups, removal),
             CatalogCommand::OnBehalfOf { by, command } if self.has_same_rights(by) => {
                 return self.apply_command(*command);
             }

@@ -161,7 +161,7 @@ impl Mapping<'_> {
             scope,
             database,
             account: self.account(account),
-            is_ending: false,
+            removal: None,
         }));
         database
     }

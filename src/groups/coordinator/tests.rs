@@ -193,6 +193,8 @@ async fn offset_fetch_includes_pending_commits() {
     let address = at("billing", Some(&topic));
     let (member, generation) = settle(&groups, &address).await;
     let me = claim(&member, generation);
+    // The first commit also waits for the catalog, so one poll would not submit it.
+    groups.commit(&address, &me, commit(&topic, 0, 0)).await.unwrap();
     for offset in 1..50 {
         let begun = groups.commit(&address, &me, commit(&topic, 0, offset));
         let mut begun = std::pin::pin!(begun);
@@ -352,6 +354,59 @@ async fn a_group_recreated_during_its_removal_keeps_its_database() {
     groups.remove_records(topic.database, &[address.group]).await;
     let recorded = store.broker.catalog().view().group_database(Scope::Store, "g");
     assert_eq!(recorded, Some(topic.database));
+}
+
+/// On one thread, so that the commit begins before the mark is applied.
+#[tokio::test]
+async fn a_first_commit_stops_a_removal_that_its_coordinator_has_not_seen() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let address = at("g", Some(&topic));
+    groups.placement.record_home(&address).await.unwrap();
+
+    let catalog = store.broker.catalog();
+    let (database, removal) = (topic.database, uuid::Uuid::new_v4());
+    let mark = CatalogCommand::MarkEndingGroups {
+        database,
+        groups: vec!["g".into()],
+        removal,
+    };
+    let no_member = claim("", -1);
+    let first_commit = groups.commit(&address, &no_member, commit(&topic, 0, 1));
+    let (marked, committed) = futures::join!(catalog.propose(mark), first_commit);
+    assert!(marked.is_ok() && committed.is_ok());
+    let forget = CatalogCommand::ForgetGroups {
+        database,
+        groups: vec!["g".into()],
+        removal,
+    };
+    catalog.propose(forget).await.unwrap();
+    assert_eq!(catalog.view().group_database(Scope::Store, "g"), Some(database));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_first_commit_writes_nothing_to_the_catalog() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let address = at("g", Some(&topic));
+    let (_, generation) = settle(&groups, &address).await;
+    let next_index = || async {
+        store
+            .broker
+            .catalog()
+            .propose_at(CatalogCommand::ReadBarrier)
+            .await
+            .unwrap()
+            .0
+            .0
+    };
+    let before = next_index().await;
+    let stranger = claim("stranger", generation);
+    let refused = groups.commit(&address, &stranger, commit(&topic, 0, 1)).await;
+    assert_eq!(refused, Err(GroupError::UnknownMember));
+    assert_eq!(next_index().await, before + 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

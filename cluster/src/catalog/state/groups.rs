@@ -10,12 +10,12 @@ use crate::catalog::accounts::{Account, Charge, Charges};
 use crate::catalog::command::CatalogReply;
 use crate::catalog::error::{CatalogError, ObjectKind};
 use crate::catalog::group_settings::{GroupSetting, GroupSettings, SettingValue};
-use crate::catalog::model::is_default;
 use crate::catalog::model::{Database, Scope};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage::ids::{DatabaseId, NamespaceId, RangeId};
+use uuid::Uuid;
 
 /// The limit on the records of all groups, in bytes. A record takes about 200.
 pub const MAX_GROUP_RECORD_BYTES: u64 = 64 << 20;
@@ -32,9 +32,9 @@ pub struct GroupRecord {
     pub database: DatabaseId,
     /// Who pays for the record.
     pub account: Account,
-    /// Set while its coordinator is about to remove it. Recording the group again keeps it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_ending: bool,
+    /// The id of the removal that has marked it. Recording the group again takes the mark away, and so stops that removal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal: Option<Uuid>,
 }
 
 impl GroupRecord {
@@ -65,9 +65,9 @@ impl GroupRecords {
         self.by_id.insert((record.group.clone(), record.scope), record);
     }
 
-    pub(super) fn set_ending(&mut self, record: GroupRecord, is_ending: bool) {
+    pub(super) fn set_mark(&mut self, record: GroupRecord, removal: Option<Uuid>) {
         self.remove(&record);
-        self.insert(GroupRecord { is_ending, ..record });
+        self.insert(GroupRecord { removal, ..record });
     }
 
     fn remove(&mut self, record: &GroupRecord) {
@@ -159,7 +159,7 @@ impl CatalogState {
         let database = record.database;
         if let Some(known) = self.group_record(record.scope, &record.group).cloned() {
             let reply = CatalogReply::Database(known.database);
-            self.groups.set_ending(known, false);
+            self.groups.set_mark(known, None);
             return Ok(reply);
         }
         if self.coordinator_range(database).is_none() {
@@ -179,19 +179,18 @@ impl CatalogState {
         records.filter(|record| record.database == database).cloned().collect()
     }
 
-    pub(super) fn mark_ending_groups(&mut self, database: DatabaseId, groups: &[String]) {
+    pub(super) fn mark_ending_groups(&mut self, database: DatabaseId, groups: &[String], removal: Uuid) {
         for record in self.records_in(database, groups) {
-            self.groups.set_ending(record, true);
+            self.groups.set_mark(record, Some(removal));
         }
     }
 
-    pub(super) fn forget_groups(&mut self, database: DatabaseId, groups: &[String]) {
-        for record in self
-            .records_in(database, groups)
-            .iter()
-            .filter(|record| record.is_ending)
-        {
-            self.groups.remove(record);
+    pub(super) fn forget_groups(&mut self, database: DatabaseId, groups: &[String], removal: Uuid) {
+        for record in self.records_in(database, groups) {
+            let has_queues = self.share_queues(database, &record.group).next().is_some();
+            if record.removal == Some(removal) && !has_queues {
+                self.groups.remove(&record);
+            }
         }
         self.release_if_unused(database);
     }

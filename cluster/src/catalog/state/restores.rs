@@ -228,7 +228,7 @@ impl CatalogState {
         for record in records {
             let has_place = self.has_scope(record.scope) && self.coordinator_range(record.database).is_some();
             if let Some(known) = self.group_record(record.scope, &record.group).cloned() {
-                self.groups.set_ending(known, false);
+                self.groups.set_mark(known, None);
             } else if has_place {
                 self.groups.insert(record);
             }

@@ -1,8 +1,7 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
-use crate::catalog::Account;
-use crate::catalog::GroupSetting;
+use crate::catalog::{Account, GroupSetting};
 use proptest::prelude::*;
 
 fn started() -> CatalogState {
@@ -194,7 +193,7 @@ fn record(group: &str, scope: Scope, database: DatabaseId) -> CatalogCommand {
         scope,
         database,
         account: Account::default(),
-        is_ending: false,
+        removal: None,
     })
 }
 
@@ -204,12 +203,18 @@ fn forget(group: &str, database: DatabaseId) -> CatalogCommand {
 
 fn steps_to_forget(database: DatabaseId, group: &str) -> [CatalogCommand; 2] {
     let groups = vec![group.to_owned()];
+    let removal = Uuid::new_v4();
     [
         CatalogCommand::MarkEndingGroups {
             database,
             groups: groups.clone(),
+            removal,
         },
-        CatalogCommand::ForgetGroups { database, groups },
+        CatalogCommand::ForgetGroups {
+            database,
+            groups,
+            removal,
+        },
     ]
 }
 
@@ -221,6 +226,24 @@ fn a_group_that_commits_while_it_is_being_forgotten_keeps_its_record() {
     let [mark, forget] = steps_to_forget(database, "g");
     s.apply(CatalogCommand::Batch(vec![commit.clone(), mark, commit, forget]))
         .unwrap();
+    assert_eq!(s.group_database(Scope::Store, "g"), Some(database));
+}
+
+#[test]
+fn the_late_mark_of_another_removal_does_not_complete_a_stopped_one() {
+    let mut s = with_database();
+    let database = s.database("shop", "orders").unwrap().id;
+    let commit = record("g", Scope::Store, database);
+    let [mark, forget] = steps_to_forget(database, "g");
+    let [late_mark, _] = steps_to_forget(database, "g");
+    s.apply(CatalogCommand::Batch(vec![
+        commit.clone(),
+        mark,
+        commit,
+        late_mark,
+        forget,
+    ]))
+    .unwrap();
     assert_eq!(s.group_database(Scope::Store, "g"), Some(database));
 }
 

@@ -144,7 +144,7 @@ async fn a_new_group_can_read_when_the_catalog_is_full_of_groups() {
         scope: Scope::Store,
         database: topic.database,
         account,
-        is_ending: false,
+        removal: None,
     };
     store
         .broker
