@@ -233,6 +233,9 @@ impl CatalogState {
         group: &str,
         to: &DeadLetterTopic,
     ) -> Result<(), CatalogError> {
+        if self.message_queues(topic, group).next().is_none() {
+            return Err(unknown(ObjectKind::Group, group));
+        }
         self.queues = self.queues.with_changed(self.message_queues(topic, group), |queue| {
             if let QueueKind::Message { rules, .. } = &mut queue.kind {
                 rules.dead_letters = Some(to.clone());

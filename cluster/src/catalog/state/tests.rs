@@ -1,7 +1,7 @@
 use super::super::command::{TopicChange, TopicSpec};
 use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
-use crate::catalog::{Account, GroupSetting};
+use crate::catalog::{Account, DeadLetterTopic, GroupSetting};
 use proptest::prelude::*;
 
 fn started() -> CatalogState {
@@ -351,6 +351,21 @@ fn a_full_database_can_change_its_retention_and_leaves_room_for_others() {
     );
     assert_eq!(alter(TopicChange::RetainMs(Some(86_400_000))), Ok(()));
     s.apply(database("shop", "other")).unwrap();
+}
+
+#[test]
+fn the_dead_letters_of_a_dropped_group_cannot_be_redirected() {
+    let to = DeadLetterTopic {
+        path: ["shop", "orders", "dead"].map(String::from),
+        name: "dead".into(),
+        user: None,
+    };
+    let redirect = CatalogCommand::RedirectDeadLetters {
+        topic: TopicId(1),
+        group: "g".into(),
+        to: Box::new(to),
+    };
+    assert!(matches!(started().apply(redirect), Err(CatalogError::Unknown { .. })));
 }
 
 #[test]
