@@ -66,6 +66,21 @@ fn taskiq_runs_its_tasks_and_claims_those_of_a_dead_worker() {
 }
 
 #[test]
+fn a_blocked_consumer_learns_that_its_group_was_destroyed() {
+    let node = super::node();
+    let [mut blocked, mut redis] = [(); 2].map(|()| Wire::connect(node.resp));
+    assert_eq!(redis.ask(&["XGROUP", "CREATE", "jobs", "g", "$"]), "+OK");
+    let read = ["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "jobs", ">"];
+    blocked.send(&read).expect("sent");
+    until("the consumer has begun to read", || {
+        redis.ask(&["XINFO", "CONSUMERS", "jobs", "g"]) != "[]"
+    });
+    assert_eq!(redis.ask(&["XGROUP", "DESTROY", "jobs", "g"]), ":1");
+    let answer = blocked.next().expect("an answer");
+    assert!(answer.starts_with("-NOGROUP"), "{answer}");
+}
+
+#[test]
 fn a_blocked_consumer_goes_on_through_the_loss_of_the_leader() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("jobs", 1);

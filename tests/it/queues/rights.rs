@@ -56,6 +56,27 @@ fn a_dead_letter_needs_the_right_to_write_when_it_is_written() {
 }
 
 #[test]
+fn dead_letters_count_against_the_quota_of_the_user_who_chose_their_topic() {
+    let node = with_users();
+    let large = format!("CREATE jobs = {{ text: '{}' }}", "x".repeat(200_000));
+    run(&node, "root", &format!("{large}; {large}"));
+    let grants = "GRANT read ON jobs TO app; GRANT write ON dead TO app; GRANT all ON GROUP 'g' TO app";
+    run(&node, "root", grants);
+    run(&node, "app", DEFINE);
+    let start = "ALTER QUOTA FOR USER app WRITE 100; ALTER GROUP 'g' ON TOPIC jobs START AT 6";
+    run(&node, "root", start);
+    // The first letter leaves a debt of half an hour.
+    for position in [6, 7] {
+        let reject = format!("READ FROM jobs FOR CONSUMER 'g' WAIT 30s; NACK jobs FOR CONSUMER 'g' AT {position}");
+        run(&node, "root", &reject);
+    }
+    until("the node refuses", || node.log().contains("above its quota"));
+    assert_eq!(run(&node, "root", "READ FROM dead AFTER 1"), "");
+    let lift = "ALTER QUOTA FOR USER app WRITE NONE; READ FROM dead AFTER 1 WAIT 30s";
+    assert!(run(&node, "root", lift).contains("position: 7"));
+}
+
+#[test]
 fn another_user_can_take_over_the_dead_letters_of_a_dropped_user() {
     const ALTER: &str = "ALTER GROUP 'g' ON TOPIC jobs DEAD LETTER TO dead";
     let node = with_users();

@@ -9,6 +9,10 @@ use harness::install;
 use harness::process::Process;
 use harness::program::piped;
 use harness::wait::{TIMEOUT, poll, until, until_some};
+use harness::wire::Wire;
+use kafka_protocol::ResponseError::ShareSessionLimitReached;
+use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, GroupId, ShareFetchRequest, ShareFetchResponse};
 use std::collections::BTreeSet;
 use std::process::Command;
 use tempfile::TempDir;
@@ -190,6 +194,28 @@ fn both_clients_and_kafkas_tool_work_behind_one_address() {
     }
     workers.share_groups("--delete --group workers");
     until_says(node, "INFO FOR QUEUES", "[]");
+}
+
+#[test]
+#[ignore = "slow"]
+fn large_sessions_share_a_bounded_room_and_small_ones_need_none() {
+    let node = super::node();
+    let open = |partitions: i32| {
+        let partitions = (0..partitions).map(|index| FetchPartition::default().with_partition_index(index));
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(GroupId("g".into())))
+            .with_member_id(Some("m".into()))
+            .with_topics(vec![FetchTopic::default().with_partitions(partitions.collect())]);
+        let mut wire = Wire::connect(node.kafka);
+        let answer: ShareFetchResponse = wire.call(ApiKey::ShareFetch, 2, &request);
+        (answer.error_code, wire)
+    };
+    let mut large: Vec<_> = (0..50).map(|_| open(10_000)).collect();
+    assert!(large.iter().all(|(code, _)| *code == 0));
+    assert_eq!(open(257).0, ShareSessionLimitReached.code());
+    assert_eq!(open(256).0, 0);
+    large.pop();
+    until("the closed connection gives its room back", || open(10_000).0 == 0);
 }
 
 /// `TESSARIDB_KILLS=30` runs it with a million records.
