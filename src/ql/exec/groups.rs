@@ -5,7 +5,7 @@ use super::super::nearest::MAX_CANDIDATES;
 use super::super::value::Value;
 use super::ANSWER_BYTES;
 use super::OBJECT_BYTES;
-use super::leader_retry::retry_without_leader;
+use super::leader_retry::{retry_without_leader, with_commit_timeout};
 use super::readers::{is_recorded, kafka_scope};
 use super::rights::Rights;
 use crate::MessagePosition;
@@ -272,6 +272,29 @@ impl GroupDirectory {
             Ok(_) => Ok(()),
             Err(GroupError::NoRoomForOffsets) => Err(CatalogError::NoRoom.into()),
             Err(error) => Err(list_error(error)),
+        }
+    }
+
+    /// Records a group again after a statement has set what may be its first positions. Until then it may have looked unused,
+    /// so a removal of its records may be under way. A failure is only logged, because the positions are stored.
+    pub(super) async fn keep_records(&self, group: &str, database: DatabaseId, rights: &Rights<'_>) {
+        let known = rights
+            .state
+            .records_of_group(group)
+            .filter(|record| record.database == database);
+        let mut scopes: Vec<_> = known.map(|record| (record.scope, record.account)).collect();
+        if scopes.is_empty() {
+            scopes.push((kafka_scope(rights, database), rights.access.account()));
+        }
+        for (scope, account) in scopes {
+            let address = GroupAddress {
+                account,
+                ..GroupAddress::new(group, scope)
+            };
+            let recorded = with_commit_timeout(self.coordinator.placement.record(&address, database)).await;
+            if !matches!(recorded, Ok(Ok(_))) {
+                tracing::info!(group, "can't record the group again; its next commit will");
+            }
         }
     }
 

@@ -184,8 +184,15 @@ impl MessageReader {
         changes.extend(
             (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.rights.access.account().for_readers())),
         );
+        let moves_stored = |change: &ReaderChange| matches!(change, ReaderChange::SetIf(_, Some(_), _));
+        let may_be_first = !changes.is_empty() && !changes.iter().any(moves_stored);
         match with_commit_timeout(self.broker.positions.change(database, consumer, changes)).await? {
-            Ok(()) => Ok(Some(work.answer(scan, notes))),
+            Ok(()) => {
+                if may_be_first && let Some(group) = group_of_reader(consumer) {
+                    self.groups.keep_records(group, database, work.rights).await;
+                }
+                Ok(Some(work.answer(scan, notes)))
+            }
             Err(PositionError::Moved) => Ok(None),
             Err(error) => Err(error.into()),
         }

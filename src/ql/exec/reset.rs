@@ -100,6 +100,7 @@ async fn reset_once(
         changes.push(ReaderChange::ChargeTo(rights.access.account()));
         let reader = reader_name(&group.group);
         with_commit_timeout(broker.positions.change(database, &reader, changes)).await??;
+        groups.keep_records(&group.group, database, rights).await;
     }
     Ok(Value::Array(rows))
 }
