@@ -16,6 +16,8 @@ pub fn kafka_home(repository: &Path) -> Result<PathBuf> {
             .arg(pom)
             .arg("dependency:copy-dependencies")
             .arg(format!("-DoutputDirectory={}", home.join("libs").display()))
+            // A load prints only its result.
+            .stdout(std::io::stderr())
             .status()
             .context("mvn")?;
         ensure!(status.success(), "mvn could not fetch Apache Kafka");
