@@ -92,7 +92,7 @@ fn redis_py_appends_and_reads_in_both_versions_of_the_protocol() {
         json!({"client": "two", "call": "xtrim", "args": ["t"], "kwargs": {"minid": format!("{}-0", last + 1)}});
     assert_eq!(python.ask(&trimmed), json!({"ok": last}));
     assert_eq!(python.ok("two", "xlen", json!(["t"])), json!(200));
-    assert_eq!(python.ok("two", "command_count", json!([])), json!(22));
+    assert_eq!(python.ok("two", "command_count", json!([])), json!(31));
     assert!(python.ok("two", "info", json!([]))["redis_version"].is_string());
 }
 
