@@ -125,14 +125,8 @@ fn a_pending_record_becomes_idle_after_the_clock_is_set_back() {
     for (now_ms, expected) in [(0, 0), (10, 1)] {
         queue.command.now_ms = now_ms;
         assert_eq!(queue.apply(WindowChange::Claim(claim.clone())).unwrap().count, expected);
-        assert!(
-            queue
-                .window()
-                .spans
-                .workers()
-                .values()
-                .all(|known| known.active_ms == now_ms)
-        );
+        let workers = queue.window().spans.workers();
+        assert!(workers.values().all(|known| known.active_ms == now_ms));
     }
 }
 
