@@ -99,8 +99,10 @@ fn locks_and_delays_keep_their_length_when_the_clock_is_set_back() {
     let mut queue = Fixture::new();
     queue.command.now_ms = MONTH_MS;
     queue.acquire(0..2);
-    let mut delayed = Acknowledgements::default();
-    delayed.delay_ms = 50;
+    let mut delayed = Acknowledgements {
+        delay_ms: 50,
+        ..Acknowledgements::default()
+    };
     delayed.push(Release, 1..2);
     queue.apply(WindowChange::Acknowledge(delayed)).unwrap();
 
