@@ -220,6 +220,14 @@ impl Process {
         self.child.as_ref().expect("running").signal(signal);
     }
 
+    /// Stops the process, and waits until none of its threads runs.
+    pub fn freeze(&self) {
+        self.signal(libc::SIGSTOP);
+        // SAFETY: waits for a child, and asks for no status.
+        let stopped = unsafe { libc::waitpid(self.pid() as i32, std::ptr::null_mut(), libc::WUNTRACED) };
+        assert_eq!(stopped, self.pid() as i32);
+    }
+
     /// The most memory that the process has had resident.
     pub fn peak_memory_kib(&self) -> u64 {
         peak_memory_kib(self.pid())

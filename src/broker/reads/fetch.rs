@@ -14,7 +14,8 @@
 use crate::reads::local::ServedPartition;
 use crate::{AccessError, LocalReader, PartitionOffsets};
 use cluster::catalog::Topic;
-use partition_log::{DiskAccess, Offset, PlannedRead, ReadLimit, Slice};
+use partition_log::{DiskAccess, Offset, PlannedRead, ReadError, ReadLimit, Slice};
+use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
 /// Maximal number of concurrent cold reads. Further ones queue, so that other blocking work gets threads, too.
@@ -73,16 +74,22 @@ pub struct ReadPass {
     next: Vec<PlannedRead>,
     /// Whether any of those begins on the disk.
     is_next_cold: bool,
+    /// The partitions whose lead was confirmed for this fetch.
+    confirmed: BTreeSet<PartitionId>,
+    /// The others that were refused, because the client is ahead of their logs.
+    doubted: BTreeSet<PartitionId>,
 }
 
 impl ReadPass {
-    fn new(left: ReadLimit, disk: DiskAccess) -> Self {
+    fn new(left: ReadLimit, disk: DiskAccess, confirmed: BTreeSet<PartitionId>) -> Self {
         Self {
             left,
             disk,
             cold: Vec::new(),
             next: Vec::new(),
             is_next_cold: false,
+            confirmed,
+            doubted: BTreeSet::new(),
         }
     }
 
@@ -90,14 +97,19 @@ impl ReadPass {
     /// will run again.
     ///
     /// # Errors
-    /// Those of `fetch`.
+    /// Those of `fetch`, and [`AccessError::NotLeader`] for a client that is ahead of a leader whose lead is not confirmed.
     pub fn read(
         &mut self,
         partition: PartitionId,
         from: &FetchFrom,
         fetch: impl FnOnce(ReadLimit, DiskAccess) -> Result<Option<Fetched>, AccessError>,
     ) -> Result<Option<Fetched>, AccessError> {
-        let fetched = fetch(self.left, self.disk)?;
+        let fetched = fetch(self.left, self.disk);
+        if is_client_ahead(&fetched) && !self.confirmed.contains(&partition) {
+            self.doubted.insert(partition);
+            return Err(AccessError::NotLeader);
+        }
+        let fetched = fetched?;
         let max_bytes = from.max_bytes.min(self.left.max_bytes);
         let planned = |offset| PlannedRead {
             partition,
@@ -121,6 +133,17 @@ impl ReadPass {
         self.left.max_bytes = self.left.max_bytes.saturating_sub(bytes);
         self.left.first_whole &= bytes == 0;
         Ok(fetched)
+    }
+}
+
+/// Whether a result says that the client has read more than the log has.
+fn is_client_ahead(result: &Result<Option<Fetched>, AccessError>) -> bool {
+    match result {
+        Ok(Some(fetched)) => fetched.diverging.is_some(),
+        Err(AccessError::Read(ReadError::OutOfRange {
+            requested, log_start, ..
+        })) => requested >= log_start,
+        Ok(None) | Err(_) => false,
     }
 }
 
@@ -170,11 +193,18 @@ impl LocalReader {
     }
 
     /// Reads several partitions within one limit. `pass` reads each with [`ReadPass::read`]. It runs again if data had
-    /// to be loaded from the disk, and its last result counts.
+    /// to be loaded from the disk, or a lead had to be confirmed. Its last result counts.
     pub async fn read_pass<T>(&self, limit: ReadLimit, mut pass: impl FnMut(&mut ReadPass) -> T) -> T {
+        let mut confirmed = None;
         for _ in 0..MAX_WARM_PASSES {
-            let mut reads = ReadPass::new(limit, DiskAccess::Avoid);
+            let mut reads = ReadPass::new(limit, DiskAccess::Avoid, confirmed.clone().unwrap_or_default());
             let result = pass(&mut reads);
+            if confirmed.is_none() && !reads.doubted.is_empty() {
+                drop(result);
+                // Boxed, because it is rare, and every fetch would have its size.
+                confirmed = Some(Box::pin(self.confirm_leads(&reads.doubted)).await);
+                continue;
+            }
             if reads.is_next_cold || !reads.cold.is_empty() {
                 self.read_ahead([&reads.cold[..], &reads.next].concat());
             }
@@ -184,7 +214,11 @@ impl LocalReader {
             drop(result);
             self.warm(reads.cold).await;
         }
-        pass(&mut ReadPass::new(limit, DiskAccess::Wait))
+        pass(&mut ReadPass::new(
+            limit,
+            DiskAccess::Wait,
+            confirmed.unwrap_or_default(),
+        ))
     }
 
     /// Loads the data of these reads into the page cache, on a blocking thread.

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use cluster::catalog::Topic;
 use partition_log::{Offset, PartitionLog, ReadError};
 use record::{BatchHeader, BatchLimits, find_by_timestamp};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 
 /// What to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,11 +95,22 @@ impl PartitionQuery {
         let topic = topic.clone();
         Self { topic, index, query }
     }
+
+    pub(crate) fn id(&self) -> PartitionId {
+        PartitionId::new(self.topic.id.0, self.index)
+    }
 }
 
 impl LocalReader {
-    /// Runs a query on a partition that this node leads.
-    pub(crate) fn query_offset(&self, partition: &PartitionQuery) -> Result<OffsetQueryResult, AccessError> {
+    /// Runs a query on a partition that this node leads. `unconfirmed` comes from [`Self::unconfirmed`].
+    pub(crate) fn query_offset(
+        &self,
+        partition: &PartitionQuery,
+        unconfirmed: &BTreeSet<PartitionId>,
+    ) -> Result<OffsetQueryResult, AccessError> {
+        if unconfirmed.contains(&partition.id()) {
+            return Err(AccessError::NotLeader);
+        }
         let PartitionQuery { topic, index, query } = partition;
         let led = self.led_partition(topic, *index)?;
         let offsets = led.offsets();

@@ -23,9 +23,18 @@ impl Queries {
         let slow = queries
             .iter()
             .any(|partition| partition.query.is_slow() && self.local.leads(&partition.topic, partition.index));
+        let by_id: Vec<_> = queries
+            .iter()
+            .map(|partition| (partition.id(), partition.query))
+            .collect();
+        let unconfirmed = self.local.unconfirmed(&by_id).await;
         let answers = if slow {
             let (local, all) = (self.local.clone(), queries.clone());
-            let read = move || all.iter().map(|partition| local.query_offset(partition)).collect();
+            let read = move || {
+                all.iter()
+                    .map(|partition| local.query_offset(partition, &unconfirmed))
+                    .collect()
+            };
             match storage::threads::blocking(read).await {
                 Ok(answers) => answers,
                 Err(error) => return all_failed(queries.len(), &error),
@@ -33,7 +42,7 @@ impl Queries {
         } else {
             queries
                 .iter()
-                .map(|partition| self.local.query_offset(partition))
+                .map(|partition| self.local.query_offset(partition, &unconfirmed))
                 .collect()
         };
         self.remote.query_offsets(&queries, answers).await

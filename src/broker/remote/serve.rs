@@ -62,10 +62,13 @@ impl MemberServer {
                 let queries =
                     queries.map(|query| Some((PartitionId::new(query.topic, query.index), query.find?.into())));
                 let queries: Vec<_> = queries.collect::<Option<_>>().ok_or_else(unknown)?;
+                let unconfirmed = self.local.unconfirmed(&queries).await;
                 let query = move |server: &Self| {
                     let find = |(id, query): (PartitionId, _)| {
                         let (topic, index) = (server.topic(id)?, id.index);
-                        server.local.query_offset(&PartitionQuery { topic, index, query })
+                        server
+                            .local
+                            .query_offset(&PartitionQuery { topic, index, query }, &unconfirmed)
                     };
                     queries.into_iter().map(find).collect()
                 };

@@ -89,7 +89,11 @@ async fn remote_reads_equal_local_reads() {
             query,
         };
         let result = here.queries.query_offset(&topic, index, query).await.unwrap();
-        assert_eq!(result, there.local.query_offset(&partition).unwrap(), "{query:?}");
+        assert_eq!(
+            result,
+            there.local.query_offset(&partition, &Default::default()).unwrap(),
+            "{query:?}"
+        );
     }
     let run = here.queries.read_batches(&topic, index, Offset(12), 600).await.unwrap();
     let same = there

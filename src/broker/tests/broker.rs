@@ -22,7 +22,12 @@ use storage::ids::{DatabaseId, PartitionId, UserId};
 /// What a query finds in the first partition.
 fn find(store: &Store, topic: &Arc<Topic>, query: OffsetQuery) -> Option<(Offset, i64, i32)> {
     let query = PartitionQuery::new(topic, 0, query);
-    let found = store.broker.local.query_offset(&query).unwrap().found?;
+    let found = store
+        .broker
+        .local
+        .query_offset(&query, &Default::default())
+        .unwrap()
+        .found?;
     Some((
         found.offset,
         found.timestamp.unwrap_or(-1),

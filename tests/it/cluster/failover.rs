@@ -12,9 +12,14 @@
 
 use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
+use crate::support::requests::{batch, fetch_one, produce_one, topic_name};
 use chaos::Table;
 use harness::cluster::Cluster;
 use harness::wait::until;
+use harness::wire::Wire;
+use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use kafka_protocol::messages::{ApiKey, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
@@ -152,4 +157,37 @@ fn leaders_that_are_killed_cost_nothing_that_was_acknowledged() {
     for bootstrap in &bootstrap {
         acknowledged.check(bootstrap, TOPIC, PARTITIONS as i32);
     }
+}
+
+/// Regression: a consumer that had read from the next leader was sent back to the start of its partition.
+#[test]
+fn a_leader_that_is_cut_off_resets_no_consumer() {
+    let cluster = Cluster::form(MEMBERS);
+    cluster.define_topic("led", 1);
+    cluster.until_healthy(&[0, 1, 2]);
+    let leader = cluster.leading_members("led")[0];
+    let [mut fetches, mut epochs] = [(); 2].map(|()| Wire::connect(cluster.nodes[leader].kafka));
+    until("a record is stored", || {
+        produce_one(&mut fetches, TOPIC, batch(1)).0 == 0
+    });
+    let partition = OffsetForLeaderPartition::default().with_leader_epoch(1000);
+    let topic = OffsetForLeaderTopic::default()
+        .with_topic(topic_name(TOPIC))
+        .with_partitions(vec![partition]);
+    let validation = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
+    // Both at once, so that they arrive before the leader resigns.
+    let mut error_codes = || {
+        let sent = epochs.send(ApiKey::OffsetForLeaderEpoch, 4, &validation);
+        let fetched = fetch_one(&mut fetches, TOPIC, 1000);
+        let validated: OffsetForLeaderEpochResponse = epochs.receive(ApiKey::OffsetForLeaderEpoch, 4, sent);
+        [fetched.error_code, validated.topics[0].partitions[0].error_code]
+    };
+    until("a majority confirms the lead", || {
+        error_codes() == [OffsetOutOfRange.code(), 0]
+    });
+
+    for member in (0..MEMBERS).filter(|member| *member != leader) {
+        cluster.nodes[member].freeze();
+    }
+    assert_eq!(error_codes(), [NotLeaderOrFollower.code(); 2]);
 }
