@@ -175,7 +175,7 @@ impl RangeHost {
             () = has_ended => {}
             () = tokio::time::sleep(self.inner.log.config.election.1) => {}
         }
-        resign(local.raft(), progress.term, to).await?;
+        resign(local.raft(), progress.term).await?;
         self.campaign(&local, ElectionOrder::ALONE).await?;
         Err(ChangeError::Unknown("no new leader was elected in time"))
     }

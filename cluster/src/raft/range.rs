@@ -205,13 +205,13 @@ impl Range {
         self.abandon_commands();
         let Leadership { leader, term, .. } = *self.inner.leadership.borrow();
         if leader == Some(me)
-            && let Some(successor) = raft.voter_ids().find(|voter| *voter != me)
+            && raft.voter_ids().any(|voter| voter != me)
             && self.inner.resigned_in.swap(term, Relaxed) != term
         {
             tracing::warn!(range = %self.id(), term, "this node is cut off from most voters of a range, and resigns");
             let raft = raft.clone();
             // It fails only if the range has stopped.
-            tokio::spawn(async move { skip_to_term(&raft, term + 1, successor).await });
+            tokio::spawn(async move { skip_to_term(&raft, term + 1).await });
         }
     }
 

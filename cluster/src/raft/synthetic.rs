@@ -14,6 +14,10 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use storage::ids::NodeId;
 use storage::wal;
 
+/// The candidate of a forged vote. Answers carry that vote to the other members. One that found its own id there would take
+/// itself for a candidate, and would not give up the lead of an earlier term.
+const NO_MEMBER: NodeId = NodeId(0);
+
 /// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.
 ///
 /// Message: a leader transfer from that leader to itself.
@@ -29,10 +33,10 @@ pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types
 }
 
 /// Resigns as leader of `term` after a failed leader transfer. Once openraft's leader has begun a transfer, it accepts
-/// no commands, even if `successor` never learned of it.
+/// no commands, even if its successor never learned of it.
 ///
 /// Test: `writes_continue_after_a_failed_leader_transfer`.
-pub(super) async fn resign(raft: &Raft, term: u64, successor: NodeId) -> Result<(), Fatal<Types>> {
+pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
     let me = *raft.node_id();
     let leads = move |state: &RaftState<Types>| {
         let leader = state.vote_ref().leader_id;
@@ -41,24 +45,28 @@ pub(super) async fn resign(raft: &Raft, term: u64, successor: NodeId) -> Result<
     if !raft.with_raft_state(leads).await? {
         return Ok(());
     }
-    tracing::warn!(%successor, term, "leader transfer failed: this node resigns and a new election starts");
-    skip_to_term(raft, term + 1, successor).await
+    tracing::warn!(
+        term,
+        "leader transfer failed: this node resigns and a new election starts"
+    );
+    skip_to_term(raft, term + 1).await
 }
 
 /// Makes this node a follower in `term`, unless it is in that term or a later one.
 ///
-/// Message: a vote request of `candidate` for that term, which claims a complete log.
+/// Message: a vote request of [`NO_MEMBER`] for that term, which claims a complete log.
 ///
 /// Assumption: openraft grants a vote request with `leadership_transfer` despite its own lease, and steps down. The
-/// answer is dropped, so the vote elects no leader. A real request of `candidate` is still checked against the log.
+/// answer is dropped, so the vote elects no leader.
 ///
-/// Tests: `writes_continue_after_a_failed_leader_transfer`, `a_range_continues_in_a_raised_term`.
-pub(super) async fn skip_to_term(raft: &Raft, term: u64, candidate: NodeId) -> Result<(), Fatal<Types>> {
+/// Tests: `writes_continue_after_a_failed_leader_transfer`, `a_range_continues_in_a_raised_term`,
+/// `a_former_leader_steps_down_when_it_sees_the_vote_of_one_that_has_resigned`.
+pub(super) async fn skip_to_term(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
     let last = to_raft(wal::LogId {
         term: term.saturating_sub(1),
         index: u64::MAX,
     });
-    let mut vote = VoteRequest::new(Vote::new(term, candidate), Some(last));
+    let mut vote = VoteRequest::new(Vote::new(term, NO_MEMBER), Some(last));
     vote.leadership_transfer = true;
     match raft.vote(vote).await {
         Ok(_) => Ok(()),
@@ -76,8 +84,8 @@ pub(super) async fn skip_to_term(raft: &Raft, term: u64, candidate: NodeId) -> R
 ///
 /// Test: `a_raised_term_does_not_wait_for_the_leases`.
 pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Types>> {
-    skip_to_term(raft, term + 1, NodeId::default()).await?;
-    let transfer = TransferLeaderRequest::new(Vote::new(term + 1, NodeId::default()), *raft.node_id(), None);
+    skip_to_term(raft, term + 1).await?;
+    let transfer = TransferLeaderRequest::new(Vote::new(term + 1, NO_MEMBER), *raft.node_id(), None);
     Ok(raft.handle_transfer_leader(transfer).await?.is_ok())
 }
 

@@ -229,6 +229,24 @@ async fn writes_continue_after_a_failed_leader_transfer() {
     cluster.agree().await;
 }
 
+/// Regression test: the vote named the former leader. It kept its old lead, and stood for no further election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_steps_down_when_it_sees_the_vote_of_one_that_has_resigned() {
+    let mut cluster = RaftCluster::formed(2, config(), None).await;
+    let (leader, term) = cluster.led().await;
+    // The other one is where it would be after it had led the next term, and resigned.
+    let other = cluster.range(leader % 2 + 1);
+    crate::raft::synthetic::skip_to_term(other.raft(), term + 2)
+        .await
+        .unwrap();
+    until("a leader of a later term", || {
+        cluster.leader().is_some_and(|(_, now)| now > term + 2)
+    })
+    .await;
+    cluster.write(10, 10).await;
+    cluster.agree().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_range_continues_in_a_raised_term() {
     let mut cluster = RaftCluster::formed(3, config(), None).await;
