@@ -72,7 +72,7 @@ pub(super) async fn answer<Q: GroupRequest>(
         Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node, repeatable) => {
             handler.run(&refused(call), request).await
         }
-        Some(node) => match unless_abandoned(call, forward_request(call, node, &body, Q::TIMEOUT)).await {
+        Some(node) => match unless_abandoned(call, node, forward_request(call, node, &body, Q::TIMEOUT)).await {
             Some(Ok(answer)) => return Ok(answer.into()),
             Some(Err(_)) | None => handler.run(&refused(call), request).await,
         },
@@ -82,10 +82,14 @@ pub(super) async fn answer<Q: GroupRequest>(
 
 /// Gives up a commit once its client has disconnected. It may have been stuck in the network, while the client found the new
 /// coordinator and committed later offsets. In Kafka, the old coordinator refuses it.
-async fn unless_abandoned<T>(call: &KafkaCall, forwarded: impl Future<Output = T>) -> Option<T> {
+async fn unless_abandoned<T>(call: &KafkaCall, coordinator: NodeId, forwarded: impl Future<Output = T>) -> Option<T> {
     match call.api.key {
         ApiKey::OffsetCommit | ApiKey::AlterShareGroupOffsets => {
-            call.peer.disconnected.run_until_cancelled(forwarded).await
+            let disconnected = &call.peer.disconnected;
+            disconnected
+                .run_until_cancelled(call.pause_late_commit(coordinator))
+                .await?;
+            disconnected.run_until_cancelled(forwarded).await
         }
         _ => Some(forwarded.await),
     }
