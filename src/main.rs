@@ -3,6 +3,7 @@
 use anyhow::anyhow;
 use clap::error::ErrorKind;
 use shell::{Remote, ScriptTarget, Shell};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
@@ -18,7 +19,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Exit status if the configuration is invalid or the process can't start.
 const REFUSED: u8 = 2;
 
+/// Exit status after a panic in a background task. Rust uses the same for a panic of the main thread.
+const PANICKED: i32 = 101;
+
 fn main() -> ExitCode {
+    storage::tasks::on_panic(stop_after_panic);
     #[cfg(target_os = "linux")]
     use_small_pages();
     let config = match Config::read() {
@@ -110,6 +115,14 @@ fn use_small_pages() {
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
 
+/// Ends the process at once, because an orderly stop may wait for the task that is gone. Acknowledged data is durable,
+/// and the next start recovers as after a crash.
+fn stop_after_panic(task: &str, message: &str) -> ! {
+    let line = format!("tessaridb: stopping, because the background task {task} panicked: {message}");
+    let _ = OneLine.write_all(line.as_bytes());
+    std::process::exit(PANICKED)
+}
+
 fn refuse(why: &str) -> ExitCode {
     eprintln!("tessaridb: {}", why.trim_end());
     ExitCode::from(REFUSED)
@@ -155,14 +168,15 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
 /// Writes each event to standard error as one line. Else a client could forge lines of the audit log by a name that it chooses.
 struct OneLine;
 
-impl std::io::Write for OneLine {
+impl Write for OneLine {
     fn write(&mut self, event: &[u8]) -> std::io::Result<usize> {
         let line = String::from_utf8_lossy(event)
             .trim_end()
             .replace('\n', r"\n")
             .replace('\r', r"\r")
             + "\n";
-        std::io::stderr().write_all(line.as_bytes())?;
+        // The log's disk may be full, or its terminal closed. The logger would panic while it reports that.
+        let _ = std::io::stderr().write_all(line.as_bytes());
         Ok(event.len())
     }
 

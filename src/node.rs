@@ -45,6 +45,7 @@ use monitoring::load::LoadMeter;
 use ql::exec::{Engine, Settings};
 use std::io;
 use std::sync::Arc;
+use storage::tasks;
 use tokio::task::JoinSet;
 
 /// Runs a node until SIGTERM, SIGINT, or a fatal error.
@@ -92,7 +93,7 @@ impl Node {
             max_message_bytes: settings.max_message_bytes,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(dead_letters.run());
+        tasks::spawn_in(&mut tasks, "dead-letters", dead_letters.run());
         let load = LoadMeter::start(
             store.host.clone(),
             &store.logs,

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use storage::tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -157,7 +158,7 @@ impl Routes {
         };
         let now = *leadership.borrow_and_update();
         update(now);
-        tokio::spawn(async move {
+        tasks::spawn("routes", async move {
             while leadership.changed().await.is_ok() {
                 let now = *leadership.borrow_and_update();
                 update(now);

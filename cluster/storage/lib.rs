@@ -14,5 +14,10 @@ pub mod ids;
 pub mod machine;
 pub mod meta;
 pub mod planted;
+pub mod tasks;
 pub mod threads;
 pub mod wal;
+
+/// Whether state machines assert their invariants: in all tests, the simulation included, but not in a release. There,
+/// a failed assertion would stop every replica at the same command, and again at each start.
+pub const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, feature = "testing"));

@@ -15,6 +15,7 @@ mod simulated;
 #[cfg(feature = "testing")]
 pub use simulated::simulate;
 
+use crate::tasks;
 use parking_lot::{Condvar, MutexGuard};
 use std::io;
 use std::time::{Duration, Instant};
@@ -32,7 +33,7 @@ enum Kind {
     Simulated(simulated::Ended),
 }
 
-/// Starts a named thread.
+/// Starts a named thread. Its panic stops the node, like that of a [background task](tasks).
 ///
 /// # Errors
 ///
@@ -42,7 +43,9 @@ pub fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<Thre
     if simulated::is_on() {
         return Ok(Thread(Kind::Simulated(simulated::spawn(run))));
     }
-    let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    let name = name.to_owned();
+    let builder = std::thread::Builder::new().name(name.clone());
+    let thread = builder.spawn(move || tasks::supervise_blocking(&name, run))?;
     Ok(Thread(Kind::Real(thread)))
 }
 
@@ -58,6 +61,7 @@ impl Thread {
 }
 
 /// Runs a blocking job on the blocking pool of the current runtime. Dropping the handle does not stop the job.
+/// If a [background task](tasks) starts the job, a panic of the job stops the node.
 pub fn blocking<T, F>(job: F) -> JoinHandle<T>
 where
     F: FnOnce() -> T + Send + 'static,
@@ -67,7 +71,11 @@ where
     if simulated::is_on() {
         return simulated::blocking(job);
     }
-    tokio::task::spawn_blocking(job)
+    let task = tasks::current();
+    tokio::task::spawn_blocking(move || match task {
+        Some(name) => tasks::supervise_blocking(name, job),
+        None => job(),
+    })
 }
 
 /// Blocks this thread for `time`. Only for threads and jobs started by this module.

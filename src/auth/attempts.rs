@@ -11,6 +11,7 @@ use cluster::catalog::{Catalog, CatalogCommand, Guess, KnownClient, WrongPasswor
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::time::Duration;
+use storage::tasks;
 
 /// How long a sign-in waits until the catalog has recorded a wrong password. Until then this node counts it.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -137,7 +138,7 @@ impl Attempts {
         } else if is_first_for_a_while
             && recorded.is_none_or(|known| now_ms.saturating_sub(known.signed_in_ms) > DAY_MS)
         {
-            tokio::spawn(record);
+            tasks::spawn("sign-in-record", record);
         }
     }
 }

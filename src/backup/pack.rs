@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use storage::tasks;
 use tokio::task::JoinSet;
 
 /// An object is written once it has this size.
@@ -100,8 +101,9 @@ impl Packer {
         let bucket = self.bucket.clone();
         let name = self.object.name();
         let parts = std::mem::take(&mut self.parts);
-        self.writes
-            .spawn(async move { bucket.put(&name, parts, WriteMode::Overwrite).await });
+        tasks::spawn_in(&mut self.writes, "backup-upload", async move {
+            bucket.put(&name, parts, WriteMode::Overwrite).await
+        });
         self.sizes.insert(self.object, std::mem::take(&mut self.bytes));
         self.object.random = rand::random();
         Ok(())

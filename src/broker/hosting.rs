@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use storage::ids::{PartitionId, RangeId};
 use storage::meta::MetaError;
+use storage::tasks;
 use tokio::sync::watch;
 
 /// Starts and ends the service of ranges. Only the composition root uses it.
@@ -56,13 +57,16 @@ impl Hosting {
         let mut leadership = range.leadership();
         let wakeups = self.machines.wakeups.clone();
         let window_changes = self.machines.window_changes.clone();
-        tokio::spawn(self.machines.stop.clone().run_until_cancelled_owned(async move {
-            // Waiting readers must look for the new leader.
-            while leadership.changed().await.is_ok() {
-                wakeups.wake_all();
-                window_changes.send_replace(());
-            }
-        }));
+        tasks::spawn(
+            "reader-wakeups",
+            self.machines.stop.clone().run_until_cancelled_owned(async move {
+                // Waiting readers must look for the new leader.
+                while leadership.changed().await.is_ok() {
+                    wakeups.wake_all();
+                    window_changes.send_replace(());
+                }
+            }),
+        );
         self.ranges.insert(range, view);
         self.machines.window_changes.send_replace(());
     }

@@ -63,6 +63,7 @@ use std::time::Duration;
 use storage::clock::Clock;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::meta::MetaStore;
+use storage::tasks;
 use tokio_util::sync::CancellationToken;
 use upkeep::compaction::Compactor;
 use upkeep::pace::Pace;
@@ -450,11 +451,14 @@ impl Broker {
             logs: logs.clone(),
             queries: self.queries.clone(),
         };
-        self.spawn(self.retention().run(config.retention_interval, clock.clone()));
-        self.spawn(compactor.run(config.retention_interval, repairer));
-        self.spawn(scrubber.run());
-        self.spawn(self.queues.clone().run());
-        self.spawn(space.run(config.retention_interval));
+        self.spawn(
+            "retention",
+            self.retention().run(config.retention_interval, clock.clone()),
+        );
+        self.spawn("compaction", compactor.run(config.retention_interval, repairer));
+        self.spawn("log-scrubber", scrubber.run());
+        self.spawn("lock-expiry", self.queues.clone().run());
+        self.spawn("disk-space", space.run(config.retention_interval));
     }
 
     fn retention(&self) -> Retention {
@@ -466,8 +470,8 @@ impl Broker {
     }
 
     /// Runs a task until the broker stops.
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        tasks::spawn(name, self.stop.clone().run_until_cancelled_owned(task));
     }
 
     /// This node.

@@ -14,6 +14,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::tasks;
 use tls::{AcceptError, Acceptor, ClientStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -118,7 +119,7 @@ impl Port {
             stopping: protocol.stopping().clone(),
             closing,
             address,
-            accepting: tokio::spawn(async move { drop(tokio::join!(listeners, reaping)) }),
+            accepting: tasks::spawn("listener", async move { drop(tokio::join!(listeners, reaping)) }),
         }
     }
 

@@ -38,6 +38,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::ids::DatabaseId;
 use storage::ids::RangeId;
+use storage::tasks;
 use tokio::sync::Semaphore;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -208,7 +209,7 @@ impl Coordinator {
         groups.serve_members();
         let (me, clock, timers) = (groups.me.clone(), groups.clock, groups.timers.clone());
         let mut routes = groups.broker.routes().changed();
-        groups.spawn(async move {
+        groups.spawn("group-timers", async move {
             loop {
                 tokio::select! {
                     due = timers.due(clock) => {
@@ -222,14 +223,14 @@ impl Coordinator {
                 }
             }
         });
-        groups.spawn(takeover::run(groups.me.clone()));
-        groups.spawn(expiry::run(groups.me.clone()));
+        groups.spawn("group-takeover", takeover::run(groups.me.clone()));
+        groups.spawn("group-expiry", expiry::run(groups.me.clone()));
         groups
     }
 
     /// Runs a task until the coordinator is dropped.
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        tasks::spawn(name, self.stop.clone().run_until_cancelled_owned(task));
     }
 
     /// Removes all groups from memory and accepts no more. Waiting requests are answered with `NotCoordinator`. Call
@@ -359,10 +360,10 @@ impl Coordinator {
     /// Resolves a group's subscriptions on another thread.
     fn resolve(&self, key: &GroupKey, account: Account, job: ResolveJob) {
         let (me, key, resolvers) = (self.me.clone(), key.clone(), self.resolvers.clone());
-        self.spawn(async move {
+        self.spawn("group-subscriptions", async move {
             // The semaphores are never closed.
             let _turn = resolvers[account.tenant() as usize % RESOLVERS].acquire().await;
-            // If the job panicked, the panic hook has logged it.
+            // The job fails only if the node is stopping.
             let (Ok(topics), Some(me)) = (storage::threads::blocking(|| job.run()).await, me.upgrade()) else {
                 return;
             };

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::ids::DatabaseId;
+use storage::tasks;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -133,7 +134,7 @@ impl Coordinator {
         let (Some(database), Some(me), group) = (home.database(), self.me.upgrade(), group.clone()) else {
             return;
         };
-        tokio::spawn(async move {
+        tasks::spawn("group-deletion", async move {
             let has_no_offsets = |stored: &StoredReader| stored.positions.is_empty();
             if let Err(error) = me.delete_stored(&group, database, term, has_no_offsets).await {
                 tracing::info!(%group, %error, "can't delete the state of an empty group");

@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::ids::DatabaseId;
 use storage::planted::{self, Bug};
+use storage::tasks;
 use tokio::sync::watch;
 
 /// How long an answer waits for its write. Without a majority, a write neither succeeds nor fails.
@@ -171,7 +172,7 @@ impl GroupWriter {
     pub(super) fn push(&self, write: GroupWrite) {
         let mut queue = self.queue.lock();
         if queue.last().is_none() {
-            tokio::spawn(run(self.target.clone(), Arc::downgrade(&self.queue)));
+            tasks::spawn("group-writer", run(self.target.clone(), Arc::downgrade(&self.queue)));
         }
         match &mut queue.next {
             Some((next, _)) => next.merge(write),

@@ -21,6 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::tasks;
 use tls::ClientStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -73,7 +74,10 @@ impl KafkaServer {
         });
         forwarding::serve_members(&shared);
         let watching = watch::watch_catalog(shared.clone());
-        tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
+        tasks::spawn(
+            "kafka-catalog-watch",
+            shared.stopping.clone().run_until_cancelled_owned(watching),
+        );
         let sockets = listeners.into_iter().map(|bound| (bound.socket, bound.acceptor));
         let port = Port::open_all(sockets.collect(), shared.clone(), limits);
         Self { port, shared }

@@ -75,10 +75,8 @@ impl ShareSession {
 
 impl Drop for ShareSession {
     fn drop(&mut self) {
-        if !self.used.is_empty()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(self.release());
+        if !self.used.is_empty() && tokio::runtime::Handle::try_current().is_ok() {
+            storage::tasks::spawn("share-release", self.release());
         }
     }
 }

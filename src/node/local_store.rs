@@ -27,6 +27,7 @@ use std::sync::Arc;
 use storage::clock::Clock;
 use storage::ids::{BrokerId, NodeId, SYSTEM_RANGE};
 use storage::meta::MetaStore;
+use storage::tasks;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -158,12 +159,20 @@ impl LocalStore {
 
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
         let mut tasks = JoinSet::new();
-        tasks.spawn(backup.clone().run());
-        tasks.spawn(ranges::follow_catalog(host.clone(), broker.clone(), id, membership));
+        tasks::spawn_in(&mut tasks, "backup", backup.clone().run());
+        tasks::spawn_in(
+            &mut tasks,
+            "follow-catalog",
+            ranges::follow_catalog(host.clone(), broker.clone(), id, membership),
+        );
         if let Some(links) = &mut links {
             links.start();
             if adopted.is_none() {
-                tasks.spawn(adoption::record_store(files.clone(), dir.clone(), catalog, id));
+                tasks::spawn_in(
+                    &mut tasks,
+                    "record-store",
+                    adoption::record_store(files.clone(), dir.clone(), catalog, id),
+                );
             }
         }
         let (report, folder_damage) = watch::channel(None);
@@ -176,7 +185,7 @@ impl LocalStore {
             config: settings.broker.scrub,
             rounds: broker.metrics().folder_scrub_rounds.clone(),
         };
-        tasks.spawn(scrubber.run(report));
+        tasks::spawn_in(&mut tasks, "folder-scrubber", scrubber.run(report));
         Ok(Self {
             id,
             broker,

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::tasks;
 use tls::MemberCertificate;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -166,7 +167,10 @@ impl Peering {
         let serving = (self.port.listen)(server)?;
         Ok(ClusterLinks {
             membership: self.membership,
-            identity: tokio::spawn(self.identity.follow(catalog.clone(), self.peers.clone(), reached)),
+            identity: tasks::spawn(
+                "identity",
+                self.identity.follow(catalog.clone(), self.peers.clone(), reached),
+            ),
             store: StoreHandles {
                 catalog: catalog.clone(),
                 host: host.clone(),

@@ -17,6 +17,7 @@ use kafka::{BoundListener, KafkaServer, Listener};
 use resp::RespServer;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use storage::tasks;
 use tls::{Acceptor, CertificateError, NodeCertificate};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -92,20 +93,23 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let ready = watch::Sender::new(false);
     let servers = ports.serve(config, &node, &ready)?;
     let mut tasks = JoinSet::new();
-    tasks.spawn(ballast::keep(
-        folder.dir.clone(),
-        node.store.host.wal(),
-        node.store.logs.clone(),
-    ));
-    tasks.spawn(name_check::warn(config.kafka.clone(), node.broker.catalog().view()));
+    tasks::spawn_in(
+        &mut tasks,
+        "ballast",
+        ballast::keep(folder.dir.clone(), node.store.host.wal(), node.store.logs.clone()),
+    );
+    tasks::spawn_in(
+        &mut tasks,
+        "name-check",
+        name_check::warn(config.kafka.clone(), node.broker.catalog().view()),
+    );
     for listener in &config.listen.kafka {
         let catalog = node.broker.catalog().clone();
-        tasks.spawn(advertise::warn(
-            catalog,
-            node.store.id,
-            announced.clone(),
-            listener.name.clone(),
-        ));
+        tasks::spawn_in(
+            &mut tasks,
+            "address-check",
+            advertise::warn(catalog, node.store.id, announced.clone(), listener.name.clone()),
+        );
     }
 
     let links = node.store.links.as_ref();

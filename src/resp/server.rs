@@ -13,6 +13,7 @@ use ql::exec::MessageWriter;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use storage::tasks;
 use tls::{Acceptor, ClientStream};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +48,10 @@ impl RespServer {
             config,
         });
         let watching = watch::watch_catalog(shared.clone());
-        tokio::spawn(shared.stopping.clone().run_until_cancelled_owned(watching));
+        tasks::spawn(
+            "resp-catalog-watch",
+            shared.stopping.clone().run_until_cancelled_owned(watching),
+        );
         let port = Port::open(listener, acceptor, shared.clone(), limits);
         Self { port, shared }
     }

@@ -30,6 +30,7 @@ use rustls::{ServerConfig, version};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::tasks;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -115,7 +116,7 @@ fn provider() -> Arc<CryptoProvider> {
 fn watched<T: FromFiles>(certificates: Certificates<T>) -> Watched<T> {
     let certificates = Arc::new(certificates);
     Watched {
-        _watching: AbortOnDropHandle::new(tokio::spawn(watch(certificates.clone()))),
+        _watching: AbortOnDropHandle::new(tasks::spawn("certificates", watch(certificates.clone()))),
         certificates,
     }
 }

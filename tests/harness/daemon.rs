@@ -76,6 +76,16 @@ impl Drop for Daemon {
     }
 }
 
+/// The first panic in the log of a node, with its message. Those of redb do not count: it panics at some damaged
+/// files, and the node catches that.
+pub fn first_panic(log: &Path) -> Option<String> {
+    let bytes = fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let mut lines = text.lines();
+    let place = lines.find(|line| line.contains(" panicked at ") && !line.contains("/redb-"))?;
+    Some(format!("{place} {}", lines.next().unwrap_or_default()))
+}
+
 /// Adds the arguments of a node to a command that runs tessaridb.
 pub fn add_node_arguments(command: &mut Command, data: &Path, host: &str, http: u16, kafka: u16) {
     command.arg(data);

@@ -15,9 +15,7 @@ pub fn root() -> &'static Path {
 /// names those, too. `-p it` would leave the programs as they are.
 pub fn broker() -> &'static Path {
     static BROKER: LazyLock<PathBuf> = LazyLock::new(|| {
-        let tests = std::env::current_exe().expect("this binary");
-        let beside_tests = tests.parent().expect("deps/").with_file_name("tessaridb");
-        let broker = std::env::var_os("TESSARIDB_UNDER_TEST").map_or(beside_tests, PathBuf::from);
+        let broker = std::env::var_os("TESSARIDB_UNDER_TEST").map_or_else(testing_broker, PathBuf::from);
         assert!(
             broker.is_file(),
             "{} is missing: run `cargo test --test it`",
@@ -26,6 +24,12 @@ pub fn broker() -> &'static Path {
         broker
     });
     &BROKER
+}
+
+/// The program `tessaridb` that cargo has built with these tests. Unlike other builds, it has the feature `testing`.
+pub fn testing_broker() -> PathBuf {
+    let tests = std::env::current_exe().expect("this binary");
+    tests.parent().expect("deps/").with_file_name("tessaridb")
 }
 
 /// Where tests keep what they install: `tmp` in cargo's target folder.

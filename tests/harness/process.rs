@@ -1,7 +1,7 @@
 //! Runs a tessaridb process for a test, with a new folder and free ports. Dropping it ends the process.
 
 use crate::certificates::Certificates;
-use crate::daemon::{Daemon, add_node_arguments, free_port};
+use crate::daemon::{Daemon, add_node_arguments, first_panic, free_port};
 use crate::node_info::NodeInfo;
 use crate::paths;
 use crate::wait::{TIMEOUT, until, until_some};
@@ -18,6 +18,7 @@ const TEXT: &str = "text/plain";
 const JSON: &str = "application/json";
 
 /// A node with its folder and ports. It can be stopped and started again. If the test fails, its log is printed.
+/// A panic in that log fails the test when the node is dropped.
 pub struct Process {
     dir: TempDir,
     /// `None`: [`paths::broker`].
@@ -363,6 +364,8 @@ impl Drop for Process {
         self.kill();
         if std::thread::panicking() {
             eprintln!("--- log of the node ---\n{}", self.log());
+        } else if let Some(panic) = first_panic(&self.dir.path().join("log")) {
+            panic!("the node's log has a panic: {panic}\n{}", self.log());
         }
     }
 }

@@ -7,5 +7,6 @@ mod docs;
 mod jobs;
 mod metrics;
 mod node;
+mod panics;
 mod shell;
 mod store_settings;

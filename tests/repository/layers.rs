@@ -32,7 +32,8 @@ const STORAGE: Table = &[
     ("clock", ""),
     ("histogram", ""),
     ("ids", ""),
-    ("threads", ""),
+    ("threads", "tasks"),
+    ("tasks", ""),
 ];
 
 /// Constructors of modules. Only `node` may call them.
@@ -57,6 +58,20 @@ const FILES: &[(&str, &str)] = &[
     ("node", "the peers' certificates, and the process's memory"),
     ("shell", "scripts, and what was typed"),
     ("tls", "certificates"),
+];
+
+/// The files that start tasks or threads without `storage::tasks`: how many, and who notices a panic.
+const UNSUPERVISED: &[(&str, usize, &str)] = &[
+    ("cluster/src/forward/requests.rs", 1, "the requesting member"),
+    ("cluster/src/forward/serve.rs", 1, "the forwarding member"),
+    ("cluster/src/raft/host.rs", 1, "the caller that starts the range"),
+    ("src/backup/provider.rs", 1, "the caller of the bucket"),
+    ("src/connections/port.rs", 2, "the client"),
+    ("src/groups/offsets.rs", 1, "the client"),
+    ("src/http/script.rs", 1, "the client"),
+    ("src/log/logs.rs", 1, "the checkpoint that joins the threads"),
+    ("src/shell/interrupt.rs", 1, "the shell"),
+    ("src/shell/store.rs", 1, "the shell"),
 ];
 
 struct Source {
@@ -189,6 +204,21 @@ fn only_node_creates_modules_and_only_fs_opens_store_files() {
             "{}",
             source.path.display()
         );
+    }
+}
+
+#[test]
+fn background_tasks_start_with_a_name() {
+    for source in ["src", "cluster/src", "cluster/storage"].into_iter().flat_map(sources) {
+        if ["tasks", "threads"].contains(&source.layer()) {
+            continue;
+        }
+        let calls = ["tokio::spawn(", "task::spawn(", "thread::spawn(", ".spawn("].into_iter();
+        let arguments = calls.flat_map(|call| source.text.split(call).skip(1));
+        let unnamed = arguments.filter(|rest| !rest.trim_start().starts_with('"')).count();
+        let listed = UNSUPERVISED.iter().find(|(file, ..)| source.path.ends_with(file));
+        let allowed = listed.map_or(0, |(_, count, _)| *count);
+        assert_eq!(unnamed, allowed, "{}: use storage::tasks", source.path.display());
     }
 }
 

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload};
+use storage::tasks;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -60,7 +61,10 @@ impl ForwardStream {
     pub fn start(open: OpenForwardStream, leader: NodeId, peers: Peers, routes: Routes) -> Self {
         let (commands, waiting) = mpsc::unbounded_channel();
         let capacity = Arc::new(Semaphore::new(STREAM_BYTES));
-        tokio::spawn(run(open, leader, peers, routes, waiting, capacity.clone()));
+        tasks::spawn(
+            "forwarding-stream",
+            run(open, leader, peers, routes, waiting, capacity.clone()),
+        );
         Self {
             leader,
             commands,

@@ -6,6 +6,7 @@ use crate::peer::proto::{HandOverRequest, node_bytes};
 use crate::peer::{Class, PeerError};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
+use storage::tasks;
 use tokio::time::timeout;
 
 /// Time limit for a transfer. A failed one ends after two elections.
@@ -41,7 +42,7 @@ impl Forward {
     pub(super) async fn hand_over_local(&self, range: RangeId, to: NodeId) -> Result<(), String> {
         let host = self.inner.parts.host.clone();
         // It must outlive its caller: a leader whose transfer has failed takes no commands until it resigns.
-        let transfer = tokio::spawn(async move { host.transfer_leader(range, to).await });
+        let transfer = tasks::spawn("leader-transfer", async move { host.transfer_leader(range, to).await });
         let outcome = transfer.await.map_err(|error| error.to_string())?;
         outcome.map_err(|error| error.to_string())
     }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{BrokerId, NodeId, SYSTEM_RANGE};
 use storage::planted::{self, Bug};
+use storage::tasks;
 use uuid::Uuid;
 
 /// Pause before a node is contacted again.
@@ -196,7 +197,7 @@ impl Adoptions {
                 continue;
             }
             let (this, member, store) = (self.clone(), member.clone(), store.clone());
-            tokio::spawn(async move {
+            tasks::spawn("adoption", async move {
                 let join_error = this.meet(&member, former.is_some(), &at, id, &store).await.err();
                 this.note(member.broker, &at, join_error);
                 tokio::time::sleep(RETRY_DELAY).await;

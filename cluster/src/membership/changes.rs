@@ -10,6 +10,7 @@ use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage::ids::RangeId;
+use storage::tasks;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
@@ -53,7 +54,7 @@ impl Changes {
         }
         if self.is_due(range, &step, Instant::now()) {
             self.running
-                .insert(range, tokio::spawn(execute(host.clone(), range, step)));
+                .insert(range, tasks::spawn("voter-change", execute(host.clone(), range, step)));
         }
     }
 

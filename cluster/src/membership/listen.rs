@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
+use storage::tasks;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -28,8 +29,16 @@ pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: wat
         for node in members.keys().copied() {
             subscriptions.entry(node).or_insert_with(|| {
                 let mut tasks = JoinSet::new();
-                tasks.spawn(follow_leaders(store.clone(), identity.gossip.clone(), node));
-                tasks.spawn(follow_status(store.clone(), identity.clone(), dropped.clone(), node));
+                tasks::spawn_in(
+                    &mut tasks,
+                    "member-leaders",
+                    follow_leaders(store.clone(), identity.gossip.clone(), node),
+                );
+                tasks::spawn_in(
+                    &mut tasks,
+                    "member-status",
+                    follow_status(store.clone(), identity.clone(), dropped.clone(), node),
+                );
                 tasks
             });
         }

@@ -30,6 +30,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::clock::{self, Clock};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use storage::tasks;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, timeout};
@@ -126,8 +127,12 @@ impl Membership {
         // Before the first client request.
         self.report_members(&store, started);
         let mut tasks = JoinSet::new();
-        tasks.spawn(listen(store.clone(), inner.identity.clone(), inner.dropped.clone()));
-        tasks.spawn(self.clone().run(store, started));
+        tasks::spawn_in(
+            &mut tasks,
+            "gossip",
+            listen(store.clone(), inner.identity.clone(), inner.dropped.clone()),
+        );
+        tasks::spawn_in(&mut tasks, "controller", self.clone().run(store, started));
         tasks
     }
 
@@ -324,7 +329,11 @@ impl Membership {
                 }
                 let raise = state.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
                 if let Some(raise) = raise.filter(|_| work.proposals.is_empty()) {
-                    work.proposals.spawn(propose(store.catalog.clone(), vec![raise]));
+                    tasks::spawn_in(
+                        &mut work.proposals,
+                        "store-version",
+                        propose(store.catalog.clone(), vec![raise]),
+                    );
                 }
             } else {
                 self.round(&store, &mut work);
@@ -408,7 +417,11 @@ impl Membership {
             if work.proposals.is_empty() {
                 let commands = controller.commands(&state, &seen);
                 if !commands.is_empty() {
-                    work.proposals.spawn(propose(store.catalog.clone(), commands));
+                    tasks::spawn_in(
+                        &mut work.proposals,
+                        "placement",
+                        propose(store.catalog.clone(), commands),
+                    );
                 }
             }
         }

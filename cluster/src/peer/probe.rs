@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use storage::clock::next_tick;
 use storage::ids::NodeId;
+use storage::tasks;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Request, Response, Status};
@@ -56,9 +57,13 @@ impl Peers {
 
     fn start_probes(&self, node: NodeId) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
-        tasks.spawn(self.clone().watch_link(node));
+        tasks::spawn_in(&mut tasks, "link-probe", self.clone().watch_link(node));
         for class in [Class::Replication, Class::Bulk, Class::Forward] {
-            tasks.spawn(self.clone().watch_connection(node, class));
+            tasks::spawn_in(
+                &mut tasks,
+                "connection-probe",
+                self.clone().watch_connection(node, class),
+            );
         }
         tasks
     }

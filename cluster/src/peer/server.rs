@@ -14,6 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
@@ -133,7 +134,7 @@ impl PeerServer {
             #[cfg(any(test, feature = "testing"))]
             _ => router.serve_with_incoming_shutdown(incoming, shutdown).boxed(),
         };
-        let task = tokio::spawn(async move {
+        let task = tasks::spawn("peer-server", async move {
             tokio::select! {
                 served = served => if let Err(error) = served {
                     tracing::error!(%error, "the peer server failed: peers can no longer reach this node");
@@ -181,7 +182,7 @@ impl Serving {
     pub fn simulated() -> Self {
         Self {
             stop: CancellationToken::new().drop_guard(),
-            task: AbortOnDropHandle::new(tokio::spawn(async {})),
+            task: AbortOnDropHandle::new(tasks::spawn("peer-server", async {})),
         }
     }
 

@@ -22,6 +22,7 @@ use storage::clock::next_tick;
 use storage::fs::{FileSystem, WriteTimer};
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{BulkSource, Machine};
+use storage::tasks;
 use storage::wal::{self, GroupLog, Wal};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -144,7 +145,7 @@ impl RangeHost {
         let fatal = watch::Sender::new(None);
         let mut watcher = JoinSet::new();
         let (mut failed, reported) = (wal.fatal(), fatal.clone());
-        watcher.spawn(async move {
+        tasks::spawn_in(&mut watcher, "wal-watch", async move {
             if let Ok(error) = failed.wait_for(Option::is_some).await
                 && let Some(error) = &*error
             {
@@ -309,12 +310,24 @@ impl RangeHost {
 
         let range = Range::new(id, raft.clone(), inner.log.clone(), state.clone(), estimator);
         let mut tasks = JoinSet::new();
-        tasks.spawn(leadership::follow(range.clone(), inner.feed.clone(), state.clone()));
+        tasks::spawn_in(
+            &mut tasks,
+            "leadership",
+            leadership::follow(range.clone(), inner.feed.clone(), state.clone()),
+        );
         let interval = inner.log.config.heartbeat;
-        tasks.spawn(heartbeats::run(raft.clone(), state.clone(), inner.first_tick, interval));
+        tasks::spawn_in(
+            &mut tasks,
+            "heartbeats",
+            heartbeats::run(raft.clone(), state.clone(), inner.first_tick, interval),
+        );
         let purge = checkpoint::purge_damaged(raft.clone(), group.clone(), state.clone(), inner.log.clone());
-        tasks.spawn(purge.map(drop));
-        tasks.spawn(checkpoint::run(raft, group, state.clone(), inner.log.clone()));
+        tasks::spawn_in(&mut tasks, "wal-purge", purge.map(drop));
+        tasks::spawn_in(
+            &mut tasks,
+            "checkpoints",
+            checkpoint::run(raft, group, state.clone(), inner.log.clone()),
+        );
         let running = Running {
             range: range.clone(),
             state,

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
+use storage::tasks;
 use storage::wal::{Space, Turn};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
@@ -211,7 +212,7 @@ impl Range {
             tracing::warn!(range = %self.id(), term, "this node is cut off from most voters of a range, and resigns");
             let raft = raft.clone();
             // It fails only if the range has stopped.
-            tokio::spawn(async move { skip_to_term(&raft, term + 1).await });
+            tasks::spawn("skip-term", async move { skip_to_term(&raft, term + 1).await });
         }
     }
 

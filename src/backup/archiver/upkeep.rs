@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::PartitionId;
+use storage::tasks;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -89,11 +90,15 @@ impl Upkeep {
             self.cleaned_up = Some(Instant::now());
             // After damage, the list of kept manifests may lack earlier ones that have not expired.
             let oldest = point.kept.first().filter(|oldest| oldest.time_ms <= old_ms);
-            self.clean_up.spawn(cleanup::clean_up(
-                chain.bucket.clone(),
-                oldest.map(|oldest| oldest.number),
-                point.objects(),
-            ));
+            tasks::spawn_in(
+                &mut self.clean_up,
+                "backup-clean-up",
+                cleanup::clean_up(
+                    chain.bucket.clone(),
+                    oldest.map(|oldest| oldest.number),
+                    point.objects(),
+                ),
+            );
         }
     }
 
@@ -112,7 +117,8 @@ impl Upkeep {
             tasks,
             overwrites: false,
         };
-        self.rewrite
-            .spawn(async move { upload_on_leaders(&backup, request).await });
+        tasks::spawn_in(&mut self.rewrite, "backup-rewrite", async move {
+            upload_on_leaders(&backup, request).await
+        });
     }
 }

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{PartitionId, TopicId};
+use storage::tasks;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -49,7 +50,11 @@ impl LagMonitor {
     pub fn start(broker: Arc<Broker>, by_partition: bool) -> Self {
         let (latest, read) = (Arc::<Mutex<GroupMetrics>>::default(), watch::Sender::new(None));
         let mut task = JoinSet::new();
-        task.spawn(run(broker, by_partition, latest.clone(), read.subscribe()));
+        tasks::spawn_in(
+            &mut task,
+            "group-metrics",
+            run(broker, by_partition, latest.clone(), read.subscribe()),
+        );
         Self {
             latest,
             read,
@@ -85,7 +90,7 @@ async fn run(
 /// Measures the lag of all groups that this node coordinates. A topic is left out while the leader of one of its
 /// partitions does not answer.
 async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
-    // There may be many groups. If the task panicked, the panic hook has logged it.
+    // There may be many groups.
     let committed = storage::threads::blocking({
         let broker = broker.clone();
         move || committed(&broker, by_partition)

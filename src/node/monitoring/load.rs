@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::clock::Clock;
+use storage::tasks;
 use tls::Expiry;
 use tokio::time::Instant;
 
@@ -96,7 +97,7 @@ impl LoadMeter {
         });
         let weak = Arc::downgrade(&meter);
         // A node without other members may be asked once a day. Its answer is about the last seconds, too.
-        tokio::spawn(async move {
+        tasks::spawn("load-meter", async move {
             while let Some(meter) = weak.upgrade() {
                 meter.append_times();
                 drop(meter);

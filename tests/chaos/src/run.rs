@@ -197,9 +197,12 @@ impl Store {
         Ok(())
     }
 
-    /// Fails if a member has ended by itself.
+    /// Fails if a member has panicked, or has ended by itself.
     fn live(&mut self) -> anyhow::Result<()> {
         for member in &mut self.members {
+            if let Some(panic) = harness::daemon::first_panic(&member.log()) {
+                anyhow::bail!("{} has a panic: {panic}", member.log().display());
+            }
             if let Some(status) = member.ended() {
                 anyhow::bail!("a member ended with {status}: {}", member.log().display());
             }

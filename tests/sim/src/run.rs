@@ -72,9 +72,10 @@ fn panic_is_violation(history: History, may_damage: bool) {
         if may_damage && panic.location().is_some_and(|at| at.file().contains("/redb-")) {
             return;
         }
+        let task = storage::tasks::current().unwrap_or("a thread or request");
         history.violate(Violation {
             invariant: "panics",
-            what: panic.to_string().replace('\n', " "),
+            what: format!("{task} {panic}").replace('\n', " "),
         });
         usual(panic);
     }));

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::tasks;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -62,7 +63,7 @@ impl HeartbeatStreams {
         let mut queues = self.queues.lock();
         let queue = queues.entry(to).or_insert_with(|| {
             let stream = self.clone().run(peers.clone(), to);
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(stream));
+            tasks::spawn("heartbeat-stream", self.stop.clone().run_until_cancelled_owned(stream));
             None
         });
         queue.clone()

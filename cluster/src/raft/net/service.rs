@@ -14,6 +14,7 @@ use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::RangeId;
 use storage::machine::Payload;
+use storage::tasks;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -220,7 +221,7 @@ impl RaftRpc for Service {
         let bulk = bulk.ok_or_else(missing)?;
         if let (Some(committed), Ok(raft)) = (convert::log_id_from(committed), replica(&self.host, range)) {
             // Not awaited: the chunk may be here already, and the caller tries again if not.
-            tokio::spawn(learn_commit(raft, committed));
+            tasks::spawn("learn-commit", learn_commit(raft, committed));
         }
         let _turn = self.turns.acquire().await.map_err(stopped)?;
         let read = storage::threads::blocking(move || bulk.read(&chunk));
