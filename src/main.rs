@@ -23,6 +23,8 @@ const REFUSED: u8 = 2;
 const PANICKED: i32 = 101;
 
 fn main() -> ExitCode {
+    // A reload must not end a node that has only just started. `node::run` installs the handler.
+    let inherited = set_hangup_action(libc::SIG_IGN);
     storage::tasks::on_panic(stop_after_panic);
     #[cfg(target_os = "linux")]
     use_small_pages();
@@ -34,6 +36,9 @@ fn main() -> ExitCode {
         }
         Err(e) => return refuse(&one_line(&e)),
     };
+    if config.task.is_some() || !config.is_node() {
+        set_hangup_action(inherited);
+    }
     match log_to_stderr(&config).and_then(|()| run(&config)) {
         Ok(status) => ExitCode::from(status),
         Err(e) => refuse(&format!("{e:#}")),
@@ -106,6 +111,12 @@ fn become_connector(connect: &Connect) -> anyhow::Error {
         .unwrap_or_else(|| PROGRAM.into());
     let error = Command::new(program).args(&connect.arguments).exec();
     anyhow!("can't start {PROGRAM} ({error}): install it in the folder of this program, or on PATH")
+}
+
+/// Sets the action of SIGHUP to `SIG_IGN` or `SIG_DFL`, and returns the previous one.
+fn set_hangup_action(action: libc::sighandler_t) -> libc::sighandler_t {
+    // SAFETY: neither action runs code, and a process can inherit no other.
+    unsafe { libc::signal(libc::SIGHUP, action) }
 }
 
 /// Disables transparent huge pages. With them, the allocator doubles the memory of an idle node.

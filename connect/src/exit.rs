@@ -36,6 +36,19 @@ impl ConnectError {
     }
 }
 
+/// Keeps SIGHUP from ending the process. Supervisors and log rotation send it to ask for a reload.
+pub fn survive_hangups() {
+    let mut hangups = match signal(SignalKind::hangup()) {
+        Ok(hangups) => hangups,
+        Err(error) => return tracing::warn!(%error, "can't listen for SIGHUP, so it will end the connector"),
+    };
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("SIGHUP has no effect: restart the connector to apply a changed file");
+        }
+    });
+}
+
 /// Ready at SIGTERM or SIGINT.
 pub(crate) async fn stop_signal() {
     let (Ok(mut terminated), Ok(mut interrupted)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))

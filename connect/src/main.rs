@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tessaridb_connect::config::ConnectorConfig;
-use tessaridb_connect::exit::ConnectError;
+use tessaridb_connect::exit::{ConnectError, survive_hangups};
 use tessaridb_connect::observe::Terminal;
 use tessaridb_connect::{check, connector, produce, redrive};
 use tracing_subscriber::EnvFilter;
@@ -89,7 +89,13 @@ fn main() -> ExitCode {
 #[tokio::main]
 async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), ConnectError> {
     match command {
-        Command::Run(file) => connector::run(ConnectorConfig::load(&file.path)?, terminal).await,
+        Command::Run(file) => {
+            // A connector that shows its progress ends with its terminal.
+            if terminal.is_none() {
+                survive_hangups();
+            }
+            connector::run(ConnectorConfig::load(&file.path)?, terminal).await
+        }
         Command::Check(file) => check::run(&ConnectorConfig::load(&file.path)?).await,
         Command::Produce { file, topic, quiet } => {
             produce::run(&ConnectorConfig::load(&file.path)?, topic, quiet).await

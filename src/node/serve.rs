@@ -31,6 +31,7 @@ const OTHER_DESCRIPTORS: usize = 512;
 /// Serves until the node is stopped. Restarts the node when it joins another store.
 pub async fn serve(config: &Config) -> anyhow::Result<()> {
     let mut signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+    tasks::spawn("sighup", log_hangups(signal(SignalKind::hangup())?));
     let mut claimed = None;
     loop {
         match serve_once(config, claimed.take(), &mut signals).await? {
@@ -142,6 +143,13 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
         _ => {}
     }
     end
+}
+
+/// Tells the operator what a reload does. Each certificate has its own listener for the signal.
+async fn log_hangups(mut hangups: Signal) {
+    while hangups.recv().await.is_some() {
+        tracing::info!("SIGHUP: reloading the certificates, if there are any; other settings need a restart");
+    }
 }
 
 async fn next_signal([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {

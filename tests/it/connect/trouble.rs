@@ -366,3 +366,17 @@ fn a_connector_ends_though_the_cluster_does_not_answer() {
     broker.freeze();
     assert_eq!(connector.terminate().code(), Some(130), "{}", connector.log());
 }
+
+#[test]
+fn sighup_does_not_end_a_connector() {
+    let broker = Broker::start();
+    let (topic, dead) = (broker.topic("reloaded", 1), broker.topic("reloaded_dead", 1));
+    let run = Run::judging(|_| Reply::Status(202));
+    let mut connector = Connector::start(&broker, "reloaded", &file(&topic, &run.url, &dead));
+    connector.wait("it runs", |_| true);
+    connector.signal(libc::SIGHUP);
+    connector.wait("it logs the signal", |_| connector.log().contains("SIGHUP"));
+    broker.produce(&topic, records(10));
+    run.accepted(10);
+    assert!(connector.terminate().success());
+}

@@ -2,6 +2,9 @@
 
 use super::{file, output, parse_config, text};
 use harness::paths;
+use harness::process::Process;
+use harness::wait::until;
+use std::net::TcpStream;
 use std::process::Command;
 
 /// Lines of the form `NAME=VALUE` in a file.
@@ -41,6 +44,32 @@ fn systemd_takes_the_unit_and_finds_it_little_exposed() {
             .args(["security", "--no-pager", "--offline=yes", "--threshold=20"])
             .arg(file(UNIT)),
     );
+}
+
+#[test]
+fn a_reload_ends_no_node_that_starts_runs_or_stops() {
+    let reload = |node: &Process| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &setting(UNIT, "ExecReload")]);
+        output(shell.env("MAINPID", node.pid().to_string()));
+    };
+    let variables = file("deploy/systemd/tessaridb.env");
+    let script = format!(r#"set -a; . '{}'; exec "$0" "$@""#, variables.display());
+    let mut node = Process::start_unready(Some(&script), &[]);
+    // The node binds this port before it opens its folder.
+    until("it starts", || TcpStream::connect(("127.0.0.1", node.http)).is_ok());
+    reload(&node);
+    node.until_ready();
+    until("it logs the reload", || node.log().contains("SIGHUP"));
+    reload(&node);
+    until("it logs both", || node.log().matches("SIGHUP").count() == 2);
+    node.script("DEFINE NAMESPACE shop");
+    node.signal(libc::SIGTERM);
+    until("it stops", || {
+        reload(&node);
+        !node.is_running()
+    });
+    assert!(node.ended().success());
 }
 
 #[test]
