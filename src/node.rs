@@ -106,8 +106,10 @@ impl Node {
         if let Some(membership) = &membership {
             membership.report_load(load.source());
         }
-        let engine =
-            Engine::new(broker.clone(), auth.clone(), groups.clone(), settings).with_backup(store.backup.clone());
+        let engine = Engine::new(broker.clone(), auth.clone(), groups.clone(), settings)
+            .with_backup(store.backup.clone())
+            // The other half stays free for scripts that do not wait, and for health checks.
+            .with_max_waiting_reads(config.limits.max_http_connections.div_ceil(2));
         Ok(Self {
             store,
             auth,

@@ -18,7 +18,7 @@ pub struct Limits {
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_connections_per_address: usize,
 
-    /// Maximal number of connections to the HTTP port.
+    /// Maximal number of connections to the HTTP port. Half of them may wait in READ .. WAIT.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_HTTP_CONNECTIONS", default_value_t = 1_000,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=100_000))]
     pub max_http_connections: usize,

@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The number of eviction guards of a connection that was evicted.
+const EVICTED: usize = usize::MAX;
+
 /// Times are milliseconds since the connection was accepted, plus one; 0 means that nothing is pending.
 pub struct ConnectionActivity {
     accepted: Instant,
@@ -31,6 +34,7 @@ pub struct ConnectionActivity {
     withheld: AtomicUsize,
     request: AtomicU64,
     open: AtomicUsize,
+    eviction_guards: AtomicUsize,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
 }
@@ -44,6 +48,16 @@ pub struct HeldRequest {
 impl Drop for HeldRequest {
     fn drop(&mut self) {
         self.activity.request_memory.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// Keeps a full port from closing a connection in favour of a new one, until it is dropped.
+pub struct EvictionGuard(Arc<ConnectionActivity>);
+
+impl Drop for EvictionGuard {
+    fn drop(&mut self) {
+        self.0.request.store(self.0.now(), Relaxed);
+        self.0.eviction_guards.fetch_sub(1, Relaxed);
     }
 }
 
@@ -65,6 +79,7 @@ impl ConnectionActivity {
             withheld: AtomicUsize::new(0),
             request: AtomicU64::new(1),
             open: AtomicUsize::new(0),
+            eviction_guards: AtomicUsize::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
         }
@@ -203,6 +218,30 @@ impl ConnectionActivity {
             0
         };
         now.min(self.withheld.swap(now, Relaxed))
+    }
+
+    /// Returns `None` if the connection was evicted already. Its client would get no response then.
+    pub fn prevent_eviction(self: &Arc<Self>) -> Option<EvictionGuard> {
+        let add = |guards| (guards != EVICTED).then(|| guards + 1);
+        self.eviction_guards.fetch_update(Relaxed, Relaxed, add).ok()?;
+        Some(EvictionGuard(self.clone()))
+    }
+
+    /// When the connection was accepted or last in use; `None` if it can't be evicted.
+    pub(super) fn evictable_since(&self) -> Option<Instant> {
+        let since = self.accepted + Duration::from_millis(self.request.load(Relaxed));
+        (self.eviction_guards.load(Relaxed) == 0).then_some(since)
+    }
+
+    /// Marks the connection as evicted. Returns `false` if a guard prevents that.
+    pub(super) fn try_evict(&self) -> bool {
+        self.eviction_guards
+            .compare_exchange(0, EVICTED, Relaxed, Relaxed)
+            .is_ok()
+    }
+
+    pub(super) fn is_evicted(&self) -> bool {
+        self.eviction_guards.load(Relaxed) == EVICTED
     }
 
     /// Number of unanswered requests.

@@ -23,7 +23,7 @@ mod stream;
 pub use limits::PortLimits;
 pub use memory::MemoryBudget;
 
-pub use activity::{ConnectionActivity, HeldRequest};
+pub use activity::{ConnectionActivity, EvictionGuard, HeldRequest};
 pub use answer_memory::{AnswerMemory, MAX_ANSWER_MEMORY, NoMemory};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;

@@ -20,6 +20,9 @@ pub struct PortLimits {
     pub connections: usize,
     /// Maximum number of connections per address. Default 16,384.
     pub per_address: usize,
+    /// Whether a connection beyond these two limits evicts one without an [`EvictionGuard`](crate::EvictionGuard).
+    /// By default, it is refused.
+    pub evicts: bool,
     /// Maximum number of connections in their TLS handshake or before a required sign-in. Default 1,000.
     pub unauthenticated: usize,
     /// Time limit for the TLS handshake and a required sign-in. Default 10 s.
@@ -46,6 +49,7 @@ impl Default for PortLimits {
         Self {
             connections: 16_384,
             per_address: 16_384,
+            evicts: false,
             unauthenticated: 1_000,
             sign_in: Duration::from_secs(10),
             idle: Duration::from_secs(600),

@@ -281,9 +281,17 @@ impl<P: Protocol> Listener<P> {
         if self.protocol.allows_anonymous() {
             activity.admit();
         }
-        let served = self.protocol.clone().serve(&mut stream, remote, local, activity);
+        let served = self
+            .protocol
+            .clone()
+            .serve(&mut stream, remote, local, activity.clone());
         if let Some(ended) = close.run_until_cancelled(Box::pin(served)).await {
             self.log(remote, P::reason(&ended), &ended);
+        } else if activity.is_evicted()
+            && let (ClientStream::Left(plain), (_, 0)) = (&stream, activity.bytes())
+        {
+            // No response has begun, so the client can learn the reason. It may be gone.
+            let _ = SockRef::from(plain).send(P::FULL);
         }
         if let ClientStream::Right(encrypted) = &mut stream {
             tls::send_close_notify(encrypted);

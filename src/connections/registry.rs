@@ -5,7 +5,8 @@ use super::limits::{GRACE_PERIOD, PortLimits};
 use crate::rate_limited_log::RateLimitedLog;
 use metrics::{CloseReason, PortMetrics};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +26,9 @@ type OpenConnection = (Arc<ConnectionActivity>, CancellationToken);
 struct OpenConnections {
     next: u64,
     by_number: HashMap<u64, OpenConnection>,
-    by_address: HashMap<IpAddr, usize>,
+    by_address: HashMap<IpAddr, BTreeSet<u64>>,
+    /// Evicted connections that have not ended yet. They count against neither the port nor their address.
+    evicted: usize,
     /// Connections that began unauthenticated, oldest first. Some may have signed in since.
     newcomers: BTreeMap<u64, OpenConnection>,
     /// Bytes received and sent by closed connections.
@@ -49,7 +52,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// Registers a connection, unless it exceeds a limit. If too many are unauthenticated, the oldest idle one of these
+    /// Registers a connection, unless it exceeds a limit and can evict no other.
+    ///
+    /// If too many are unauthenticated, the oldest idle one of these
     /// is closed: a flood of connections that never sign in must not keep out clients that do.
     pub fn enter(
         self: &Arc<Self>,
@@ -62,11 +67,20 @@ impl ConnectionRegistry {
             Err(why)
         };
         let mut open = self.open.lock();
-        if open.by_number.len() >= self.limits.connections {
-            return refused(CloseReason::Connections);
-        }
-        if open.by_address.get(&address).copied().unwrap_or(0) >= self.limits.per_address {
-            return refused(CloseReason::Address);
+        let is_port_full = open.by_number.len() - open.evicted >= self.limits.connections;
+        let is_address_full = open.by_address.get(&address).map_or(0, BTreeSet::len) >= self.limits.per_address;
+        if is_port_full || is_address_full {
+            let why = if is_port_full {
+                CloseReason::Connections
+            } else {
+                CloseReason::Address
+            };
+            if !self.limits.evicts || !open.evict(is_address_full.then_some(address)) {
+                return refused(why);
+            }
+            self.closed(why);
+            self.log
+                .log_limited(|more| tracing::warn!(?why, more, "idle connection closed: too many are open"));
         }
         let number = open.next;
         if !activity.is_admitted() {
@@ -87,7 +101,7 @@ impl ConnectionRegistry {
             }
             open.newcomers.insert(number, (activity.clone(), close.clone()));
         }
-        *open.by_address.entry(address).or_insert(0) += 1;
+        open.by_address.entry(address).or_default().insert(number);
         open.next += 1;
         open.by_number.insert(number, (activity, close));
         self.metrics.connections_accepted.inc();
@@ -183,7 +197,7 @@ impl ConnectionRegistry {
             .map(|(activity, close)| (activity.frame_length(), activity.silence().as_secs(), close))
             .filter(|((bytes, age), ..)| *bytes > 0 && *age > GRACE_PERIOD)
             .collect();
-        claims.sort_unstable_by_key(|((bytes, _), silence, _)| std::cmp::Reverse((*silence, *bytes)));
+        claims.sort_unstable_by_key(|((bytes, _), silence, _)| Reverse((*silence, *bytes)));
         for ((bytes, _), _, close) in &claims[..claims.len().div_ceil(4)] {
             close.cancel();
             self.closed(CloseReason::HalfFrame);
@@ -194,9 +208,45 @@ impl ConnectionRegistry {
 }
 
 impl OpenConnections {
+    /// Closes one connection, of the address `only` if that is given. Returns `false` if all have a guard.
+    ///
+    /// It takes the least recently used one of the address that has most, so that a flood evicts its own connections.
+    fn evict(&mut self, only: Option<IpAddr>) -> bool {
+        loop {
+            let addresses = self.by_address.iter();
+            let candidates = addresses
+                .filter(|(address, _)| only.is_none_or(|only| only == **address))
+                .flat_map(|(address, numbers)| numbers.iter().map(move |number| (numbers.len(), *number, *address)))
+                .filter_map(|(count, number, address)| {
+                    let (activity, _) = &self.by_number[&number];
+                    Some((Reverse(count), activity.evictable_since()?, number, address))
+                });
+            let Some((.., number, address)) = candidates.min() else {
+                return false;
+            };
+            let (activity, close) = &self.by_number[&number];
+            // It may have got a guard since the search. The next search then skips it.
+            if activity.try_evict() {
+                close.cancel();
+                self.evicted += 1;
+                self.leave_address(address, number);
+                return true;
+            }
+        }
+    }
+
     fn traffic(&self) -> (u64, u64) {
         let open = self.by_number.values().map(|(activity, _)| activity.bytes());
         open.fold(self.bytes, |sum, bytes| (sum.0 + bytes.0, sum.1 + bytes.1))
+    }
+
+    fn leave_address(&mut self, address: IpAddr, number: u64) {
+        if let Some(numbers) = self.by_address.get_mut(&address) {
+            numbers.remove(&number);
+            if numbers.is_empty() {
+                self.by_address.remove(&address);
+            }
+        }
     }
 
     fn forget_admitted(&mut self) {
@@ -211,14 +261,10 @@ impl Drop for ConnectionSlot {
             let (received, sent) = activity.bytes();
             open.bytes.0 += received;
             open.bytes.1 += sent;
+            open.evicted -= usize::from(activity.is_evicted());
         }
         open.newcomers.remove(&self.number);
-        if let Some(count) = open.by_address.get_mut(&self.address) {
-            *count -= 1;
-            if *count == 0 {
-                open.by_address.remove(&self.address);
-            }
-        }
+        open.leave_address(self.address, self.number);
     }
 }
 
@@ -252,6 +298,24 @@ mod tests {
         slot: ConnectionSlot,
         activity: Arc<ConnectionActivity>,
         close: CancellationToken,
+    }
+
+    #[tokio::test]
+    async fn a_flood_evicts_its_own_connections_but_none_with_a_guard() {
+        let registry = Arc::new(ConnectionRegistry::new(PortLimits {
+            connections: 4,
+            evicts: true,
+            ..PortLimits::default()
+        }));
+        let enter = |host: u8| enter(&registry, &format!("10.0.0.{host}"), true);
+        let open = [1, 2, 2, 2].map(|host| enter(host).unwrap());
+        let _guard = open[1].activity.prevent_eviction();
+        let new = enter(3).unwrap();
+        let closed = open.each_ref().map(|one| one.close.is_cancelled());
+        assert_eq!(closed, [false, false, true, false]);
+        assert!(open[2].activity.prevent_eviction().is_none());
+        let _guards = [&open[0], &open[3], &new].map(|one| one.activity.prevent_eviction());
+        assert_eq!(enter(4).err(), Some(CloseReason::Connections));
     }
 
     #[tokio::test]

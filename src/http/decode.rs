@@ -151,7 +151,7 @@ async fn answer(shared: &HttpContext, client: &HttpClient, request: Request) -> 
     let failed = |_| response::refusal(Code::Internal, "decoding failed");
     let parts = decoded.await.map_err(failed)?;
     let response = response::json(StatusCode::OK, &json!({ "parts": parts }));
-    Ok(script::charge(client, caller.answer, response).await)
+    Ok(script::charge(client, caller.answer, None, response).await)
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, String> {

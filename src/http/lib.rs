@@ -16,6 +16,7 @@
 //!
 //! Entry points: [`Server::start`] when the node starts, then [`Server::set_ready`].
 
+mod admission;
 mod console;
 mod decode;
 mod rebinding;
@@ -27,6 +28,7 @@ mod sign_in;
 #[cfg(test)]
 mod tests;
 
+use admission::ScriptSlots;
 use auth::{AccessTarget, Action, Auth, access_rights};
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -56,6 +58,7 @@ pub struct Server {
     /// Its listener and its connections.
     pub port: Port,
     shared: Arc<server::HttpPort>,
+    script_slots: ScriptSlots,
 }
 
 /// What the web console needs of its node.
@@ -69,6 +72,7 @@ pub struct ConsoleSettings {
 
 struct HttpContext {
     scripts: Arc<dyn Scripts>,
+    script_slots: ScriptSlots,
     auth: Arc<Auth>,
     /// The size of the largest answer of `/metrics` so far. The next one reserves as much.
     metrics_bytes: AtomicUsize,
@@ -87,8 +91,14 @@ impl Server {
     /// Answers requests on `listener`. Until [`Self::set_ready`], it says why the node is not ready.
     pub fn start(listener: TcpListener, acceptor: Acceptor, limits: PortLimits, reason: NotReadyReason) -> Self {
         let shared = Arc::new(server::HttpPort::new(&limits, reason));
+        let script_slots = ScriptSlots::new(&limits);
+        let limits = PortLimits { evicts: true, ..limits };
         let port = Port::open(listener, acceptor, shared.clone(), limits);
-        Self { port, shared }
+        Self {
+            port,
+            shared,
+            script_slots,
+        }
     }
 
     /// The node is ready: runs scripts with `scripts`, signs users in with `auth`, answers `/ready` with `ready`, and
@@ -108,6 +118,7 @@ impl Server {
         collectors.push(self.port.collector_with("http", move |to| own.register(to)));
         let context = HttpContext {
             scripts,
+            script_slots: self.script_slots.clone(),
             auth,
             names: console.names,
             metrics_bytes: AtomicUsize::new(0),
@@ -178,6 +189,7 @@ async fn read_metrics(
     Ok(script::charge(
         &client,
         memory,
+        None,
         ([(header::CONTENT_TYPE, text)], printed).into_response(),
     )
     .await)

@@ -1,5 +1,6 @@
 //! `POST /script`: reads a script, runs it and answers with its outcomes.
 
+use super::admission::{self, ScriptSlot};
 use super::response::invalid;
 use super::server::HttpClient;
 use super::{HttpContext, MAX_BODY, response, sign_in};
@@ -38,11 +39,14 @@ pub(super) async fn script(
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let response = match receive(&shared, &client, &parts, body).await {
-        Ok((caller, script, held)) => {
-            let memory = caller.answer.clone();
-            let response = run(&shared, caller, &parts.headers, script, held).await;
-            charge(&client, memory, response).await
-        }
+        Ok((caller, script, held)) => match admission::admit(&shared, &client, &caller) {
+            Some(slot) => {
+                let memory = caller.answer.clone();
+                let response = run(&shared, caller, &parts.headers, script, held).await;
+                charge(&client, memory, Some(slot), response).await
+            }
+            None => admission::refusal(),
+        },
         Err(refusal) => refusal,
     };
     let status = [("status", response.status().as_u16())];
@@ -96,8 +100,13 @@ impl<P> AsRef<[u8]> for ChargedBytes<P> {
     }
 }
 
-/// Keeps the memory of a response reserved until it is written. Waits if it is larger than was reserved.
-pub(super) async fn charge(client: &HttpClient, memory: Arc<AnswerMemory>, response: Response) -> Response {
+/// Keeps the memory and the slot of a response until it is written. Waits if it is larger than was reserved.
+pub(super) async fn charge(
+    client: &HttpClient,
+    memory: Arc<AnswerMemory>,
+    slot: Option<ScriptSlot>,
+    response: Response,
+) -> Response {
     let (parts, body) = response.into_parts();
     // The body is in memory already, so this never waits for the network.
     let bytes = body.collect().await.map(|whole| whole.to_bytes()).unwrap_or_default();
@@ -107,7 +116,10 @@ pub(super) async fn charge(client: &HttpClient, memory: Arc<AnswerMemory>, respo
         let _ = memory.reserve(bytes.len().min(MAX_ANSWER_MEMORY)).await;
     }
     client.activity.set_write_memory(memory.shared_bytes());
-    let charged = Bytes::from_owner(ChargedBytes { bytes, _held: memory });
+    let charged = Bytes::from_owner(ChargedBytes {
+        bytes,
+        _held: (memory, slot),
+    });
     Response::from_parts(parts, Body::from(charged))
 }
 

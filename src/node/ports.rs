@@ -10,8 +10,8 @@ const BACKLOG: u32 = 1024;
 
 /// Listens at an address.
 pub(super) async fn bind(address: &str) -> anyhow::Result<TcpListener> {
-    let listener = TcpListener::bind(address).await;
-    listener.with_context(|| format!("can't listen on {address}"))
+    // The default backlog is so short that a burst of connections delays a health check by seconds.
+    listen(reserve(address).await?)
 }
 
 /// Binds a port without listening: clients are refused at once and try other members.

@@ -162,6 +162,8 @@ pub struct Engine {
     answer_bytes: usize,
     /// The number of partitions for which further READs can wait.
     waits: Semaphore,
+    /// The number of further READs that can wait.
+    waiting_reads: Semaphore,
     /// Ends the wait of READ with WAIT.
     stopping: CancellationToken,
 }
@@ -210,6 +212,7 @@ impl Engine {
             backup: None,
             answer_bytes: ANSWER_BYTES,
             waits: Semaphore::new(MAX_WAITING_PARTITIONS),
+            waiting_reads: Semaphore::new(MAX_WAITING_PARTITIONS),
             stopping: CancellationToken::new(),
         }
     }
@@ -217,6 +220,12 @@ impl Engine {
     /// Adds the load of this node, and access to the other members of the store if it can have some.
     pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
         (self.members.membership, self.members.load) = (members, Some(load));
+        self
+    }
+
+    /// Limits the READs that wait for messages. Each of them occupies a connection.
+    pub fn with_max_waiting_reads(mut self, most: usize) -> Self {
+        self.waiting_reads = Semaphore::new(most);
         self
     }
 

@@ -19,10 +19,15 @@ use super::start::partitions;
 use auth::{Action, access_rights};
 use std::time::Duration;
 use storage::ids::PartitionId;
+use tokio::sync::TryAcquireError;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two searches of a statement, so that a busy topic is not searched at each append.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+
+fn too_many(_: TryAcquireError) -> ErrorKind {
+    ErrorKind::Unavailable("too many READs wait for messages; try again later".to_owned())
+}
 
 impl ScriptRun<'_> {
     /// Returns `false` if the node stops or the client disconnects first.
@@ -40,6 +45,14 @@ impl ScriptRun<'_> {
         let broker = &engine.broker;
         let until = self.waits_until.min(Instant::now() + read.wait.unwrap_or_default());
         let mut room = None;
+        // A READ that finds messages at once needs no permit.
+        let mut permit = None;
+        let mut begin_wait = || -> Result<(), ErrorKind> {
+            if permit.is_none() {
+                permit = Some(engine.waiting_reads.try_acquire().map_err(too_many)?);
+            }
+            Ok(())
+        };
         let mut is_of_group = false;
         loop {
             // The topic and the caller's rights may change during the wait.
@@ -54,8 +67,7 @@ impl ScriptRun<'_> {
             let topic = rights.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
             if room.is_none() && read.wait.is_some() {
-                let full = |_| ErrorKind::Unavailable("too many READs wait for messages; try again later".to_owned());
-                room = Some(engine.waits.try_acquire_many(indexes.len() as u32).map_err(full)?);
+                room = Some(engine.waits.try_acquire_many(indexes.len() as u32).map_err(too_many)?);
             }
             // If a group is dropped during the wait, its name must not begin to read as a plain reader.
             is_of_group |= queues::is_of_group(&read, topic, &view);
@@ -63,6 +75,9 @@ impl ScriptRun<'_> {
                 let group = QueueRead::new(broker, &read, topic, &rights)?;
                 let records = group.take(&mut self.answer).await?;
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
+                if !is_final {
+                    begin_wait()?;
+                }
                 if is_final || !self.wait_for(group.wait(until - Instant::now())).await {
                     return Ok(Outcome::messages(records));
                 }
@@ -83,6 +98,7 @@ impl ScriptRun<'_> {
             if left.is_zero() || read.max_messages() == Some(0) || engine.stopping.is_cancelled() {
                 return Ok(outcome);
             }
+            begin_wait()?;
             let ends = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
             self.wait_for(watch.wait(ends.collect(), left)).await;
             if read.filter.is_some() {

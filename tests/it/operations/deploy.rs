@@ -1,6 +1,6 @@
 //! Validates the files in deploy/, as far as possible without Kubernetes and a running systemd.
 //!
-//! * [`local_cluster`], [`package`]: real runs; [`ready`]: health checks;
+//! * [`local_cluster`], [`package`]: real runs; [`ready`], [`probes`]: health checks;
 //! * [`image`], [`compose`], [`kubernetes`], [`systemd`]: schemas, linters, and whether a node accepts the settings;
 //! * [`balance`]: haproxy's check of its configuration. [`crate::cluster::balancer`] tests it in use;
 //! * [`alerts`]: Prometheus' tests of the alert rules.
@@ -12,6 +12,7 @@ mod image;
 mod kubernetes;
 mod local_cluster;
 mod package;
+mod probes;
 mod ready;
 mod systemd;
 

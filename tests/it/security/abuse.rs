@@ -273,20 +273,20 @@ fn excess_http_connections_get_an_error() {
     while node.metric("tessaridb_http_connections") > 1 {
         assert!(start.elapsed() < TIMEOUT);
     }
-    let open = |count: usize| -> Vec<TcpStream> { (0..count).map(|_| connect(node.http)).collect() };
-    let held = open(2);
     let mut answer = String::new();
     while !answer.starts_with("HTTP/1.1 503") {
         assert!(start.elapsed() < TIMEOUT, "{answer:?}");
         answer.clear();
-        let mut third = connect(node.http);
-        third
+        let mut oldest = connect(node.http);
+        // After this response, the node serves the earlier connection, too.
+        node.get("/health");
+        let _newer = [connect(node.http), connect(node.http)];
+        oldest
             .set_read_timeout(Some(Duration::from_millis(200)))
             .expect("timeout");
-        let _ = third.read_to_string(&mut answer);
+        let _ = oldest.read_to_string(&mut answer);
     }
     assert!(answer.contains("too many connections"), "{answer}");
-    drop(held);
     while node.get("/health").is_none_or(|(status, _)| status != 200) {
         assert!(start.elapsed() < TIMEOUT);
     }
