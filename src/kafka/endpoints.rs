@@ -108,6 +108,16 @@ impl Brokers {
         &self.listed
     }
 
+    /// The address of a broker, also if it shares that address with a listed one.
+    pub fn address_of(&self, broker: i32) -> Option<String> {
+        let Endpoint { host, port, .. } = self.listed.iter().chain(&self.aliases).find(|e| e.broker == broker)?;
+        Some(match host.parse() {
+            // An IPv6 address needs brackets.
+            Ok(ip) => SocketAddr::new(ip, *port).to_string(),
+            Err(_) => format!("{host}:{port}"),
+        })
+    }
+
     /// Whether clients reach a member at an address of its own, and not through a stand-in.
     pub fn has_address(&self, node: NodeId) -> bool {
         self.at_address.contains_key(&node)
@@ -239,8 +249,8 @@ mod tests {
                 NodeId(1),
                 Arc::default(),
                 &Listener {
-                    name: None,
                     advertise: Option::<&_>::cloned(addresses),
+                    ..Listener::default()
                 },
                 reached(),
             )

@@ -11,6 +11,22 @@ pub struct Listener {
     pub name: Option<String>,
     /// Advertised host and port (`--kafka-advertise`); `None`: the address that the client connected to.
     pub advertise: Option<(String, u16)>,
+    /// The port of its socket.
+    pub port: u16,
+    /// Whether its clients use TLS.
+    pub is_tls: bool,
+}
+
+impl Listener {
+    /// Its name in Kafka's settings. As there, a listener without a name has that of its security protocol.
+    pub(crate) fn kafka_name(&self, needs_sign_in: bool) -> String {
+        let sasl = if needs_sign_in { "SASL_" } else { "" };
+        match &self.name {
+            Some(name) => name.to_ascii_uppercase(),
+            None if self.is_tls => format!("{sasl}SSL"),
+            None => format!("{sasl}PLAINTEXT"),
+        }
+    }
 }
 
 /// A listener with its socket.

@@ -9,7 +9,7 @@ mod keys;
 pub(crate) mod tests;
 mod values;
 
-pub(crate) use keys::{BROKER_KEYS, ConfigKey, GROUP_KEYS, TOPIC_KEYS};
+pub(crate) use keys::{ADVERTISED_LISTENERS, BROKER_KEYS, ConfigKey, GROUP_KEYS, TOPIC_KEYS};
 
 use super::config::KafkaConfig;
 use super::errors::AdminError;

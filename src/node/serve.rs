@@ -313,13 +313,16 @@ fn kafka_listeners(
             .name
             .as_ref()
             .is_some_and(|name| config.tls.kafka_plaintext.contains(name));
+        let tls = if is_plaintext { None } else { tls };
         Ok(BoundListener {
             listener: Listener {
                 name: flag.name.clone(),
                 advertise: config.advertised_address(flag.name.as_deref()),
+                port: socket.local_addr()?.port(),
+                is_tls: tls.is_some(),
             },
             socket: listen(socket)?,
-            acceptor: acceptor(tls.filter(|_| !is_plaintext), None)?,
+            acceptor: acceptor(tls, None)?,
         })
     };
     config.listen.kafka.iter().zip(sockets).map(open).collect()

@@ -4,11 +4,11 @@ mod groups;
 
 use crate::access::Access;
 use crate::call::KafkaCall;
-use crate::endpoints::Endpoint;
+use crate::endpoints::{Brokers, Endpoint};
 use crate::errors::AdminError;
 use crate::topic_configs::{
-    BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check, check_cleanup, effective_settings,
-    find, node_value, set, settings, topic_value,
+    ADVERTISED_LISTENERS, BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check,
+    check_cleanup, effective_settings, find, node_value, set, settings, topic_value,
 };
 use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
@@ -26,6 +26,7 @@ use kafka_protocol::messages::{
     incremental_alter_configs_response,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::net::SocketAddr;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -140,7 +141,13 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
             let topics = TOPIC_KEYS.iter();
             let topics = topics.filter_map(|key| Some((key, (key.broker_key?, node_value(config, key)))));
             let own = BROKER_KEYS.iter();
-            let own = own.map(|key| (key, (key.name, broker_value(config, groups, replicas, key))));
+            let own = own.map(|key| {
+                let value = match key.name {
+                    ADVERTISED_LISTENERS => (advertised_listeners(call, state, name), ConfigSource::Node),
+                    _ => broker_value(config, groups, replicas, key),
+                };
+                (key, (key.name, value))
+            });
             let entries = topics.chain(own).map(|(key, value)| ConfigEntry {
                 key,
                 value: value.clone(),
@@ -152,6 +159,23 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
         GROUP => groups::entries(call, access, name),
         kind => Err(unknown_kind(kind)),
     }
+}
+
+/// The addresses that Metadata reports for the broker with the id `broker`, on each listener.
+fn advertised_listeners(call: &KafkaCall, state: &CatalogState, broker: &str) -> String {
+    let mut addresses = call.shared.listeners.iter().filter_map(|listener| {
+        // Behind a proxy, the client may have reached another port than that of the socket.
+        let reached = if *listener == call.peer.listener {
+            call.peer.local
+        } else {
+            SocketAddr::new(call.peer.local.ip(), listener.port)
+        };
+        let members = call.broker().routes().members();
+        let brokers = Brokers::new(state, call.shared.node, members, listener, reached);
+        let address = brokers.address_of(broker.parse().ok()?)?;
+        Some(format!("{}://{address}", listener.kafka_name(!state.is_open())))
+    });
+    addresses.join(",")
 }
 
 /// Checks that `name` is this broker, one of `others`, or empty for all brokers.

@@ -32,6 +32,7 @@ const fn key(
 const INT_MAX: i32 = i32::MAX;
 const LONG_MAX: &str = "9223372036854775807";
 
+pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
 pub(super) const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 pub(super) const MAX_AHEAD: &str = "message.timestamp.after.max.ms";
 pub(super) const MAX_BEHIND: &str = "message.timestamp.before.max.ms";
@@ -98,6 +99,7 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
 /// The broker keys that are not defaults for topics.
 #[rustfmt::skip]
 pub(crate) const BROKER_KEYS: &[ConfigKey] = &[
+    key(ADVERTISED_LISTENERS, Values::Listeners, "", None, "The addresses that clients get for this broker."),
     key("auto.create.topics.enable", Boolean, "false", None, "Whether a topic is created by its first use."),
     key("connections.max.idle.ms", Long(0), "600000", None, "Idle connections are closed after this time."),
     key("default.replication.factor", Int(0, INT_MAX), "1", None, "Replicas of a topic whose namespace sets no number."),

@@ -26,6 +26,8 @@ pub(crate) enum Values {
     OffsetReset,
     /// The name of a topic, or nothing.
     Topic,
+    /// A list of `NAME://host:port`. Clients can't set it.
+    Listeners,
 }
 
 impl Values {
@@ -37,7 +39,7 @@ impl Values {
             Self::Int(..) | Self::GzipLevel => 3,
             Self::Long(_) => 5,
             Self::Ratio => 6,
-            Self::Policies | Self::Replicas => 7,
+            Self::Policies | Self::Replicas | Self::Listeners => 7,
         }
     }
 
@@ -56,6 +58,7 @@ impl Values {
             Self::OneOf(valid) => valid.contains(&text).then(|| text.to_owned()),
             Self::OffsetReset => OffsetReset::parse(text).map(|_| text.to_owned()),
             Self::Topic => Some(text.to_owned()).filter(|name| !name.starts_with("__")),
+            Self::Listeners => None,
             Self::Int(min, max) => number(&|n| (min.into()..=max.into()).contains(&n)),
             Self::GzipLevel => number(&|n| matches!(n, -1 | 1..=9)),
             Self::Long(min) => number(&|n| n >= min),
@@ -80,6 +83,7 @@ impl Values {
             Self::OneOf(valid) => format!("one of {}", valid.join(", ")),
             Self::OffsetReset => "earliest, latest, or a duration such as by_duration:PT1H".to_owned(),
             Self::Topic => "the name of a topic that does not begin with __".to_owned(),
+            Self::Listeners => "set by --kafka-advertise".to_owned(),
             Self::Int(min, max) => format!("a number from {min} to {max}"),
             Self::GzipLevel => "-1, or a number from 1 to 9".to_owned(),
             Self::Long(i64::MIN) => "a number".to_owned(),

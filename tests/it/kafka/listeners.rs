@@ -14,6 +14,18 @@ fn listed(wire: &mut Wire) -> Vec<u16> {
     answer.brokers.iter().map(|broker| broker.port as u16).collect()
 }
 
+/// The setting `advertised.listeners` of a broker.
+fn advertised(port: u16, broker: &str) -> String {
+    let resource = describe_configs_request::DescribeConfigsResource::default()
+        .with_resource_type(4)
+        .with_resource_name(text(broker))
+        .with_configuration_keys(Some(vec![text("advertised.listeners")]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let response: DescribeConfigsResponse = Wire::connect(port).call(ApiKey::DescribeConfigs, 4, &request);
+    let setting = response.results[0].configs.first().expect("the setting");
+    setting.value.as_deref().expect("a value").to_owned()
+}
+
 #[test]
 fn every_answer_names_the_addresses_of_the_listener_that_was_asked() {
     let outside = [free_port(), free_port()];
@@ -47,6 +59,12 @@ fn every_answer_names_the_addresses_of_the_listener_that_was_asked() {
     );
     assert_names(outside, &[7]);
     assert_names(inside, &inside);
+    assert_eq!(
+        advertised(inside[0], "1"),
+        format!("PLAINTEXT://127.0.0.1:{}", inside[0])
+    );
+    let both = format!("PLAINTEXT://127.0.0.1:{},OUTSIDE://lb.example:7", inside[1]);
+    assert_eq!(advertised(inside[0], "2"), both);
     let info = cluster.anywhere(&[0], "INFO FOR NODE");
     assert!(info.contains("at: 'lb.example:7', name: 'outside'"), "{info}");
 }
@@ -57,6 +75,9 @@ fn only_a_listener_that_is_declared_plaintext_goes_without_tls() {
     let listeners = format!("open=127.0.0.1:{open},closed=127.0.0.1:{closed}");
     let node = Process::start_tls(&["--kafka", &listeners, "--kafka-plaintext", "open"]);
     assert_eq!(listed(&mut Wire::connect(open)), [open]);
+    let unnamed = node.kafka;
+    let all = format!("SSL://127.0.0.1:{unnamed},OPEN://127.0.0.1:{open},CLOSED://127.0.0.1:{closed}");
+    assert_eq!(advertised(open, "1"), all);
     for port in [node.kafka, closed] {
         let encrypted = node.certificates().connect(port).expect("a handshake");
         assert_eq!(listed(&mut Wire::over(encrypted)), [port]);
