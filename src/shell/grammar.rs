@@ -108,8 +108,11 @@ pub fn forms(words: &str) -> impl Iterator<Item = &'static str> {
 
 /// True for the words of statements.
 pub(super) fn is_keyword(word: &str) -> bool {
-    let mut keywords = FORMS.split([' ', '|', '\n', '[', ']']).filter(|word| is_keywords(word));
-    keywords.any(|keyword| keyword.eq_ignore_ascii_case(word))
+    keywords().any(|keyword| keyword.eq_ignore_ascii_case(word))
+}
+
+fn keywords() -> impl Iterator<Item = &'static str> {
+    FORMS.split([' ', '|', '\n', '[', ']']).filter(|word| is_keywords(word))
 }
 
 /// What may come after these words of a statement: keywords, `<kind>` or examples.
@@ -271,6 +274,16 @@ mod tests {
 
     fn next(script: &str) -> String {
         expected(script, &source_words(script)).join(" ")
+    }
+
+    #[test]
+    fn the_console_knows_every_keyword() {
+        let lists = include_str!("../http/console/tessariql.js").split("words(`").skip(1);
+        let lists = lists.filter_map(|rest| rest.split('`').next());
+        let known: HashSet<&str> = lists.flat_map(str::split_whitespace).collect();
+        let missing: Vec<&str> = keywords().filter(|word| !known.contains(word)).collect();
+        // Only the shell can run FOLLOW.
+        assert_eq!(missing, ["FOLLOW"], "add the others to tessariql.js");
     }
 
     #[test]

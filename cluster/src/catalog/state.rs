@@ -22,6 +22,7 @@ use storage::ids::{BrokerId, DatabaseId, NamespaceId, NodeId, RangeId, TopicId};
 use uuid::Uuid;
 
 mod charges;
+mod content;
 mod dropped;
 mod groups;
 mod members;
@@ -80,7 +81,7 @@ pub struct CatalogState {
     pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, i32>>,
     /// What the declarations cost.
     pub(super) charges: Charges,
-    /// See [`Self::has_changed_users`].
+    /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.
     has_changed_users: bool,
     pub(super) quotas: OrdMap<QuotaEntity, QuotaRates>,
     pub(super) sign_ins: SignIns,
@@ -257,11 +258,6 @@ impl CatalogState {
     /// The data ranges.
     pub fn ranges(&self) -> impl Iterator<Item = &Arc<RangeRow>> {
         self.ranges.values()
-    }
-
-    /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.
-    pub fn has_changed_users(&self) -> bool {
-        self.has_changed_users
     }
 
     /// The settings of moves.

@@ -222,8 +222,7 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());
-    let has_users = state.has_changed_users() && !state.is_open();
-    others || named || has_users || state.namespaces().next().is_some() || state.default_retain_ms().is_some()
+    others || named || state.has_content()
 }
 
 fn node_status(state: &CatalogState, node: NodeId, adopted: Option<Uuid>) -> NodeStatus {
@@ -271,6 +270,17 @@ mod tests {
             state.apply(CatalogCommand::JoinNode { node }).unwrap();
         }
         state
+    }
+
+    #[test]
+    fn a_setting_of_the_store_is_a_declaration() {
+        let mut state = CatalogState::default();
+        state.apply(CatalogCommand::JoinNode { node: ONE }).unwrap();
+        for is_held in [true, false] {
+            let hold = MemberCommand::HoldVersion { is_held };
+            state.apply(CatalogCommand::Member(hold)).unwrap();
+            assert_eq!(has_declarations(&state, ONE), is_held);
+        }
     }
 
     fn at(identity: &Identity) -> Option<String> {

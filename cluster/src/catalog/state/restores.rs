@@ -208,11 +208,52 @@ impl CatalogState {
     }
 
     fn restore_settings(&mut self, saved: &Self) {
-        self.default_retain_ms = self.default_retain_ms.or(saved.default_retain_ms);
-        for (entity, rates) in saved.quotas() {
+        // The pattern has no `..`, so that a new field needs a decision here.
+        let Self {
+            default_retain_ms,
+            quotas,
+            group_settings,
+            // Other steps of the restore use these.
+            store: _,
+            namespaces: _,
+            databases: _,
+            topics: _,
+            groups: _,
+            dropped_databases: _,
+            queues: _,
+            users: _,
+            next: _,
+            // A backup does not hold these.
+            incarnation: _,
+            store_version: _,
+            is_version_held: _,
+            members: _,
+            banned: _,
+            ranges: _,
+            retired_term: _,
+            moves: _,
+            backup: _,
+            dropped: _,
+            has_changed_users: _,
+            sign_ins: _,
+            first_producer_id: _,
+            version: _,
+            rights_version: _,
+            // These are derived from other fields, or temporary.
+            namespace_names: _,
+            databases_by_id: _,
+            topics_by_id: _,
+            topics_by_uuid: _,
+            closed_groups: _,
+            charges: _,
+            avoided: _,
+            avoided_ranges: _,
+        } = saved;
+        self.default_retain_ms = self.default_retain_ms.or(*default_retain_ms);
+        for (entity, rates) in quotas {
             self.quotas.entry(entity.clone()).or_insert_with(|| rates.clone());
         }
-        for ((scope, group), settings) in &saved.group_settings {
+        for ((scope, group), settings) in group_settings {
             let Some(scope) = self.same_scope(saved, *scope) else {
                 continue;
             };

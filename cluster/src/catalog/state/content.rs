@@ -1,0 +1,60 @@
+//! Whether a store has anything that would be lost if its node joined another store.
+
+use super::CatalogState;
+use crate::catalog::moves::MoveSettings;
+
+impl CatalogState {
+    /// Whether a statement has declared or set anything besides members.
+    pub(crate) fn has_content(&self) -> bool {
+        // The pattern has no `..`, so that a new field needs a decision here.
+        let Self {
+            namespaces,
+            users,
+            has_changed_users,
+            default_retain_ms,
+            quotas,
+            group_settings,
+            is_version_held,
+            moves,
+            backup,
+            // These hold data only while there is a namespace.
+            databases: _,
+            topics: _,
+            ranges: _,
+            groups: _,
+            dropped_databases: _,
+            queues: _,
+            // The caller judges the members.
+            members: _,
+            banned: _,
+            // The store keeps these for itself.
+            store: _,
+            incarnation: _,
+            store_version: _,
+            retired_term: _,
+            dropped: _,
+            sign_ins: _,
+            next: _,
+            first_producer_id: _,
+            version: _,
+            rights_version: _,
+            // These are derived from other fields, or temporary.
+            namespace_names: _,
+            databases_by_id: _,
+            topics_by_id: _,
+            topics_by_uuid: _,
+            closed_groups: _,
+            charges: _,
+            avoided: _,
+            avoided_ranges: _,
+        } = self;
+        !namespaces.is_empty()
+            || (*has_changed_users && !users.is_empty())
+            || default_retain_ms.is_some()
+            || !quotas.is_empty()
+            || !group_settings.is_empty()
+            || *is_version_held
+            || *moves != MoveSettings::default()
+            || backup.is_on
+    }
+}
