@@ -87,6 +87,7 @@ impl Chain {
     /// Writes the changes of a round, or all of the point if a full manifest is needed. [`Self::settle`] must have
     /// succeeded.
     pub async fn append(&mut self, mut changes: Manifest) -> Result<()> {
+        self.assert_continued_by(&changes);
         let name = manifest_name(changes.header.number);
         let mut point = std::mem::take(&mut self.point);
         let staged = std::mem::take(&mut self.staged);
@@ -103,6 +104,29 @@ impl Chain {
         self.point = point;
         self.pending = Some(object);
         self.settle().await
+    }
+
+    /// Panics before a manifest is written that would break the chain, or let the clean-up delete running uploads.
+    /// It compares only values derived from [`Self::confirmed`], so a damaged bucket can't make it fail.
+    fn assert_continued_by(&self, changes: &Manifest) {
+        let header = &changes.header;
+        assert!(self.pending.is_none(), "the last manifest is settled");
+        assert_eq!(
+            (header.number, header.previous_checksum),
+            (self.confirmed.number + 1, self.confirmed.checksum),
+            "a manifest follows the confirmed one"
+        );
+        assert!(header.open_since <= header.number, "{header:?}");
+        // The runs come from other members, which must not be able to stop a release build.
+        if storage::CHECKS_INVARIANTS {
+            for update in self.staged.iter().chain(&changes.partitions) {
+                let is_ordered = update.runs.is_sorted_by_key(|run| run.to);
+                assert!(
+                    is_ordered && update.runs.iter().all(|run| run.from < run.to),
+                    "{update:?}"
+                );
+            }
+        }
     }
 
     /// Writes and confirms the pending manifest, if there is one.

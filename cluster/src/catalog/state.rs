@@ -25,6 +25,7 @@ mod charges;
 mod content;
 mod dropped;
 mod groups;
+mod invariants;
 mod members;
 mod pool;
 mod queues;
@@ -295,6 +296,9 @@ impl CatalogState {
         if !next.has_users_of(self) && next.users != self.users {
             next.rights_version = next.version;
             next.has_changed_users |= !is_from_settings;
+        }
+        if storage::CHECKS_INVARIANTS {
+            next.assert_invariants(self);
         }
         *self = next;
         Ok(reply)

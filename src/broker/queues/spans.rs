@@ -14,6 +14,9 @@ pub(super) const RECORD_BYTES: u64 = 100;
 /// The same for a worker without its name.
 const WORKER_BYTES: u64 = 150;
 
+/// The invariants of a window with more spans and workers are not checked: each command would scan them all.
+const MAX_CHECKED: usize = 128;
+
 /// The state of an unfinished record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum RecordState {
@@ -245,6 +248,27 @@ impl Spans {
         for known in self.workers.values_mut() {
             known.active_ms = known.active_ms.min(now_ms);
         }
+    }
+
+    /// Panics if spans overlap, or if the totals differ from the spans. See [`storage::CHECKS_INVARIANTS`].
+    pub fn assert_invariants(&self) {
+        if self.by_start.len() + self.workers.len() > MAX_CHECKED {
+            return;
+        }
+        let mut recounted = Self::default();
+        for known in self.workers.values() {
+            recounted.add_worker(&known.worker, known.active_ms);
+        }
+        let mut end = i64::MIN;
+        for span in self.by_start.values() {
+            assert!(end <= span.start && span.start < span.end, "{span:?} follows {end}");
+            let has_holder = span.holder.is_some_and(|key| self.workers.contains_key(&key));
+            assert_eq!(has_holder, span.state() == RecordState::Held, "the holder of {span:?}");
+            end = span.end;
+            recounted.add_to_totals(*span, span.records());
+            recounted.by_start.insert(span.start, *span);
+        }
+        assert_eq!(*self, recounted, "the totals match the spans");
     }
 
     /// Forgets a worker that holds nothing.

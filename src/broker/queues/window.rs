@@ -142,6 +142,9 @@ impl Window {
         if self.spans.count(RecordState::Held) == 0 {
             self.session_term = None;
         }
+        if storage::CHECKS_INVARIANTS {
+            self.spans.assert_invariants();
+        }
         answer.count += answer.spans.iter().map(Span::records).sum::<i64>();
         Ok(answer)
     }
