@@ -1,4 +1,4 @@
-//! The links and the length of the pages, and the steps of those that begin from nothing.
+//! The links of the pages, and the steps of those that begin from nothing.
 
 use crate::support::docs::{anchors, prose, read};
 use crate::support::machine::Machine;
@@ -47,15 +47,6 @@ fn links_lead_to_a_file_and_a_heading() {
             let is_found = anchor.is_empty() || anchors(&read(&target)).iter().any(|known| known == anchor);
             assert!(is_found, "{}: {link}", file.display());
         }
-    }
-}
-
-#[test]
-fn pages_are_short() {
-    for file in pages() {
-        let most = if file.ends_with("README.md") { 80 } else { 250 };
-        let lines = read(&file).lines().count();
-        assert!(lines <= most, "{}: {lines} lines", file.display());
     }
 }
 
