@@ -3,6 +3,7 @@
 use super::*;
 use crate::clients::ecosystem::worker::Worker;
 use crate::connect::file::ConnectorFile;
+use crate::support::machine::documented;
 use crate::support::requests::list_offset;
 use harness::install;
 use harness::program::piped;
@@ -13,15 +14,10 @@ for line in sys.stdin:
     print(json.dumps({'id': json.loads(line)['id'], 'status': 202}))";
 
 fn java_settings(store: &SharedStore, user: &str) -> String {
-    let login = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-    format!(
-        "bootstrap.servers={}
-        security.protocol=SASL_PLAINTEXT
-        sasl.mechanism=PLAIN
-        sasl.jaas.config={login} username=\"{user}\" password=\"{PASSWORD}\";
-        ",
-        store.node.bootstrap()
-    )
+    let sign_in = documented("operate/security.md", "Sign in", "properties")
+        .replace("root", user)
+        .replace("a long password", PASSWORD);
+    format!("bootstrap.servers={}\n{sign_in}", store.node.bootstrap())
 }
 
 fn kafka_acls(store: &SharedStore, owner: &str, arguments: &str) -> String {
