@@ -10,12 +10,6 @@ use harness::install;
 use serde_json::json;
 
 #[test]
-#[ignore = "run by hand, with Java, PostgreSQL: CI runs the same scenario on three members"]
-fn changes_of_a_table_arrive_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java, PostgreSQL"]
 fn changes_of_a_table_arrive_on_three_nodes() {
     run(scenario, 3);

@@ -16,12 +16,6 @@ const INTERNAL_TOPICS: [&str; 3] = ["connect-configs", "connect-offsets", "conne
 const LINE_BYTES: u64 = 9;
 
 #[test]
-#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
-fn connectors_resume_after_kills_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java"]
 fn connectors_resume_after_kills_on_three_nodes() {
     run(scenario, 3);

@@ -26,12 +26,6 @@ heartbeat.interval.ms=1000
 ";
 
 #[test]
-#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
-fn state_is_restored_after_kills_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java"]
 fn state_is_restored_after_kills_on_three_nodes() {
     run(scenario, 3);

@@ -22,12 +22,6 @@ refresh.groups.interval.seconds=5
 ";
 
 #[test]
-#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
-fn mirroring_resumes_after_kills_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java"]
 fn mirroring_resumes_after_kills_on_three_nodes() {
     run(scenario, 3);

@@ -8,12 +8,6 @@ use harness::program::piped;
 const EVENTS: &str = "This is my first event\nThis is my second event\n";
 
 #[test]
-#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
-fn kafkas_quickstart_runs_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java"]
 fn kafkas_quickstart_runs_on_three_nodes() {
     run(scenario, 3);

@@ -8,12 +8,6 @@ use super::{run, until};
 use harness::install;
 
 #[test]
-#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
-fn schemas_survive_compaction_and_a_kill_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java"]
 fn schemas_survive_compaction_and_a_kill_on_three_nodes() {
     run(scenario, 3);

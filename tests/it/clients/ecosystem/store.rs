@@ -68,8 +68,7 @@ impl TestStore {
         Wire::connect(self.port())
     }
 
-    /// Kills the member that clients use as the group's coordinator. A single node restarts at once. One of several
-    /// members stays down until [`Self::restart_killed`].
+    /// Kills the member that clients use as the group's coordinator. It stays down until [`Self::restart_killed`].
     pub fn kill_coordinator(&mut self, group: &'static str) {
         let request = FindCoordinatorRequest::default().with_key(group.into());
         let find = || {
@@ -80,9 +79,6 @@ impl TestStore {
         };
         self.killed = until("the group has a coordinator", find, Option::is_some);
         self.nodes[self.killed.expect("a member")].kill();
-        if self.nodes.len() == 1 {
-            self.restart_killed();
-        }
     }
 
     pub fn restart_killed(&mut self) {

@@ -21,12 +21,6 @@ config.storage.replication.factor=1
 ";
 
 #[test]
-#[ignore = "run by hand, with Java: CI runs the same scenario on three members"]
-fn kafkas_sample_file_mirrors_in_both_directions_on_one_node() {
-    run(scenario, 1);
-}
-
-#[test]
 #[ignore = "needs Java"]
 fn kafkas_sample_file_mirrors_in_both_directions_on_three_nodes() {
     run(scenario, 3);
