@@ -6,6 +6,7 @@ use super::{run, until};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+pub const SECTION: &str = "Move from Kafka with MirrorMaker 2";
 /// The group of MirrorMaker's workers, on the target.
 const WORKERS: &str = "old-mm2";
 const GROUP: &str = "billing";
@@ -97,11 +98,7 @@ pub fn start(main: &TestStore, backup: &TestStore) -> Worker {
     let worker: String = FAST_CONNECT.lines().map(|line| format!("new.{line}\n")).collect();
     let (main, backup) = (main.bootstrap(), backup.bootstrap());
     let overrides = format!("{OVERRIDES}{worker}old.bootstrap.servers={main}\nnew.bootstrap.servers={backup}");
-    Worker::start(
-        "org.apache.kafka.connect.mirror.MirrorMaker",
-        "Move from Kafka with MirrorMaker 2",
-        &overrides,
-    )
+    Worker::start("org.apache.kafka.connect.mirror.MirrorMaker", SECTION, &overrides)
 }
 
 fn pay(store: &TestStore, payments: Range<usize>) {
