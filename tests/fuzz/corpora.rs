@@ -18,3 +18,10 @@ fn every_input_of_every_corpus_passes() {
         }
     }
 }
+
+/// The fuzzers' limits on memory depend on this.
+#[test]
+fn an_allocation_is_counted_even_if_it_is_freed() {
+    let peak = harness::allocation::peak(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(5 << 20))));
+    assert!((5 << 20..6 << 20).contains(&peak), "{peak}");
+}

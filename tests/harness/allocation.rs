@@ -55,12 +55,3 @@ pub fn peak(work: impl FnOnce()) -> usize {
     PEAK.set(outer.max(inner));
     (inner - before).max(0) as usize
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn claims_are_seen_even_when_given_back() {
-        let peak = super::peak(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(5 << 20))));
-        assert!((5 << 20..6 << 20).contains(&peak), "{peak}");
-    }
-}

@@ -10,3 +10,8 @@ pub mod requests;
 pub mod sandbox;
 pub mod scripts;
 pub mod watcher;
+
+/// A number from the environment, by which a longer run changes the size or the seed of a test.
+pub fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
+}

@@ -27,3 +27,14 @@ pub use history::{Event, Recorder};
 pub use net::possible as namespaces_are_possible;
 pub use run::{Outcome, Plan, judge, run};
 pub use table::Table;
+
+use std::path::PathBuf;
+
+/// The library that gives members wrong clocks, if Debian's package of it is installed.
+pub fn faketime() -> Option<PathBuf> {
+    let library = PathBuf::from(format!(
+        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+        std::env::consts::ARCH
+    ));
+    library.exists().then_some(library)
+}

@@ -6,12 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Where Debian's package installs the library.
-const FAKETIME: [&str; 2] = [
-    "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
-    "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
-];
-
 /// Starts a cluster and clients, injects faults (killed, paused, isolated and slow members, full disks, wrong clocks),
 /// and checks what the clients observed.
 #[derive(Parser)]
@@ -48,7 +42,7 @@ fn main() -> anyhow::Result<ExitCode> {
         Some(program) => program,
         None => std::env::current_exe()?.with_file_name("tessaridb"),
     };
-    let clock = FAKETIME.iter().map(PathBuf::from).find(|library| library.exists());
+    let clock = chaos::faketime();
     let root = !arguments.plain && chaos::namespaces_are_possible();
     let tools = Tools {
         net: root,

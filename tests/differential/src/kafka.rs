@@ -10,6 +10,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -126,6 +127,9 @@ impl Drop for Kafka {
 
 /// The folder of Kafka's jars: `$KAFKA_HOME/libs`. Default: `target/kafka/libs` in the workspace.
 fn jars() -> Result<PathBuf> {
+    // Another test must not take a half-filled folder for a complete one.
+    static DOWNLOAD: Mutex<()> = Mutex::new(());
+    let _download = DOWNLOAD.lock().unwrap_or_else(PoisonError::into_inner);
     let here = crate::folder();
     let home = match std::env::var_os("KAFKA_HOME") {
         Some(home) => PathBuf::from(home),

@@ -79,7 +79,7 @@ fn a_live_group_migrates_to_the_consumer_protocol_and_back() {
 
 /// Prints the times, beside Kafka's: `cargo test --test it -- a_third_consumer --ignored --nocapture`.
 #[test]
-#[ignore = "run by hand: it measures times, with Python and Java"]
+#[ignore = "needs Python, Java; alone"]
 fn a_third_consumer_takes_its_share_and_only_that_pauses() {
     let (node, kafka) = (node(), Kafka::start(Setup::Declared).unwrap());
     let mut session = differential::session::Session::new(kafka.address, "third").unwrap();

@@ -1,7 +1,7 @@
 //! A load balancer is the only address of three members. The members are stopped and killed in turn while clients in
 //! three languages produce and consume.
 //!
-//! Run it by hand, on an otherwise idle machine: `cargo test --test it -- balancer --ignored --nocapture`. With
+//! It needs an otherwise idle machine: `tests/with-tools --alone cluster::balancer`. With
 //! `TESSARIDB_BALANCED_SECONDS=300` it takes 5 minutes.
 //!
 //! * [`haproxy`]: Debian's haproxy, with deploy/haproxy/haproxy.cfg;
@@ -102,7 +102,7 @@ pub(crate) fn all_vote(nodes: &[Process]) -> bool {
 }
 
 #[test]
-#[ignore = "run by hand: it takes an idle machine, with Python, Java and apt"]
+#[ignore = "needs Python, Java, apt; alone"]
 fn clients_of_three_languages_behind_one_address_lose_nothing_while_members_come_and_go() {
     let command = haproxy::command();
     let address = free_port();

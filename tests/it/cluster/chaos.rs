@@ -1,5 +1,6 @@
-//! A short run of tests/chaos with the faults that need no root: kill -9 and SIGSTOP. Longer runs are started by hand.
+//! Runs of tests/chaos. `.ci/long chaos` sets `TESSARIDB_SEED` and `TESSARIDB_CHAOS_SECONDS`.
 
+use crate::support::setting;
 use chaos::{Plan, Tools};
 use harness::cluster::alone;
 use harness::paths;
@@ -19,9 +20,9 @@ fn run(length: Duration, tools: Tools) {
         folder: folder.path().to_path_buf(),
         members: 3,
         length,
-        seed: 20,
+        seed: setting("TESSARIDB_SEED", 20),
         tools,
-        clock: None,
+        clock: tools.clock.then(|| chaos::faketime().expect("libfaketime")),
     })
     .expect("a run");
     if !outcome.wrong.is_empty() {
@@ -31,17 +32,16 @@ fn run(length: Duration, tools: Tools) {
     assert!(outcome.steps > 1 && outcome.acknowledged > 0, "{outcome:?}");
 }
 
-/// Started by hand, as root: all faults that this machine supports, except wrong clocks.
 #[test]
-#[ignore = "run by hand: it takes minutes, and root for network namespaces and disks"]
+#[ignore = "needs root, nftables, faketime; alone"]
 fn members_that_are_cut_off_slowed_and_filled_lose_nothing() {
     assert!(chaos::namespaces_are_possible(), "not here");
     run(
-        Duration::from_secs(120),
+        Duration::from_secs(setting("TESSARIDB_CHAOS_SECONDS", 120)),
         Tools {
             net: true,
             disk: true,
-            clock: false,
+            clock: true,
         },
     );
 }

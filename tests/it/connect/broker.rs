@@ -1,5 +1,6 @@
 //! The cluster that a connector reads from.
 
+use differential::kafka::Kafka;
 use futures::executor::block_on;
 use harness::cluster::Cluster;
 use harness::process::Process;
@@ -63,6 +64,16 @@ impl Broker {
             mock: None,
             properties: vec![("bootstrap.servers".into(), bootstrap.join(","))],
             prefix: "shop.orders.".into(),
+        }
+    }
+
+    /// Apache Kafka, for tests with transactions.
+    pub fn apache(kafka: &Kafka) -> Self {
+        Self {
+            node: None,
+            mock: None,
+            properties: vec![("bootstrap.servers".into(), kafka.address.to_string())],
+            prefix: String::new(),
         }
     }
 

@@ -2,6 +2,8 @@
 
 use super::topics::FAST_METADATA;
 use super::{Broker, Connector, Reply, Run};
+use differential::kafka::Kafka;
+use differential::scenarios::Setup;
 use harness::cluster::Cluster;
 use harness::wait::{TIMEOUT, until_some};
 use rdkafka::producer::{BaseRecord, Producer};
@@ -329,9 +331,10 @@ fn a_member_of_the_cluster_is_killed_and_no_record_is_lost() {
 }
 
 #[test]
-#[ignore = "run by hand: it takes a cluster with transactions, in CONNECT_PROPERTIES"]
+#[ignore = "needs Java"]
 fn aborted_transactions_start_no_run() {
-    let broker = Broker::start();
+    let kafka = Kafka::start(Setup::Plain).expect("Kafka starts");
+    let broker = Broker::apache(&kafka);
     let producer = broker.transactional();
     let topic = broker.topic("transactions", 2);
     let run = Run::start();

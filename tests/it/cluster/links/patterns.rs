@@ -72,31 +72,31 @@ fn measure_direct(name: &str, hidden: Option<usize>) {
 }
 
 #[test]
-#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+#[ignore = "needs Python, Java, apt, nftables; alone"]
 fn direct_clients_go_on() {
     measure_direct("direct", None);
 }
 
 #[test]
-#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+#[ignore = "needs Python, Java, apt, nftables; alone"]
 fn clients_behind_a_balancer_go_on() {
     measure("haproxy", Network::form(), BALANCER);
 }
 
 #[test]
-#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+#[ignore = "needs Python, Java, apt, nftables; alone"]
 fn clients_go_on_if_a_hidden_member_is_hit() {
     measure_direct("m0 hidden", Some(0));
 }
 
 #[test]
-#[ignore = "run by hand: it takes ten minutes, with Python, Java, apt and nftables"]
+#[ignore = "needs Python, Java, apt, nftables; alone"]
 fn clients_go_on_if_a_stand_in_is_hit() {
     measure_direct("m1 hidden", Some(1));
 }
 
 #[test]
-#[ignore = "run by hand: it takes an idle machine, with Python, Java, apt and nftables"]
+#[ignore = "needs Python, Java, apt, nftables; alone"]
 fn open_connections_outlive_a_short_outage_while_new_ones_fail() {
     let mut network = Network::form();
     network.cut(&LINKS_OF_FIRST, NewConnections);

@@ -141,7 +141,7 @@ fn the_programs_need_no_library_that_the_slim_base_lacks() {
 }
 
 #[test]
-#[ignore = "run by hand: it takes a Docker engine, and downloads base images"]
+#[ignore = "needs Docker; alone"]
 fn the_image_builds_and_runs() {
     let mut build = Command::new("docker");
     build

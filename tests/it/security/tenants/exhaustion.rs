@@ -83,7 +83,7 @@ fn the_partitions_of_a_tenant_are_limited() {
 }
 
 #[test]
-#[ignore = "run by hand: it takes minutes"]
+#[ignore = "slow; alone"]
 fn a_hundred_thousand_groups_end_with_their_topic() {
     let store = SharedStore::start(&[]);
     // Without the drop, the second round would exceed the user's share.

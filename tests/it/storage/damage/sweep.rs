@@ -6,6 +6,7 @@
 //! ```
 
 use super::store::{Store, TOPIC, check, files, flip};
+use crate::support::setting;
 use harness::process::run;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -51,10 +52,6 @@ const DAMAGES: [Damage; 6] = [
     Damage::Stale,
     Damage::Misplaced,
 ];
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
-}
 
 fn contents(folder: &Path, kind: &str) -> HashMap<PathBuf, Vec<u8>> {
     // A running node may have removed a file meanwhile.
