@@ -318,7 +318,15 @@ impl File for DiskFile {
 /// Whether `syncfs` reports earlier write-back errors: Linux 5.8 and later.
 #[cfg(target_os = "linux")]
 fn syncfs_reports_errors() -> bool {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    // A confined service can't read the version from /proc/sys.
+    // SAFETY: zeros are a valid `utsname`. Its fields end with a zero byte, whether `uname` fills them or fails.
+    let release = unsafe {
+        let mut names: libc::utsname = std::mem::zeroed();
+        libc::uname(&raw mut names);
+        std::ffi::CStr::from_ptr(names.release.as_ptr())
+            .to_string_lossy()
+            .into_owned()
+    };
     let mut numbers = release.trim().split(['.', '-']).map_while(|n| n.parse::<u32>().ok());
     match (numbers.next(), numbers.next()) {
         (Some(major), Some(minor)) => (major, minor) >= (5, 8),
