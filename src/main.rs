@@ -18,6 +18,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Exit status if the configuration is invalid or the process can't start.
 const REFUSED: u8 = 2;
+/// Exit status of a member that was dropped from its store. A service manager should not restart it.
+const DROPPED: u8 = 3;
 
 /// Exit status after a panic in a background task. Rust uses the same for a panic of the main thread.
 const PANICKED: i32 = 101;
@@ -34,14 +36,15 @@ fn main() -> ExitCode {
             let _ = e.print();
             return ExitCode::SUCCESS;
         }
-        Err(e) => return refuse(&one_line(&e)),
+        Err(e) => return fail(REFUSED, &one_line(&e)),
     };
     if config.task.is_some() || !config.is_node() {
         set_hangup_action(inherited);
     }
     match log_to_stderr(&config).and_then(|()| run(&config)) {
         Ok(status) => ExitCode::from(status),
-        Err(e) => refuse(&format!("{e:#}")),
+        Err(e) if e.is::<node::Dropped>() => fail(DROPPED, &format!("{e:#}")),
+        Err(e) => fail(REFUSED, &format!("{e:#}")),
     }
 }
 
@@ -55,7 +58,8 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         }
         Some(Task::Ready(ready)) => {
             let node = Remote::new(&ready.at, ready.tls_authority.as_deref(), None)?;
-            if let Err(why) = node.ready() {
+            let checked = if ready.in_sync { node.in_sync() } else { node.ready() };
+            if let Err(why) = checked {
                 eprintln!("tessaridb: {why}");
                 return Ok(1);
             }
@@ -134,9 +138,9 @@ fn stop_after_panic(task: &str, message: &str) -> ! {
     std::process::exit(PANICKED)
 }
 
-fn refuse(why: &str) -> ExitCode {
+fn fail(status: u8, why: &str) -> ExitCode {
     eprintln!("tessaridb: {}", why.trim_end());
-    ExitCode::from(REFUSED)
+    ExitCode::from(status)
 }
 
 /// Reduces a command-line error to one line, without usage. Its only tip is a similar flag or value.

@@ -32,6 +32,7 @@ pub use commands::give_up::give_up;
 pub use commands::recover::{recover, recover_in};
 pub use commands::script::shell;
 pub use folder::Folder;
+pub use join::Dropped;
 pub use local_store::{LocalStore, StoreSettings};
 pub use peering::{PeerPort, StopReason};
 

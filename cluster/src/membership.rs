@@ -13,6 +13,7 @@
 //! * [`Identity`]: what peers know of this node, and the addresses of the others.
 //! * `placement`: the desired voters and leader of each range.
 //! * `redundancy`: whether a copy may be given up.
+//! * `in_sync`: whether this member has caught up, so that the next one may stop.
 
 mod adoption;
 mod cadence;
@@ -24,6 +25,7 @@ mod discovery;
 mod disks;
 mod gossip;
 mod identity;
+mod in_sync;
 mod listen;
 mod overview;
 mod placement;
@@ -37,5 +39,6 @@ mod status;
 mod steps;
 
 pub use identity::{Addresses, Identity, has_declarations};
+pub use in_sync::NotInSync;
 pub use overview::{MemberState, Overview};
 pub use run::{LoadSource, Membership, MembershipTasks, StoreHandles};

@@ -108,6 +108,10 @@ pub struct Ready {
     /// Use TLS, and trust this authority (PEM file).
     #[arg(long, value_name = "FILE")]
     pub tls_authority: Option<PathBuf>,
+
+    /// Also require that the member has caught up with the others. Wait for this before you stop the next member.
+    #[arg(long)]
+    pub in_sync: bool,
 }
 
 /// Show the health of a store in one screen.
@@ -122,9 +126,9 @@ pub struct Status {
 
 /// Make running nodes the members of one store.
 ///
-/// The other nodes join the store of the node at --at. The command waits until all have their copies, and can run again:
-/// members that are declared already stay as they are. Without --user, it signs in as TESSARIDB_INITIAL_USER, if that is
-/// set.
+/// The other nodes join the store of the node at --at. The command waits until all have their copies. Without --user, it
+/// signs in as TESSARIDB_INITIAL_USER, if that is set. It can run again: if all members have joined before, it changes
+/// nothing and succeeds, also without a user or while a member is down.
 #[derive(Clone, Debug, Args)]
 pub struct Form {
     /// All members, the one at --at included: a name, and where the others reach its --cluster-address.

@@ -4,12 +4,14 @@
 //!   POST /script   runs a script: answers in JSON, or in TessariQL with `Accept: text/plain`
 //!   GET  /health   the process runs            GET /ready    it takes requests, or why not; fails first when the node stops
 //!   GET  /metrics  Prometheus text             GET /         the web console, with its files in /console/
+//!   GET  /formed   whether the named members have joined
 //!   POST /decode   keys and values as typed JSON, for the console
 //!   POST /session  a token for 12 hours        DELETE /session   ends the session
 //! ```
 //!
 //! If the store has users, `/script`, `/decode` and `/metrics` need a signed-in user. `/health`, `/ready` and the
-//! console's files reveal nothing about the store and stay open.
+//! console's files reveal nothing about the store and stay open. So does `/formed`, which only confirms names
+//! and addresses that its caller knows.
 //!
 //! While the node starts, `/health` and the console answer, and everything else says why the node is not ready
 //! ([`NotReadyReason`]).
@@ -19,6 +21,7 @@
 mod admission;
 mod console;
 mod decode;
+mod probes;
 mod rebinding;
 mod response;
 mod script;
@@ -39,6 +42,7 @@ use axum::{Extension, Router};
 use connections::{Port, PortLimits};
 pub use decode::RecordDecoder;
 use metrics::{Collector, HttpMetrics};
+pub use probes::Readiness;
 use ql::exec::Scripts;
 pub use server::NotReadyReason;
 use std::sync::Arc;
@@ -51,7 +55,7 @@ use tokio::net::TcpListener;
 pub const MAX_BODY: usize = 16 * 1024 * 1024;
 
 /// Readiness of the node: `Ok` with an optional warning, or `Err` with the reason.
-pub type ReadinessCheck = Arc<dyn Fn() -> Result<Option<String>, String> + Send + Sync>;
+pub type ReadinessCheck = Arc<dyn Fn(Readiness) -> Result<Option<String>, String> + Send + Sync>;
 
 /// The running HTTP port of a node. Dropping it closes the port and its connections.
 pub struct Server {
@@ -135,7 +139,8 @@ impl Server {
             .route("/decode", post(decode::decode))
             .route("/session", post(sign_in::open).delete(sign_in::end))
             .route("/health", get(health))
-            .route("/ready", get(ready_state))
+            .route("/ready", get(probes::ready))
+            .route("/formed", get(probes::formed))
             .route("/metrics", get(read_metrics))
             .fallback(|| async { response::invalid(StatusCode::NOT_FOUND, "not found") })
             .method_not_allowed_fallback(|| async {
@@ -148,18 +153,6 @@ impl Server {
 
 async fn health() -> Response {
     response::ok_status("ok")
-}
-
-async fn ready_state(State(shared): State<Arc<HttpContext>>) -> Response {
-    match (shared.ready)() {
-        Ok(None) => response::ok_status("ready"),
-        // The node takes requests, but some may fail.
-        Ok(Some(warning)) => {
-            let body = serde_json::json!({ "status": "ready", "warning": warning });
-            response::json(StatusCode::OK, &body)
-        }
-        Err(reason) => response::not_ready(&reason),
-    }
 }
 
 async fn read_metrics(

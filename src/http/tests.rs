@@ -84,7 +84,7 @@ async fn start_within(budget: &MemoryBudget) -> Running {
     let (host, catalog) = (store.host, store.broker.catalog().clone());
     let auth = Arc::new(Auth::new(catalog.clone(), AuthConfig::default()));
     let (ready, watched) = watch::channel(true);
-    let is_ready: ReadinessCheck = Arc::new(move || {
+    let is_ready: ReadinessCheck = Arc::new(move |_| {
         if *watched.borrow() {
             Ok(None)
         } else {

@@ -74,9 +74,13 @@ fn first_producer_id() -> i64 {
     i64::try_from(now.as_micros()).unwrap_or(0)
 }
 
-/// The error of a node that was dropped from its store.
+/// The error of a node that was dropped from its store. No later start on its folder can succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("node {0} was dropped from its store; start it with an empty folder, which gives it a new id")]
+pub struct Dropped(NodeId);
+
 pub(super) fn dropped(id: NodeId) -> anyhow::Error {
-    anyhow::anyhow!("node {id} was dropped from its store; start it with an empty folder, which gives it a new id")
+    Dropped(id).into()
 }
 
 /// Registers this node in the catalog; initialises the catalog of a new store. An adopted node waits for the store's

@@ -12,7 +12,7 @@ use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
 use connections::{MemoryBudget, Port};
 use futures::future::{OptionFuture, join_all, try_join_all};
-use http_api::NotReadyReason;
+use http_api::{NotReadyReason, Readiness};
 use kafka::{BoundListener, KafkaServer, Listener};
 use resp::RespServer;
 use std::net::SocketAddr;
@@ -284,7 +284,8 @@ impl Node {
     /// the other members can do without it: consumers can continue, and so can requests that free space.
     fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let (broker, host) = (self.broker.clone(), self.store.host.clone());
-        Arc::new(move || {
+        let membership = self.store.links.as_ref().map(|links| links.membership.clone());
+        Arc::new(move |wanted| {
             let members = broker.routes().members();
             let disk = match host.disk_state() {
                 DiskState::Sound => None,
@@ -296,7 +297,13 @@ impl Node {
                 (Some(missing), _) => Err(format!("no majority, so nothing can be stored: {missing}")),
                 (None, Some(disk)) if members.steps_back => Err(disk),
                 _ if broker.catalog().lags() => Err("the catalog lags behind that of the other members".to_owned()),
-                (None, disk) => Ok(disk),
+                (None, disk) => {
+                    if let (Readiness::InSync, Some(membership)) = (wanted, &membership) {
+                        let in_sync = membership.check_in_sync(&broker.catalog().view());
+                        in_sync.map_err(|why| why.to_string())?;
+                    }
+                    Ok(disk)
+                }
             }
         })
     }

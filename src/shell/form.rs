@@ -1,5 +1,6 @@
 //! `tessaridb form`: declares the members of a store, and waits until all have joined.
 
+use super::remote::Formation;
 use super::store::{ScriptTarget, StoreError, TEXT};
 use super::text::harmless;
 use super::{Shell, ShellOutcome};
@@ -18,12 +19,14 @@ enum NotFormed {
     Waiting(String),
     /// The operator must change the command.
     Refused(String),
+    /// The store has users, and the command has no valid credentials. It needs them only to declare members.
+    NotSignedIn(String),
 }
 
 impl From<StoreError> for NotFormed {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::NotSignedIn(why) => Self::Refused(why),
+            StoreError::NotSignedIn(why) => Self::NotSignedIn(why),
             // The node may be starting, and a declaration with an unknown outcome is safe to repeat.
             other => Self::Waiting(other.to_string()),
         }
@@ -32,32 +35,59 @@ impl From<StoreError> for NotFormed {
 
 impl Shell {
     /// Makes the nodes at these peer addresses members, each under its name. Prints what it waits for, until all have
-    /// joined or `timeout` has passed.
+    /// joined or `timeout` has passed. A store that they have all joined before is a success, whatever its health.
     pub fn form(self, members: &[(String, String)], timeout: Duration) -> ShellOutcome {
         let deadline = Instant::now() + timeout;
         let mut printed = String::new();
-        loop {
-            match self.try_to_form(members) {
+        let mut has_declared = false;
+        let failure = loop {
+            let (why, is_signed_in) = match self.try_to_form(members, &mut has_declared) {
                 Ok(()) => {
                     println!("the store is formed: all members have joined");
                     return ShellOutcome::Done;
                 }
-                Err(NotFormed::Waiting(why)) if Instant::now() < deadline => {
-                    if why != printed {
-                        eprintln!("waiting: {}", harmless(&why));
-                        printed = why;
-                    }
+                Err(NotFormed::Refused(why)) => break why,
+                Err(NotFormed::NotSignedIn(why)) => (why, false),
+                Err(NotFormed::Waiting(why)) => (why, true),
+            };
+            match self.formation(members) {
+                Formation::Formed if !has_declared => {
+                    eprintln!("note: {}", harmless(&why));
+                    println!("the store is formed: all members have joined before");
+                    return ShellOutcome::Done;
                 }
-                Err(NotFormed::Waiting(why) | NotFormed::Refused(why)) => {
-                    eprintln!("the store is not formed: {}", harmless(&why));
-                    return ShellOutcome::Failed;
-                }
+                Formation::Undeclared if !is_signed_in => break why,
+                _ if Instant::now() >= deadline => break why,
+                _ => {}
+            }
+            if why != printed {
+                eprintln!("waiting: {}", harmless(&why));
+                printed = why;
             }
             thread::sleep(POLL_INTERVAL);
-        }
+        };
+        eprintln!("the store is not formed: {}", harmless(&failure));
+        ShellOutcome::Failed
     }
 
-    fn try_to_form(&self, members: &[(String, String)]) -> Result<(), NotFormed> {
+    /// Asks the node at --at. That one may be down, so the same port on the members' hosts is asked next.
+    fn formation(&self, members: &[(String, String)]) -> Formation {
+        let ScriptTarget::Remote(remote) = &self.store else {
+            return Formation::Unknown;
+        };
+        let mut others = members.iter().filter_map(|(_, at)| {
+            let (host, port) = (at.rsplit_once(':')?.0, remote.address().rsplit_once(':')?.1);
+            Some(format!("{host}:{port}")).filter(|other| other != remote.address())
+        });
+        let first = remote.formation(remote.address(), members);
+        if first == Formation::Unknown && others.any(|other| remote.formation(&other, members) == Formation::Formed) {
+            return Formation::Formed;
+        }
+        first
+    }
+
+    /// Sets `has_declared` if a member was missing.
+    fn try_to_form(&self, members: &[(String, String)], has_declared: &mut bool) -> Result<(), NotFormed> {
         self.contact()?;
         // A store without users accepts any password.
         let has_user = matches!(&self.store, ScriptTarget::Remote(remote) if remote.user().is_some());
@@ -68,6 +98,7 @@ impl Shell {
         let node = self.info("INFO FOR NODE")?;
         let rows = node.field("members").items();
         for (name, at) in members.iter().filter(|(name, _)| row(rows, name).is_none()) {
+            *has_declared = true;
             let at = Value::from(at.as_str());
             self.ask(
                 TEXT,

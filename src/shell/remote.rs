@@ -43,6 +43,17 @@ struct SignIn {
     no_session: bool,
 }
 
+/// What a node says about a list of members.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Formation {
+    /// All have joined its store.
+    Formed,
+    /// Its store lacks one of them.
+    Undeclared,
+    /// The node does not answer, or a member is still joining.
+    Unknown,
+}
+
 struct NodeResponse {
     status: u16,
     text: String,
@@ -147,7 +158,30 @@ impl Remote {
     /// # Errors
     /// The node is not ready, or can't be reached.
     pub fn ready(&self) -> Result<(), StoreError> {
-        let request = self.agent.get(self.url("ready")).config();
+        self.probe("ready")
+    }
+
+    /// Like [`Self::ready`], and checks that the member has caught up with the others.
+    ///
+    /// # Errors
+    /// The node is not ready, is catching up, or can't be reached.
+    pub fn in_sync(&self) -> Result<(), StoreError> {
+        self.probe("ready?in-sync")
+    }
+
+    /// Asks the node at `address` whether these members have joined its store. The request has no credentials.
+    pub(super) fn formation(&self, address: &str, members: &[(String, String)]) -> Formation {
+        let request = self.agent.get(format!("{}://{address}/formed", self.scheme));
+        let request = request.query_pairs(members.iter().cloned()).config();
+        match self.read(request.timeout_global(Some(CONTROL_TIMEOUT)).build().call()) {
+            Ok(answer) if answer.field("status").as_deref() == Some("formed") => Formation::Formed,
+            Ok(answer) if answer.status == 409 => Formation::Undeclared,
+            Ok(_) | Err(_) => Formation::Unknown,
+        }
+    }
+
+    fn probe(&self, path: &str) -> Result<(), StoreError> {
+        let request = self.agent.get(self.url(path)).config();
         let answer = request.timeout_global(Some(CONTROL_TIMEOUT)).build().call();
         let answer = self.read(answer)?;
         if answer.status == 200 {

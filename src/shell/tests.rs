@@ -73,7 +73,7 @@ fn stores(runtime: &Runtime, fake: &Arc<Fake>, stop: &CancellationToken) -> [Scr
         fake.clone(),
         auth,
         Default::default(),
-        Arc::new(|| Ok(None)),
+        Arc::new(|_| Ok(None)),
         Vec::new(),
         Vec::new(),
     );

@@ -9,6 +9,7 @@ use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
 use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, StatusReport};
 use super::identity::Identity;
+use super::in_sync::{NotInSync, SyncWatch};
 use super::listen::listen;
 use super::overview::{Overview, overview};
 use super::probation::Probation;
@@ -59,6 +60,7 @@ pub(super) struct Inner {
     clock: Arc<Clock>,
     load: OnceLock<LoadSource>,
     progress: ProgressWatch,
+    sync: Mutex<SyncWatch>,
 }
 
 /// Measures what a node does and uses. The status reports carry it; this crate does not look at it.
@@ -99,6 +101,7 @@ impl Membership {
                 clock: Arc::new(Clock::unconfirmed()),
                 load: OnceLock::new(),
                 progress: ProgressWatch::default(),
+                sync: Mutex::new(SyncWatch::new()),
             }),
         };
         membership.publish_status(StatusReport::default());
@@ -149,6 +152,17 @@ impl Membership {
     /// An overview of all members for operators.
     pub fn overview(&self, state: &CatalogState) -> Vec<Overview> {
         overview(state, self.me(), &self.inner.gossip.seen())
+    }
+
+    /// Checks that this member has caught up, so that a rolling restart may stop the next one.
+    ///
+    /// # Errors
+    /// What the member waits for.
+    pub fn check_in_sync(&self, state: &CatalogState) -> Result<(), NotInSync> {
+        if self.is_alone(state) {
+            return Ok(());
+        }
+        self.inner.sync.lock().verdict
     }
 
     /// Members that run, as far as this node knows, and this node.
@@ -275,6 +289,10 @@ impl Membership {
             let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
             status.moved = self.inner.identity.moved.borrow().clone();
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
+            match status.no_majority {
+                Some(_) => self.inner.sync.lock().note_no_majority(),
+                None => self.inner.sync.lock().update(&state, self.me(), &seen),
+            }
             hide_ended(&mut status, &self.inner.gossip.ended());
             status
         });

@@ -178,7 +178,7 @@ fn a_dropped_member_stops() {
     // Once while it runs, and once after a restart: its own catalog still lists it as a member.
     for times in 1..=2 {
         let status = dropped.ended();
-        assert_eq!(status.code(), Some(2), "{}", dropped.log());
+        assert_eq!(status.code(), Some(3), "{}", dropped.log());
         let reported = dropped.log().matches("was dropped from its store").count();
         assert_eq!(reported, times, "{}", dropped.log());
         dropped.begin();

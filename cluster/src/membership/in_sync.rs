@@ -1,0 +1,104 @@
+//! Decides whether this member is in sync, so that a rolling restart may stop the next one.
+//!
+//! Kubernetes has one readiness probe for rolling updates, evictions and Services. So the verdict is about this member
+//! alone. If it failed because another member is down, a Service would lose all its pods with the first one.
+
+use super::gossip::{ClusterView, RangeReport};
+use crate::catalog::{CatalogState, MemberPhase, RangeRow};
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+
+/// Why the other members can't count on this one yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotInSync {
+    /// The member has no complete copy of the catalog.
+    #[error("this member is still joining its store")]
+    Joining,
+    /// Only the range's leader knows what the member lacks.
+    #[error("this member waits for a report from the leader of range {0}")]
+    NoReport(RangeId),
+    /// The member's copy is incomplete, or has no vote yet.
+    #[error("this member is catching up in range {0}; `tessaridb status` shows what is left")]
+    Behind(RangeId),
+}
+
+/// The verdict, which the control loop renews in each round.
+pub(super) struct SyncWatch {
+    pub verdict: Result<(), NotInSync>,
+    /// Whether the member has caught up since it started, or last had no majority. From then on, elections, new copies
+    /// and a lag under load don't count, because they can affect all members at once.
+    has_caught_up: bool,
+    /// Whether the member began without copies. Those of its lost disk may be made again on other members, which stay
+    /// in sync meanwhile. So this member waits for all ranges.
+    began_empty: bool,
+}
+
+impl SyncWatch {
+    pub fn new() -> Self {
+        Self {
+            verdict: Err(NotInSync::NoReport(SYSTEM_RANGE)),
+            has_caught_up: false,
+            began_empty: false,
+        }
+    }
+
+    /// The others may continue without this member, so it must catch up again.
+    pub fn note_no_majority(&mut self) {
+        self.verdict = Err(NotInSync::NoReport(SYSTEM_RANGE));
+        self.has_caught_up = false;
+    }
+
+    pub fn update(&mut self, state: &CatalogState, me: NodeId, seen: &ClusterView) {
+        self.began_empty |= state.ranges().all(|row| !row.voters.contains(&me));
+        self.verdict = if self.has_caught_up {
+            needs_no_snapshot(state, me, seen)
+        } else {
+            is_caught_up(state, me, seen, self.began_empty)
+        };
+        self.has_caught_up |= self.verdict.is_ok();
+        self.began_empty &= !self.has_caught_up;
+    }
+}
+
+fn needs_no_snapshot(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Result<(), NotInSync> {
+    state.ranges().try_for_each(|row| match seen.replica(row.id, me) {
+        Some(own) if own.voter && own.heard && own.is_copying => Err(NotInSync::Behind(row.id)),
+        _ => Ok(()),
+    })
+}
+
+fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empty: bool) -> Result<(), NotInSync> {
+    let member = state.member(me).filter(|member| member.phase != MemberPhase::Declared);
+    let member = member.ok_or(NotInSync::Joining)?;
+    let catalog = seen
+        .replica(SYSTEM_RANGE, me)
+        .ok_or(NotInSync::NoReport(SYSTEM_RANGE))?;
+    if !catalog.is_caught_up() {
+        return Err(NotInSync::Behind(SYSTEM_RANGE));
+    }
+    let (wanted, heard) = (state.replicas_wanted(), seen.heard());
+    let has_disk = |node: &NodeId| !state.is_excluded(*node);
+    let is_in_use = |row: &RangeRow| !row.lost && !row.is_empty() && !state.awaits_split(row);
+    for row in state.ranges().filter(|row| is_in_use(row)) {
+        let wanted = wanted[&row.id];
+        let has_vacancy = row.voters.iter().copied().filter(has_disk).count() < wanted;
+        let is_awaited = began_empty || row.voters.contains(&me) || (member.holds_data() && has_vacancy);
+        // A copy that only moves here is not needed yet: its previous member still votes.
+        let lacks_voters = |report: &RangeReport| report.voters().filter(has_disk).count() < wanted;
+        let is_behind = match seen.range(row.id) {
+            Some(report) if report.voters().any(|voter| voter == me) => !report.in_sync().contains(&me),
+            Some(report) => is_awaited && lacks_voters(report),
+            None if is_awaited && row.has_majority(|node| heard.contains(&node)) => {
+                return Err(NotInSync::NoReport(row.id));
+            }
+            // The range waits for a member that is down. That member's own probe fails.
+            None => false,
+        };
+        if is_behind {
+            return Err(NotInSync::Behind(row.id));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,53 @@
+//! `/ready` and `/formed`, which balancers and orchestrators ask without a user.
+
+use super::{HttpContext, response};
+use axum::extract::{Query, RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use cluster::catalog::MemberPhase;
+use std::sync::Arc;
+
+/// What a caller of `/ready` wants to know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// Whether the node takes requests. A load balancer asks this.
+    Serving,
+    /// Whether its copies are also complete, so that the next member may stop. A rolling restart asks this.
+    InSync,
+}
+
+pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query): RawQuery) -> Response {
+    let wanted = match query.as_deref() {
+        None | Some("") => Readiness::Serving,
+        Some("in-sync") => Readiness::InSync,
+        // A misspelled probe must not let a rolling restart continue.
+        Some(_) => return response::invalid(StatusCode::BAD_REQUEST, "ask /ready or /ready?in-sync"),
+    };
+    match (shared.ready)(wanted) {
+        Ok(None) => response::ok_status("ready"),
+        // The node takes requests, but some may fail.
+        Ok(Some(warning)) => {
+            let body = serde_json::json!({ "status": "ready", "warning": warning });
+            response::json(StatusCode::OK, &body)
+        }
+        Err(reason) => response::not_ready(&reason),
+    }
+}
+
+/// Confirms that members with these names and peer addresses have joined. They need not run.
+pub(super) async fn formed(
+    State(shared): State<Arc<HttpContext>>,
+    Query(members): Query<Vec<(String, String)>>,
+) -> Response {
+    let catalog = shared.auth.view();
+    let phase = |(name, at): &(String, String)| {
+        let member = catalog.members().find(|member| member.name.as_ref() == Some(name))?;
+        (member.at.as_ref() == Some(at) && member.phase != MemberPhase::Leaving).then_some(member.phase)
+    };
+    match members.iter().map(phase).collect::<Option<Vec<_>>>().as_deref() {
+        None => response::invalid(StatusCode::CONFLICT, "not all of these members are declared"),
+        Some([]) => response::invalid(StatusCode::BAD_REQUEST, "name the members: /formed?NAME=HOST:PORT&.."),
+        Some(phases) if phases.contains(&MemberPhase::Declared) => response::not_ready("a member is still joining"),
+        Some(_) => response::ok_status("formed"),
+    }
+}
