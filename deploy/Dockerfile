@@ -28,7 +28,7 @@ VOLUME /var/lib/tessaridb
 EXPOSE 9080 9092 9180
 # SIGTERM, as docker sends it, hands over what the node leads; give it time: docker stop --time 60.
 STOPSIGNAL SIGTERM
-# Under TLS: tessaridb ready localhost:9080 --tls-authority FILE.
-HEALTHCHECK --interval=5s --timeout=6s --start-period=60s --retries=3 CMD ["tessaridb", "ready", "127.0.0.1:9080"]
+# Under TLS: tessaridb ready --in-sync localhost:9080 --tls-authority FILE.
+HEALTHCHECK --interval=5s --timeout=6s --start-period=60s --retries=3 CMD ["tessaridb", "ready", "--in-sync", "127.0.0.1:9080"]
 ENTRYPOINT ["tessaridb"]
 CMD ["/var/lib/tessaridb", "--serve", "0.0.0.0:9080", "--kafka", "0.0.0.0:9092", "--kafka-plain-names", "--kafka-auto-create"]

@@ -9,7 +9,7 @@ x-owner: &owner
   TESSARIDB_INITIAL_PASSWORD: ${TESSARIDB_PASSWORD:?set it to the password of the first owner}
 
 x-healthcheck: &healthcheck
-  test: ["CMD", "tessaridb", "ready", "localhost:9080", "--tls-authority=/etc/tessaridb/pki/ca.pem"]
+  test: ["CMD", "tessaridb", "ready", "--in-sync", "localhost:9080", "--tls-authority=/etc/tessaridb/pki/ca.pem"]
 
 services:
   one:

@@ -5,15 +5,16 @@
 # Kafka clients connect to localhost:9092, and the console is at http://localhost:9080. compose.secure.yaml adds TLS and
 # users. Two services create certificates and form the store. They change nothing when they run again.
 #
-# Containers in the network `tessaridb_default` connect to the members directly: one:9092,two:9092,three:9092. For clients
-# on other machines, set BALANCER=THIS-MACHINE:9092 for `up`. If 172.30.92.0/24 is in use, replace it in this file.
+# Containers in the network `tessaridb_default` connect to the members directly: one:9092,two:9092,three:9092.
+#
+# The store has no users, so only this machine reaches its ports. For clients on other machines, add users first. Then
+# put PUBLISH=0.0.0.0 and BALANCER=THIS-MACHINE:9092 into deploy/.env. If 172.30.92.0/24 is in use, replace it in this file.
 name: tessaridb
 
 x-image: &image
   image: tessaridb:0.1.0
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  # The service `certificates` builds it.
+  pull_policy: never
 
 x-confined: &confined
   read_only: true
@@ -42,6 +43,9 @@ services:
   # The authority's key stays in a volume that no member sees.
   certificates:
     <<: [*image, *confined]
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     entrypoint: ["sh", "-euc"]
     command:
       - |
@@ -95,9 +99,9 @@ services:
     command: ["form", "--at=one:9080", "one=one:9180", "two=two:9180", "three=three:9180"]
     healthcheck:
       disable: true
-    # The others may not be ready before they are members.
+    # The command waits for the members itself. On a formed store it succeeds without a user, and with a member down.
     depends_on:
-      one: { condition: service_healthy }
+      one: { condition: service_started }
       two: { condition: service_started }
       three: { condition: service_started }
 
@@ -116,8 +120,8 @@ services:
       default:
         ipv4_address: *haproxy
     ports:
-      - "9092:9092"
-      - "9080:9080"
+      - "${PUBLISH:-127.0.0.1}:9092:9092"
+      - "${PUBLISH:-127.0.0.1}:9080:9080"
     volumes:
       - ./haproxy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro
     healthcheck:

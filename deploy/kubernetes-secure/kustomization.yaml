@@ -9,10 +9,12 @@
 #   kubectl create secret generic tessaridb-peers --from-file=pki
 #   kubectl create secret generic tessaridb-owner --from-literal=password='a long password'
 #
-# 2. Start the members, and wait for the job that forms the store:
+# 2. Start the members, and form the store:
 #
 #   kubectl apply -k deploy/kubernetes-secure
-#   kubectl wait --for=condition=complete --timeout=10m job/tessaridb-form
+#   kubectl rollout status statefulset/tessaridb
+#   kubectl exec tessaridb-0 -- tessaridb form tessaridb_0=tessaridb-0.tessaridb-peers:9180 \
+#       tessaridb_1=tessaridb-1.tessaridb-peers:9180 tessaridb_2=tessaridb-2.tessaridb-peers:9180
 #
 # 3. Create the address for clients:
 #
@@ -23,4 +25,3 @@ resources:
   - ../kubernetes
 patches:
   - path: members.yaml
-  - path: form.yaml

@@ -17,6 +17,9 @@ spec:
               value: /etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.pem
             - name: TESSARIDB_TLS_KEY
               value: /etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.key
+            # For commands that `kubectl exec` runs.
+            - name: TESSARIDB_TLS_AUTHORITY
+              value: /etc/tessaridb/pki/ca.pem
             - name: TESSARIDB_INITIAL_USER
               value: root
             - name: TESSARIDB_INITIAL_PASSWORD

@@ -6,10 +6,11 @@ metadata:
     app.kubernetes.io/name: tessaridb
 spec:
   serviceName: tessaridb-peers
+  # To change this, follow docs/operate/deploy.md: a pod is not a member by itself.
   replicas: 3
   # A member is ready only with a majority, so all must start at the same time.
   podManagementPolicy: Parallel
-  # Time for a restarted member to catch up before the next one stops.
+  # Time for clients and leaderships to return to a restarted member before the next one stops.
   minReadySeconds: 15
   selector:
     matchLabels:
@@ -69,6 +70,8 @@ spec:
             - --cluster-key=/etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.key
             - --cluster-authority=/etc/tessaridb/pki/ca.pem
             - --cluster-members=tessaridb-0.tessaridb-peers:9180,tessaridb-1.tessaridb-peers:9180,tessaridb-2.tessaridb-peers:9180
+            # As a variable, it would make each command of `kubectl exec` ask for the other cluster flags.
+            - --rack=$(POD_ZONE)
             - --log-format=json
           env:
             - name: POD_NAME
@@ -80,10 +83,15 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             # Kubernetes 1.35 copies this label from the node. Where it is empty, use ALTER REPLICA .. RACK.
-            - name: TESSARIDB_RACK
+            - name: POD_ZONE
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+          envFrom:
+            # For the backup: TESSARIDB_BUCKET, and credentials such as AWS_ACCESS_KEY_ID.
+            - secretRef: { name: tessaridb-bucket, optional: true }
+          # `kubectl describe pod` shows why a member has ended.
+          terminationMessagePolicy: FallbackToLogsOnError
           ports:
             - name: http
               containerPort: 9080
@@ -103,8 +111,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Rolling updates and evictions wait for this probe, so it passes only once the member's copies are complete.
           readinessProbe:
-            httpGet: { path: /ready, port: http }
+            httpGet: { path: "/ready?in-sync", port: http }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2

@@ -4,6 +4,7 @@
 """
 
 import json
+import re
 import sys
 
 import yaml
@@ -12,7 +13,8 @@ import yaml
 def compose(document):
     from compose_spec import _PyCompose
 
-    _PyCompose.from_json(json.dumps(document)).validate()
+    # Compose fills in the defaults of variables before it validates a file.
+    _PyCompose.from_json(re.sub(r"\$\{\w+:-(.*?)}", r"\1", json.dumps(document))).validate()
 
 
 def kubernetes(document):

@@ -2,6 +2,7 @@
 //!
 //! * [`local_cluster`], [`package`]: real runs; [`ready`], [`probes`]: health checks;
 //! * [`image`], [`compose`], [`kubernetes`], [`systemd`]: schemas, linters, and whether a node accepts the settings;
+//! * [`life`]: the commands and probes of the files for containers, as processes;
 //! * [`balance`]: haproxy's check of its configuration. [`crate::cluster::balancer`] tests it in use;
 //! * [`alerts`]: Prometheus' tests of the alert rules.
 
@@ -10,6 +11,7 @@ mod balance;
 mod compose;
 mod image;
 mod kubernetes;
+mod life;
 mod local_cluster;
 mod package;
 mod probes;

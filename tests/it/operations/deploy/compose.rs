@@ -52,7 +52,12 @@ fn members_get_the_balancers_address_and_their_own_certificate() {
         );
         let (host, port) = config.advertised_address(Some("outside")).expect("an address");
         assert_eq!(host, "localhost");
-        assert!(published.contains(&format!("{port}:{port}")), "{published:?}");
+        assert!(
+            published
+                .iter()
+                .any(|ports| ports.ends_with(&format!(":{port}:{port}"))),
+            "{published:?}"
+        );
         let cluster = config.cluster;
         for (path, expected) in [
             (cluster.cluster_credential, format!("{name}.pem")),
@@ -80,9 +85,10 @@ fn members_get_the_balancers_address_and_their_own_certificate() {
 fn the_store_is_formed_of_the_members_before_clients_reach_them() {
     let services = services();
     let form = &services["form"];
-    assert_eq!(form["depends_on"]["one"]["condition"], "service_healthy");
     for name in MEMBERS {
         let config = member(&services, name);
+        // A member that is down or catches up must not keep the balancer from starting.
+        assert_eq!(form["depends_on"][name]["condition"], "service_started");
         super::assert_forms(&form["command"], &config);
         let own = format!("{name}:{}", port(config.cluster.cluster_address.as_deref()));
         assert!(config.cluster.cluster_members.contains(&own));
@@ -101,6 +107,36 @@ fn the_store_is_formed_of_the_members_before_clients_reach_them() {
         let inner = published.rsplit_once(':').expect("two ports").1.to_owned();
         assert!(configured.contains(&format!("-:{inner}}}\"")), "{inner} is bound");
     }
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn the_open_store_is_published_to_this_machine_only() {
+    for published in strings(&services()["haproxy"]["ports"]) {
+        let published = with_default(&published).unwrap_or(published);
+        assert!(published.starts_with("127.0.0.1:"), "{published}");
+    }
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn one_service_builds_the_image_and_none_pulls_it() {
+    for (name, service) in services().as_object().expect("services") {
+        assert_eq!(service["build"].is_object(), name == "certificates", "{name}");
+        assert_eq!(
+            service["pull_policy"] == "never",
+            service["image"] == image_tag(),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn all_members_get_the_same_bucket() {
+    let backup = checked("compose", &["deploy/compose.backup.yaml"])[0]["services"].take();
+    assert!(backup["one"]["environment"]["TESSARIDB_BUCKET"].is_string());
+    assert!(MEMBERS.iter().all(|name| backup[name] == backup["one"]));
 }
 
 #[test]

@@ -48,6 +48,7 @@ fn member(members: &Value, ordinal: u64) -> Config {
         .map(|a| {
             a.replace("$(POD_NAME)", &format!("tessaridb-{ordinal}"))
                 .replace("$(POD_NAMESPACE)", "shop")
+                .replace("$(POD_ZONE)", "a")
         })
         .collect();
     assert!(arguments.iter().all(|a| !a.contains("$(")), "{arguments:?}");
@@ -61,7 +62,6 @@ fn the_manifests_are_those_that_are_known_and_follow_their_schemas() {
     assert_eq!(
         all,
         [
-            "Job tessaridb-form",
             "PodDisruptionBudget tessaridb",
             "Service tessaridb",
             "Service tessaridb-outside",
@@ -135,18 +135,15 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
 
 #[test]
 #[ignore = "needs Python"]
-fn the_job_forms_the_store_of_all_members() {
+fn members_find_each_other_before_they_are_ready() {
     let manifests = manifests();
     let members = members(&manifests);
     let count = members["replicas"].as_u64().expect("replicas");
-    let job = &manifests["Job tessaridb-form"]["spec"]["template"]["spec"]["containers"][0];
     let config = member(members, 0);
     super::assert_works_like_kafka(&config);
-    super::assert_forms(&job["args"], &config);
     let peers = port(config.cluster.cluster_address.as_deref());
     let addresses = (0..count).map(|n| format!("tessaridb-{n}.tessaridb-peers:{peers}"));
     assert!(addresses.eq(config.cluster.cluster_members));
-    assert_eq!(job["image"], container(members)["image"]);
     assert_eq!(
         manifests["Service tessaridb-peers"]["spec"]["publishNotReadyAddresses"],
         true
@@ -173,10 +170,6 @@ fn members_are_selected_kept_apart_and_stopped_one_at_a_time() {
     ] {
         assert_eq!(selector, labels);
     }
-    assert_ne!(
-        &manifests["Job tessaridb-form"]["spec"]["template"]["metadata"]["labels"],
-        labels
-    );
     assert_eq!(budget["maxUnavailable"], 1);
     // Longer than a stop can take: 5 s before it, 10 s to transfer leadership, and 6 s and 10 s to answer requests.
     let grace = template["spec"]["terminationGracePeriodSeconds"].as_u64();
@@ -185,7 +178,7 @@ fn members_are_selected_kept_apart_and_stopped_one_at_a_time() {
     for (probe, path) in [
         ("startupProbe", "/health"),
         ("livenessProbe", "/health"),
-        ("readinessProbe", "/ready"),
+        ("readinessProbe", "/ready?in-sync"),
     ] {
         assert_eq!(container[probe]["httpGet"]["path"], path);
         assert_eq!(container[probe]["httpGet"]["port"], "http");
@@ -198,48 +191,35 @@ fn containers_run_without_root_and_write_only_to_their_volume() {
     let manifests = manifests();
     let user = image::instruction("USER");
     let uid: u64 = user.split(':').next().and_then(|id| id.parse().ok()).expect("a number");
-    for template in [
-        &members(&manifests)["template"],
-        &manifests["Job tessaridb-form"]["spec"]["template"],
-    ] {
-        let pod = &template["spec"];
-        assert_eq!(pod["automountServiceAccountToken"], false);
-        assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
-        assert_eq!(pod["securityContext"]["runAsUser"], uid);
-        assert_eq!(pod["securityContext"]["seccompProfile"]["type"], "RuntimeDefault");
-        let container = &pod["containers"][0]["securityContext"];
-        assert_eq!(container["readOnlyRootFilesystem"], true);
-        assert_eq!(container["allowPrivilegeEscalation"], false);
-        assert_eq!(strings(&container["capabilities"]["drop"]), ["ALL"]);
-    }
+    let pod = &members(&manifests)["template"]["spec"];
+    assert_eq!(pod["automountServiceAccountToken"], false);
+    assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
+    assert_eq!(pod["securityContext"]["runAsUser"], uid);
+    assert_eq!(pod["securityContext"]["seccompProfile"]["type"], "RuntimeDefault");
+    let container = &pod["containers"][0]["securityContext"];
+    assert_eq!(container["readOnlyRootFilesystem"], true);
+    assert_eq!(container["allowPrivilegeEscalation"], false);
+    assert_eq!(strings(&container["capabilities"]["drop"]), ["ALL"]);
 }
 
 #[test]
 #[ignore = "needs Python"]
 fn the_secured_members_have_tls_and_the_owner_that_forms_the_store() {
-    let patches = checked(
-        "plain",
-        &[
-            "deploy/kubernetes-secure/members.yaml",
-            "deploy/kubernetes-secure/form.yaml",
-        ],
-    );
-    let [secured, job] = [0, 1].map(|patch| container(&patches[patch]["spec"]));
-    let variable = |container: &Value, name: &str| {
-        let all = container["env"].as_array().expect("variables");
+    let patches = checked("plain", &["deploy/kubernetes-secure/members.yaml"]);
+    let secured = container(&patches[0]["spec"]);
+    let variable = |name: &str| {
+        let all = secured["env"].as_array().expect("variables");
         all.iter()
             .find(|variable| variable["name"] == name)
             .expect(name)
             .clone()
     };
-    for name in ["TESSARIDB_INITIAL_USER", "TESSARIDB_INITIAL_PASSWORD"] {
-        assert_eq!(variable(secured, name), variable(job, name));
-    }
+    assert_eq!(variable("TESSARIDB_INITIAL_USER")["value"], "root");
     let arguments = strings(&container(members(&manifests()))["args"]);
     for (flag, file) in [
-        ("--cluster-credential", variable(secured, "TESSARIDB_TLS_CERT")),
-        ("--cluster-key", variable(secured, "TESSARIDB_TLS_KEY")),
-        ("--cluster-authority", variable(job, "TESSARIDB_TLS_AUTHORITY")),
+        ("--cluster-credential", variable("TESSARIDB_TLS_CERT")),
+        ("--cluster-key", variable("TESSARIDB_TLS_KEY")),
+        ("--cluster-authority", variable("TESSARIDB_TLS_AUTHORITY")),
     ] {
         assert!(arguments.contains(&format!("{flag}={}", file["value"].as_str().expect("a path"))));
     }

@@ -1,6 +1,7 @@
 //! Validates the systemd unit, and checks that the node accepts its settings.
 
 use super::{file, output, parse_config, text};
+use harness::cluster::Cluster;
 use harness::paths;
 use harness::process::Process;
 use harness::wait::until;
@@ -97,6 +98,28 @@ fn a_node_accepts_the_settings_of_the_unit() {
     assert_eq!(more.len(), 10, "{more:?}");
     let both: Vec<_> = variables.into_iter().chain(more).collect();
     assert!(parse_config(&arguments, &both).cluster.cluster_address.is_some());
+}
+
+#[test]
+fn the_unit_does_not_restart_a_dropped_member() {
+    let mut cluster = Cluster::form(3);
+    cluster.drop_member(0, 2);
+    let final_status = setting(UNIT, "RestartPreventExitStatus").parse().ok();
+    assert_eq!(cluster.nodes[2].ended().code(), final_status);
+    // A port that is in use may become free.
+    let second = cluster.nodes[0].command().output().expect("tessaridb runs");
+    assert_ne!(second.status.code(), final_status);
+}
+
+#[test]
+fn the_node_reads_nothing_that_the_unit_hides_in_proc() {
+    assert_eq!(setting(UNIT, "ProcSubset"), "pid");
+    let mut grep = Command::new("grep");
+    grep.args(["-rn", "--include=*.rs", "\"/proc/"])
+        .args(["src", "cluster"].map(file));
+    for line in output(&mut grep).lines() {
+        assert!(line.contains("\"/proc/self/"), "{line}");
+    }
 }
 
 #[test]
