@@ -126,7 +126,7 @@ pub struct Status {
 
 /// Make running nodes the members of one store.
 ///
-/// The other nodes join the store of the node at --at. The command waits until all have their copies. Without --user, it
+/// The other nodes join the store of the node at --at. The command waits for their copies. Without --user, it
 /// signs in as TESSARIDB_INITIAL_USER, if that is set. It can run again: if all members have joined before, it changes
 /// nothing and succeeds, also without a user or while a member is down.
 #[derive(Clone, Debug, Args)]
