@@ -15,6 +15,7 @@
 //!   and only the client may send the command again.
 //! * Only commands with a `Rejected` outcome are retried at another member, and only if no command was submitted behind
 //!   them ([`Forward::propose`]).
+//! * Each forwarded command has a [ticket](crate::lease). The leader does not propose one that its sender has given up.
 //!
 //! Memory is bounded: a stream holds [`STREAM_BYTES`] of unanswered commands on either side, or one larger command.
 
@@ -29,6 +30,7 @@ mod tests;
 pub use requests::{AnswerSender, AnswerStream, ForwardEndpoint, ForwardError, HandlerError};
 pub use salvage::{SalvageSource, serve_salvage};
 
+use crate::lease::{Leases, Origin, Tenures};
 use crate::peer::proto::OpenForwardStream;
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
@@ -37,15 +39,17 @@ use bytes::Bytes;
 use forward_stream::ForwardStream;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::{Mutex, RwLock};
-use requests::{AwaitedRequests, Handler};
+use requests::Handler;
 use serve::ForwardSession;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::{NodeId, RangeId};
+use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::machine::Payload;
-use tokio::time::{Instant, timeout_at};
+use storage::tasks;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 /// Most bytes of unanswered commands in one forwarding stream.
@@ -69,6 +73,8 @@ pub struct ForwardParts {
     pub leaders: Routes,
     /// Connections to other members, if there are any.
     pub peers: Option<Peers>,
+    /// Where the client ports find the node's tenure.
+    pub tenures: Tenures,
     /// Called before a command is accepted for a range of this node.
     pub check_command: CommandCheck,
 }
@@ -90,7 +96,8 @@ struct Inner {
     /// The latest stream that each member has opened for each range.
     sessions: Mutex<HashMap<(NodeId, RangeId), ForwardSession>>,
     handlers: RwLock<HashMap<ForwardEndpoint, Handler>>,
-    awaited: AwaitedRequests,
+    leases: Arc<Leases>,
+    renewals: Option<AbortOnDropHandle<()>>,
 }
 
 /// A weak handle, for modules that [`Forward`] itself depends on.
@@ -116,6 +123,12 @@ enum CommandRoute {
 impl Forward {
     /// Must be called within a tokio runtime.
     pub fn new(parts: ForwardParts) -> Self {
+        let leases = Arc::new(Leases::new(parts.node, parts.host.lease(), parts.tenures.clone()));
+        let renewals = parts.peers.clone().map(|peers| {
+            let host = parts.host.clone();
+            let voters = move || host.range(SYSTEM_RANGE).map(|range| range.voters()).unwrap_or_default();
+            AbortOnDropHandle::new(tasks::spawn("leases", leases.clone().run(peers, voters)))
+        });
         let inner = Inner {
             parts,
             run: Uuid::new_v4(),
@@ -123,9 +136,22 @@ impl Forward {
             streams: Mutex::default(),
             sessions: Mutex::default(),
             handlers: RwLock::default(),
-            awaited: Arc::default(),
+            leases,
+            renewals,
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// The leases between this node and the other members.
+    pub fn leases(&self) -> Arc<Leases> {
+        self.inner.leases.clone()
+    }
+
+    /// Stops renewing the leases. Call it when the node stops.
+    pub fn stop(&self) {
+        if let Some(renewals) = &self.inner.renewals {
+            renewals.abort();
+        }
     }
 
     /// A weak handle.
@@ -163,7 +189,7 @@ impl Forward {
 
     /// Sends a command to the range's leader. Waits for a leader until `deadline`, and waits while too many bytes are
     /// in flight. When this returns `Ok`, the command's position among the submissions of this caller is fixed; the
-    /// answer follows later.
+    /// answer follows later. Dropping it gives up a forwarded command, unless the leader has proposed it already.
     pub async fn submit(
         &self,
         range: RangeId,
@@ -174,6 +200,7 @@ impl Forward {
             return Err(ProposeError::TooLarge(command.size()));
         }
         let mut command = command;
+        let mut acquired = self.inner.leases.acquired();
         let mut changed = self.inner.parts.leaders.changed();
         loop {
             if let Some(transfer) = self
@@ -186,9 +213,15 @@ impl Forward {
                 let _ = timeout_at(deadline, transfer.cancelled()).await;
             }
             changed.borrow_and_update();
-            match self.route(range)? {
+            acquired.borrow_and_update();
+            let remote = match self.route(range)? {
                 Some(CommandRoute::Local(local)) => return self.submit_local(local, command).await,
-                Some(CommandRoute::Remote(stream)) => match stream.submit(command).await {
+                Some(CommandRoute::Remote(stream)) => self.inner.leases.ticket(stream.leader).zip(Some(stream)),
+                None => None,
+            };
+            let refused = ProposeError::NotLeader { range, leader: None };
+            match remote {
+                Some((ticket, stream)) => match stream.submit(command, ticket).await {
                     Ok(answer) => return Ok(answer),
                     // The stream ended before it took the command. The commands in it get their outcomes now.
                     Err(back) => {
@@ -197,12 +230,12 @@ impl Forward {
                     }
                 },
                 // No election can end the wait, so the client must turn to another member.
-                None if !self.has_majority() => {
-                    return Err(ProposeError::NotLeader { range, leader: None });
-                }
-                None => match timeout_at(deadline, changed.changed()).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(_)) | Err(_) => return Err(ProposeError::NotLeader { range, leader: None }),
+                None if !self.has_majority() => return Err(refused),
+                None if Origin::current().is_late() => return Err(ProposeError::Late),
+                None => tokio::select! {
+                    Ok(()) = changed.changed() => {}
+                    Ok(()) = acquired.changed() => {}
+                    () = sleep_until(deadline) => return Err(refused),
                 },
             }
         }
@@ -278,7 +311,13 @@ impl Forward {
             run: Bytes::copy_from_slice(self.inner.run.as_bytes()),
             number: self.inner.opened.fetch_add(1, Ordering::Relaxed),
         };
-        let stream = ForwardStream::start(open, leader.node, peers.clone(), parts.leaders.clone());
+        let stream = ForwardStream::start(
+            open,
+            leader.node,
+            peers.clone(),
+            parts.leaders.clone(),
+            &self.inner.leases,
+        );
         let stream = Arc::new(stream);
         streams.insert(range, stream.clone());
         Ok(Some(CommandRoute::Remote(stream)))

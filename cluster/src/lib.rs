@@ -13,6 +13,7 @@
 
 pub mod catalog;
 pub mod forward;
+pub mod lease;
 pub mod membership;
 pub mod peer;
 pub mod raft;

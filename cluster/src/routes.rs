@@ -45,7 +45,7 @@ struct LatestTerm {
     leader: Option<NodeId>,
     /// Whether this node leads and may answer.
     serves_here: bool,
-    /// Whether the leader's process has ended.
+    /// Whether the leader's process has ended, or its lease has expired.
     ended: bool,
     /// When this node last stopped serving the range.
     served_until: Option<Instant>,
@@ -176,8 +176,8 @@ impl Routes {
         self.change(|terms| terms.entry(range).or_default().merge(term, leader));
     }
 
-    /// Handles the end of a member's process: its ranges have no leader until one is reported or the member answers
-    /// again.
+    /// Handles the end of a member's process or lease: its ranges have no leader until one is reported or the member
+    /// answers again.
     pub fn member_ended(&self, node: NodeId) {
         if node != self.inner.node {
             self.set_ended(node, true);

@@ -61,6 +61,12 @@ pub enum Bug {
     IgnoresRemainingCopies,
     /// No member offers to relay calls.
     NeverRelays,
+    /// A member that was away keeps its client connections, and executes their late requests.
+    KeepsTenure,
+    /// A leader executes forwarded changes that their sender has given up.
+    IgnoresTickets,
+    /// An expired lease starts no election, and ends no wait for the silent member.
+    WaitsForSilentLeader,
     /// The archiver confirms a manifest without checking that its predecessor is still in the bucket.
     SkipsFence,
     /// A round of the backup reads the positions after the records.

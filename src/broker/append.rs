@@ -101,8 +101,8 @@ impl Appender {
     /// too many bytes in flight, and briefly for a range that is starting. If a range applies nothing for a while, its
     /// batches are refused ([`ProposeError::Stalled`]).
     ///
-    /// Dropping the future drops the answers only: the submitted batches are still applied, and the range still counts
-    /// their bytes.
+    /// Dropping the future gives up the batches that are still on their way to a leader. The others are applied, and the
+    /// range still counts their bytes.
     pub async fn append(&self, batches: Vec<AppendBatch>) -> impl Future<Output = Vec<Answer>> + Send + use<> {
         let timer = Timer::new(self.metrics.append_seconds.clone());
         self.clock.confirmed().await;

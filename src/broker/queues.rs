@@ -93,7 +93,7 @@ pub enum QueueError {
 impl From<ProposeError> for QueueError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::NotLeader { .. } | ProposeError::Stalled(_) => Self::NotLeader,
+            ProposeError::NotLeader { .. } | ProposeError::Late | ProposeError::Stalled(_) => Self::NotLeader,
             ProposeError::NoSpace => Self::NoSpace,
             ProposeError::TooLarge(_) => Self::NoRoom,
             ProposeError::Unknown(_) | ProposeError::Fatal(_) => Self::Unknown,

@@ -74,4 +74,10 @@ pub struct Limits {
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEND_BUFFER_BYTES", default_value_t = 524_288,
           hide_short_help = true, value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,
+
+    /// How long a member may be silent before the others continue without it, and it closes its client connections.
+    /// Choose at least ten round trips between members. Health checks and clients must wait a quarter longer.
+    #[arg(long, value_name = "MS", env = "TESSARIDB_LEASE_MS", default_value_t = 1200,
+          value_parser = clap::value_parser!(u64).range(300..=20_000))]
+    pub lease_ms: u64,
 }

@@ -3,6 +3,7 @@
 
 use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
 use super::memory::MemoryPressure;
+use cluster::lease::Origin;
 use metrics::CloseReason;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -177,7 +178,16 @@ impl ConnectionActivity {
 
     /// A request has arrived.
     pub fn request_arrived(&self) {
-        self.open.fetch_add(1, Relaxed);
+        if self.open.fetch_add(1, Relaxed) == 0 {
+            self.request.store(self.now(), Relaxed);
+        }
+    }
+
+    /// Reports the end of the client's input. If it has waited long for a response, its requests are late from now on.
+    pub fn input_ended(&self) {
+        if self.open() > 0 {
+            Origin::current().note_disconnect(self.since(&self.request));
+        }
     }
 
     /// A request has been answered.

@@ -1,6 +1,7 @@
 //! The limits of the client ports: what each port accepts, and when a connection is too slow.
 
 use super::memory::MemoryBudget;
+use cluster::lease::Tenures;
 use ipnet::IpNet;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub struct PortLimits {
     /// The addresses of load balancers, whose connections must begin with a PROXY header. The limits then apply to the
     /// client in the header. Default: none.
     pub proxies: Vec<IpNet>,
+    /// A connection ends with the tenure in which it was opened. Default: one that never ends.
+    pub tenures: Tenures,
 }
 
 impl Default for PortLimits {
@@ -58,6 +61,7 @@ impl Default for PortLimits {
             budget: MemoryBudget::new(512 << 20),
             drain: Duration::from_secs(5),
             proxies: Vec::new(),
+            tenures: Tenures::default(),
         }
     }
 }

@@ -5,6 +5,7 @@ use super::limits::PortLimits;
 use super::proxy::{ProxyError, ProxyReader};
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
+use cluster::lease::{Origin, Tenure};
 use futures::future::join_all;
 use metrics::{CloseReason, Collector};
 use prometheus_client::registry::Registry;
@@ -25,6 +26,9 @@ use tokio_util::task::TaskTracker;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failed accept: the process is out of file descriptors, and an immediate retry would only spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// More connections than the accept queue of a listener holds.
+const MAX_QUEUED: usize = 4096;
 
 /// Returns bytes received and sent.
 pub type TrafficMeter = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
@@ -56,7 +60,8 @@ pub trait Protocol: Send + Sync + 'static {
     /// Cancelled when the port stops. Connections then finish the requests in progress.
     fn stopping(&self) -> &CancellationToken;
 
-    /// Serves a connection from `remote` to `local`.
+    /// Serves a connection from `remote` to `local`, whose [`Origin`] is the current one. It must wait for the origin's
+    /// fences before each response, and finish when its tenure has ended.
     fn serve(
         self: Arc<Self>,
         stream: &mut ClientStream,
@@ -183,39 +188,64 @@ impl Drop for Port {
 
 impl<P: Protocol> Listener<P> {
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
+        let tenures = &self.registry.limits.tenures;
+        let mut tenure = tenures.current();
         loop {
-            match listener.accept().await {
-                Ok((stream, remote)) => self.accept(stream, remote),
-                Err(error) => {
-                    // No file descriptor is left, or the client disconnected before the accept. Neither ends the port.
-                    self.registry
-                        .log
-                        .log_limited(|more| tracing::warn!(%error, more, "can't accept a {}", P::CONNECTION));
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+            let accepted = tokio::select! {
+                biased;
+                () = tenure.ended() => {
+                    let next = tenures.current();
+                    self.accept_queued(&listener, &tenure).map(|()| tenure = next)
                 }
+                accepted = listener.accept() => accepted.map(|(stream, remote)| self.accept(stream, remote, &tenure)),
+            };
+            if let Err(error) = accepted {
+                // No file descriptor is left, or the client disconnected before the accept. Neither ends the port.
+                self.registry
+                    .log
+                    .log_limited(|more| tracing::warn!(%error, more, "can't accept a {}", P::CONNECTION));
+                tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 
-    fn accept(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr) {
+    /// Empties the accept queue. The kernel fills it also while the process is frozen, so it belongs to the ended tenure.
+    fn accept_queued(self: &Arc<Self>, listener: &TcpListener, ended: &Tenure) -> io::Result<()> {
+        for _ in 0..MAX_QUEUED {
+            let Some((stream, remote)) = try_accept(listener)? else {
+                break;
+            };
+            self.accept(stream, remote, ended);
+        }
+        Ok(())
+    }
+
+    fn accept(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr, tenure: &Tenure) {
+        let origin = Origin::client(tenure.clone());
         match configure_socket(&stream, self.registry.limits.send_buffer) {
             Ok(local) if self.proxy.is_proxy(remote) => {
                 self.connections
-                    .spawn(self.clone().admit_proxied(stream, remote, local));
+                    .spawn(self.clone().admit_proxied(stream, remote, local, origin));
             }
-            Ok(local) => self.admit(stream, remote, local),
+            Ok(local) => self.admit(stream, remote, local, origin),
             Err(error) => tracing::debug!(%remote, %error, "{} broke right after the accept", P::CONNECTION),
         }
     }
 
-    async fn admit_proxied(self: Arc<Self>, mut stream: TcpStream, remote: SocketAddr, local: SocketAddr) {
+    async fn admit_proxied(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        remote: SocketAddr,
+        local: SocketAddr,
+        origin: Origin,
+    ) {
         let header = self
             .protocol
             .stopping()
             .run_until_cancelled(self.proxy.read(&mut stream));
         match header.await {
-            Some(Ok(Some(client))) => self.admit(stream, client.source, client.destination),
-            Some(Ok(None)) => self.admit(stream, remote, local),
+            Some(Ok(Some(client))) => self.admit(stream, client.source, client.destination, origin),
+            Some(Ok(None)) => self.admit(stream, remote, local, origin),
             Some(Err(error @ ProxyError::Closed(_))) => self.log(remote, None, &error),
             Some(Err(error)) => self.log(remote, Some(CloseReason::ProxyHeader), &error),
             None => {}
@@ -223,7 +253,7 @@ impl<P: Protocol> Listener<P> {
     }
 
     /// Serves a connection in its own task, unless it exceeds a limit.
-    fn admit(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr, local: SocketAddr) {
+    fn admit(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr, local: SocketAddr, origin: Origin) {
         let close = self.closing.child_token();
         let is_admitted = !self.acceptor.is_tls() && self.protocol.allows_anonymous();
         let activity = Arc::new(ConnectionActivity::new(is_admitted));
@@ -247,7 +277,7 @@ impl<P: Protocol> Listener<P> {
         };
         let port = self.clone();
         self.connections.spawn(async move {
-            port.serve(stream, remote, local, activity, close).await;
+            origin.scope(port.serve(stream, remote, local, activity, close)).await;
             drop(slot);
         });
     }
@@ -293,6 +323,7 @@ impl<P: Protocol> Listener<P> {
             // No response has begun, so the client can learn the reason. It may be gone.
             let _ = SockRef::from(plain).send(P::FULL);
         }
+        Origin::current().wait_for_fences().await;
         if let ClientStream::Right(encrypted) = &mut stream {
             tls::send_close_notify(encrypted);
         }
@@ -308,6 +339,17 @@ impl<P: Protocol> Listener<P> {
             .log
             .log_limited(|more| tracing::warn!(%remote, more, "{} closed: {what}", P::CONNECTION));
     }
+}
+
+/// Takes a queued connection. It asks the kernel, because the runtime may not have noticed one yet.
+fn try_accept(listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr)>> {
+    let (socket, remote) = match SockRef::from(listener).accept() {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+        accepted => accepted?,
+    };
+    socket.set_nonblocking(true)?;
+    let remote = remote.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+    Ok(Some((TcpStream::from_std(socket.into())?, remote)))
 }
 
 /// Closes idle and stalled connections, for ever.

@@ -94,7 +94,7 @@ impl GroupError {
 impl From<ProposeError> for GroupError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::NotLeader { .. } | ProposeError::Fatal(_) => Self::NotCoordinator,
+            ProposeError::NotLeader { .. } | ProposeError::Late | ProposeError::Fatal(_) => Self::NotCoordinator,
             ProposeError::TooLarge(_) => Self::MemberTooLarge,
             ProposeError::NoSpace | ProposeError::Stalled(_) | ProposeError::Unknown(_) => {
                 Self::CoordinatorNotAvailable

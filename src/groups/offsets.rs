@@ -12,6 +12,7 @@ use super::placement::{GroupAddress, reader_name};
 use broker::StoredReader;
 use broker::{MemberRows, Position, ReaderChange};
 use cluster::catalog::Scope;
+use cluster::lease::Origin;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{DatabaseId, PartitionId};
@@ -86,11 +87,11 @@ impl Coordinator {
         let reader = reader_name(&address.group);
         // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
         let broker = self.broker.clone();
-        let work = tokio::spawn(async move {
+        let work = tokio::spawn(Origin::current().scope(async move {
             let changed = broker.positions.change_in(term, database, &reader, changes).await;
             drop(begun);
             changed
-        });
+        }));
         Ok(work.await.map_err(|_| GroupError::CoordinatorNotAvailable)??)
     }
 

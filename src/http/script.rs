@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::identifier::is_word;
+use cluster::lease::Origin;
 use connections::BytePermit;
 use connections::{AnswerMemory, MAX_ANSWER_MEMORY};
 use http_body_util::BodyExt;
@@ -186,6 +187,21 @@ pub(super) async fn discard(mut body: Body) {
     let _ = timeout(DISCARD_TIMEOUT, discarded).await;
 }
 
+/// Reports a disconnect if it is dropped while the script runs.
+struct WaitingClient {
+    origin: Origin,
+    /// `None` once the script has ended.
+    since: Option<Instant>,
+}
+
+impl Drop for WaitingClient {
+    fn drop(&mut self) {
+        if let Some(since) = self.since {
+            self.origin.note_disconnect(since.elapsed());
+        }
+    }
+}
+
 async fn run(shared: &HttpContext, caller: Caller, headers: &HeaderMap, body: Bytes, held: BytePermit) -> Response {
     let text = wants_text(headers);
     let (script, parameters) = match parse_body(body) {
@@ -196,16 +212,23 @@ async fn run(shared: &HttpContext, caller: Caller, headers: &HeaderMap, body: By
     let scripts = shared.scripts.clone();
     // If the client disconnects, the server drops this future.
     let _connected = caller.disconnected.clone().drop_guard();
-    // A separate task: the script runs to its end even if the client disconnects.
+    let mut waiting = WaitingClient {
+        origin: Origin::current(),
+        since: Some(Instant::now()),
+    };
+    // A separate task: the script runs on if the client disconnects, unless that makes it late.
     let script = Bytes::from_owner(ChargedBytes {
         bytes: script,
         _held: held,
     });
-    let running = tokio::spawn(async move { scripts.execute(caller, script, parameters).await });
+    let running =
+        tokio::spawn(Origin::current().scope(async move { scripts.execute(caller, script, parameters).await }));
     let result = running.await.unwrap_or_else(|error| {
         tracing::error!(%error, "a script ended early");
         Err(ErrorKind::Internal("the script ended early".to_owned()).into())
     });
+    waiting.since = None;
+    waiting.origin.wait_for_fences().await;
     if let Err(error) = &result
         && error.code() == Code::Internal
     {

@@ -9,6 +9,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use cluster::lease::Origin;
 use connections::{CloseReason, ConnectionActivity, LocalEnd, MemoryBudget, PortLimits, Protocol, TrackedStream};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -182,7 +183,14 @@ impl Protocol for HttpPort {
                 TowerToHyperService::new(router),
             );
         let mut connection = pin!(connection);
-        let ended = match self.stopping.run_until_cancelled(connection.as_mut()).await {
+        let origin = Origin::current();
+        // The connection comes first, so that a health check from an ended tenure still gets its response.
+        let ended = tokio::select! {
+            biased;
+            ended = self.stopping.run_until_cancelled(connection.as_mut()) => ended,
+            () = origin.tenure_ended() => None,
+        };
+        let ended = match ended {
             Some(ended) => ended,
             None => {
                 connection.as_mut().graceful_shutdown();

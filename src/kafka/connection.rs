@@ -23,7 +23,8 @@ use super::response::{KafkaResponse, RequestError};
 use super::table::Api;
 use super::write::{self, ResponseSink};
 use auth::Subject;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use cluster::lease::Origin;
 use connections::{AnswerMemory, HeldRequest};
 use connections::{BytePermit, ConnectionActivity, ReceiveBuffer};
 use futures::FutureExt;
@@ -115,11 +116,14 @@ where
     };
     let drain = shared.config.port.drain;
     let mut answering = pin!(line.run());
+    let origin = Origin::current();
     let reading = async {
         tokio::select! {
             biased;
             () = shared.stopping.cancelled() => KafkaEnd::Stopping,
+            () = origin.tenure_ended() => RequestError::Late.into(),
             error = read(&mut source, buffer, &shared, &peer, &activity, queue) => {
+                activity.input_ended();
                 peer.disconnected.cancel();
                 error.into()
             }
@@ -322,6 +326,11 @@ impl<S: ResponseSink> ResponsePipeline<S> {
         }
     }
 
+    async fn send(&mut self, bytes: BytesMut) -> io::Result<()> {
+        Origin::current().wait_for_fences().await;
+        write::write_buffer(&mut self.sink, bytes, &self.activity).await
+    }
+
     /// Writes the first response, together with the completed ones behind it.
     async fn write(&mut self, answer: KafkaResponse) -> Result<(), KafkaEnd> {
         let mut next = Some(answer);
@@ -345,7 +354,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                             None => break,
                         }
                     }
-                    write::write_buffer(&mut self.sink, bytes, &self.activity).await?;
+                    self.send(bytes).await?;
                     done.iter().for_each(|_| self.activity.request_answered());
                 }
                 KafkaResponse::Pieces(pieces, held) => {
@@ -359,7 +368,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     self.activity.request_answered();
                 }
                 KafkaResponse::Last(bytes, refusal) => {
-                    write::write_buffer(&mut self.sink, bytes, &self.activity).await?;
+                    self.send(bytes).await?;
                     return Err(refusal.into());
                 }
                 KafkaResponse::Close(refusal) => return Err(refusal.into()),
@@ -389,6 +398,10 @@ async fn start(request: Box<Request>) -> Pending {
     } = *request;
     if let Err(lags) = call.shared.auth.wait_for_rights().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
+    }
+    // Group requests change the coordinator's memory without a proposal, so the check at each proposal is not enough.
+    if Origin::current().is_late() {
+        return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
     }
     // The answer to a produce repeats the request, and a fetch reserves its own memory.
     if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {

@@ -78,7 +78,7 @@ pub(crate) fn no_memory(_: connections::NoMemory) -> ResponseError {
 /// For commands to a data range.
 pub(crate) fn propose(error: &ProposeError) -> ResponseError {
     match error {
-        ProposeError::NotLeader { .. } => ResponseError::NotLeaderOrFollower,
+        ProposeError::NotLeader { .. } | ProposeError::Late => ResponseError::NotLeaderOrFollower,
         ProposeError::NoSpace => ResponseError::KafkaStorageError,
         ProposeError::Stalled(_) => ResponseError::NotEnoughReplicas,
         ProposeError::TooLarge(_) => ResponseError::RecordListTooLarge,
@@ -129,7 +129,9 @@ pub(crate) fn delete(error: &DeleteError) -> ResponseError {
 pub(crate) fn catalog(error: &CatalogFailure) -> ResponseError {
     match error {
         CatalogFailure::Refused(e) => refused(e),
-        CatalogFailure::Range(ProposeError::NotLeader { .. } | ProposeError::Fatal(_)) => ResponseError::NotController,
+        CatalogFailure::Range(ProposeError::NotLeader { .. } | ProposeError::Late | ProposeError::Fatal(_)) => {
+            ResponseError::NotController
+        }
         CatalogFailure::Range(ProposeError::TooLarge(_)) => ResponseError::InvalidRequest,
         CatalogFailure::Range(ProposeError::NoSpace) => ResponseError::KafkaStorageError,
         CatalogFailure::Range(ProposeError::Stalled(_) | ProposeError::Unknown(_)) => ResponseError::RequestTimedOut,

@@ -72,27 +72,12 @@ pub(super) async fn answer<Q: GroupRequest>(
         Some(node) if Q::TOPIC_EFFECT != TopicEffect::Routed && call.must_redirect(node, repeatable) => {
             handler.run(&refused(call), request).await
         }
-        Some(node) => match unless_abandoned(call, node, forward_request(call, node, &body, Q::TIMEOUT)).await {
-            Some(Ok(answer)) => return Ok(answer.into()),
-            Some(Err(_)) | None => handler.run(&refused(call), request).await,
+        Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {
+            Ok(answer) => return Ok(answer.into()),
+            Err(_) => handler.run(&refused(call), request).await,
         },
     };
     call.encode_charged(response).await
-}
-
-/// Gives up a commit once its client has disconnected. It may have been stuck in the network, while the client found the new
-/// coordinator and committed later offsets. In Kafka, the old coordinator refuses it.
-async fn unless_abandoned<T>(call: &KafkaCall, coordinator: NodeId, forwarded: impl Future<Output = T>) -> Option<T> {
-    match call.api.key {
-        ApiKey::OffsetCommit | ApiKey::AlterShareGroupOffsets => {
-            let disconnected = &call.peer.disconnected;
-            disconnected
-                .run_until_cancelled(call.pause_late_commit(coordinator))
-                .await?;
-            disconnected.run_until_cancelled(forwarded).await
-        }
-        _ => Some(forwarded.await),
-    }
 }
 
 /// The node that must answer for each group; `None`: this node.

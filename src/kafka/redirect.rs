@@ -24,8 +24,6 @@ const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_se
 const NOTICE_TIME: Duration = Duration::from_secs(1);
 /// Most notices that a connection remembers. It gets no further ones until these are outdated.
 const MAX_NOTICES: usize = 256;
-/// How long a commit that may be late waits for the end of its connection. That end follows it by one round trip.
-const LATE_COMMIT_PAUSE: Duration = Duration::from_millis(500);
 
 /// A request that a client repeats at the leader, without an error for its application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,26 +35,13 @@ pub(crate) enum Repeatable {
 }
 
 /// The redirects of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Redirects {
     /// When each notice of a new leader began.
     notices: Mutex<HashMap<(Repeatable, NodeId), Instant>>,
     must_close: AtomicBool,
     /// The correlation id of the last request that has arrived.
     last_request: AtomicI32,
-    /// When the connection was opened, or has last stayed open for a [`LATE_COMMIT_PAUSE`].
-    seen_open: Mutex<Instant>,
-}
-
-impl Default for Redirects {
-    fn default() -> Self {
-        Self {
-            notices: Mutex::default(),
-            must_close: AtomicBool::default(),
-            last_request: AtomicI32::default(),
-            seen_open: Mutex::new(Instant::now()),
-        }
-    }
 }
 
 impl Redirects {
@@ -68,15 +53,6 @@ impl Redirects {
     /// Whether the connection closes after the current answer.
     pub fn must_close(&self) -> bool {
         self.must_close.load(Relaxed)
-    }
-
-    /// Pauses, unless the connection was seen open after a lead was lost at `lost`.
-    async fn pause_once_after(&self, lost: Instant) {
-        let is_older = *self.seen_open.lock() < lost;
-        if is_older {
-            tokio::time::sleep(LATE_COMMIT_PAUSE).await;
-            *self.seen_open.lock() = Instant::now();
-        }
     }
 
     /// Whether a request falls into the one notice of a lead that was lost at `lost`.
@@ -118,15 +94,6 @@ impl KafkaCall {
         lost.is_some_and(|lost| self.peer.redirects.gives_notice(request, leader, lost))
     }
 
-    /// Holds back a connection's first commit after this member has lost a lead to `coordinator`. The commit may have been
-    /// stuck in the network, while its client closed the connection and went on there.
-    pub(crate) async fn pause_late_commit(&self, coordinator: NodeId) {
-        let lost = self.broker().routes().table().lost_lead_to(coordinator);
-        if let Some(lost) = lost {
-            self.peer.redirects.pause_once_after(lost).await;
-        }
-    }
-
     /// Whether the answer for a stored batch names `leader` (KIP-951). A producer without idempotence would reorder
     /// refused batches. librdkafka follows this hint, although Kafka sends it only with errors.
     ///
@@ -156,24 +123,6 @@ impl KafkaCall {
 mod tests {
     use super::*;
     use tokio::time::advance;
-
-    #[tokio::test(start_paused = true)]
-    async fn only_the_first_commit_after_a_lost_lead_waits_for_the_end_of_its_connection() {
-        let old = Redirects::default();
-        advance(NOTICE_TIME).await;
-        let lost = Instant::now();
-        advance(NOTICE_TIME).await;
-        let new = Redirects::default();
-        for (connection, pause) in [
-            (&old, LATE_COMMIT_PAUSE),
-            (&old, Duration::ZERO),
-            (&new, Duration::ZERO),
-        ] {
-            let start = Instant::now();
-            connection.pause_once_after(lost).await;
-            assert_eq!(start.elapsed(), pause);
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_gets_one_notice_for_each_lost_lead() {

@@ -45,6 +45,8 @@ pub(crate) enum RequestError {
     /// The password is wrong, throttled, or could not be checked.
     #[error("a sign-in was refused")]
     SignInRefused,
+    #[error("its requests may be late")]
+    Late,
     #[error("an earlier request has ended the connection")]
     AfterEnd,
     #[error("the signed-in user was dropped or has changed its password")]

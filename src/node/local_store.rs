@@ -129,6 +129,7 @@ impl LocalStore {
             host: host.clone(),
             leaders: routes.clone(),
             peers,
+            tenures: port.map(|port| port.tenures.clone()).unwrap_or_default(),
             check_command: command_check(&logs),
         });
         catalog.forward_through(&forward);
@@ -228,6 +229,7 @@ impl LocalStore {
         if let Some(links) = self.links {
             links.stop().await;
         }
+        self.broker.forward().stop();
         self.broker.stop();
         self.broker.catalog().close();
         let Self { host, meta, logs, .. } = self;

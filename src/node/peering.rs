@@ -5,6 +5,7 @@ use crate::config::Cluster;
 use crate::node::folder::scrub::FolderDamage;
 use broker::Broker;
 use cluster::catalog::ReportedAddresses;
+use cluster::lease::Tenures;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
 use cluster::peer::{FolderState, LeadershipFeed, PeerServer, Peers, Serving, Transport};
 use cluster::raft::RangeHost;
@@ -53,6 +54,8 @@ pub struct PeerPort {
     pub announcement: ReportedAddresses,
     /// A store whose members have called this port, while the node had an empty store of its own.
     pub claimed: Option<Uuid>,
+    /// Tells the client ports when this node was out of contact with the other members.
+    pub tenures: Tenures,
 }
 
 impl PeerPort {
@@ -61,6 +64,7 @@ impl PeerPort {
         config: &Cluster,
         announcement: ReportedAddresses,
         claimed: Option<Uuid>,
+        tenures: Tenures,
     ) -> anyhow::Result<Option<(Self, MemberCertificate)>> {
         let (Some(address), Some(credential), Some(key), Some(authority)) = (
             &config.cluster_address,
@@ -79,6 +83,7 @@ impl PeerPort {
             seeds: config.cluster_members.clone(),
             announcement,
             claimed,
+            tenures,
         };
         Ok(Some((port, certificate)))
     }
@@ -176,6 +181,7 @@ impl Peering {
                 host: host.clone(),
                 peers: self.peers,
                 routes: broker.routes().clone(),
+                leases: broker.forward().leases(),
             },
             claimed,
             serving,

@@ -10,7 +10,7 @@ use crate::node::folder::{adoption, ballast};
 use anyhow::Context;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
-use connections::{MemoryBudget, Port};
+use connections::{Port, PortLimits};
 use futures::future::{OptionFuture, join_all, try_join_all};
 use http_api::{NotReadyReason, Readiness};
 use kafka::{BoundListener, KafkaServer, Listener};
@@ -62,8 +62,9 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     // Bind the ports first, so that a port in use leaves no trace in the folder.
     let mut ports = ClientPorts::bind(config, &reason).await?;
     let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
+    let tenures = ports.shared.tenures.clone();
     // The certificate is reloaded only as long as it exists.
-    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed)
+    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures)
         .await?
         .unzip();
     let folder = Folder::claim(config)?;
@@ -162,8 +163,8 @@ async fn next_signal([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {
 /// The client ports of a node that starts. Only the HTTP port answers, with the reason why the node is not ready.
 struct ClientPorts {
     tls: Option<NodeCertificate>,
-    /// Memory for requests and responses on all ports.
-    budget: MemoryBudget,
+    /// What all ports have in common.
+    shared: PortLimits,
     http: Option<http_api::Server>,
     /// One for each listener.
     kafka: Vec<TcpSocket>,
@@ -183,15 +184,15 @@ impl ClientPorts {
         let http_address = http.as_ref().map(TcpListener::local_addr).transpose()?;
         let kafka_addresses = kafka.iter().map(TcpSocket::local_addr).collect::<Result<_, _>>()?;
         let resp_address = resp.as_ref().map(TcpSocket::local_addr).transpose()?;
-        let budget = MemoryBudget::new(config.limits.max_inflight_bytes as usize);
+        let shared = settings::ports(config);
         let (acceptor, limits) = (
             acceptor(tls.as_ref(), Some("http/1.1"))?,
-            settings::http(config, &budget),
+            settings::http(config, &shared),
         );
         let http = http.map(|listener| http_api::Server::start(listener, acceptor, limits, reason.clone()));
         Ok(Self {
             tls,
-            budget,
+            shared,
             http,
             kafka,
             resp,
@@ -205,12 +206,12 @@ impl ClientPorts {
     fn serve(&mut self, config: &Config, node: &Node, ready: &watch::Sender<bool>) -> anyhow::Result<Vec<Port>> {
         let tls = self.tls.as_ref();
         let (broker, engine, auth) = (&node.broker, &node.engine, &node.auth);
-        let mut collectors = vec![node.collector(&self.budget)];
+        let mut collectors = vec![node.collector(&self.shared.budget)];
         let mut ports = Vec::new();
         if !self.kafka.is_empty() {
             let server = KafkaServer::start(
                 kafka_listeners(config, std::mem::take(&mut self.kafka), tls)?,
-                settings::kafka(config, node, &self.budget),
+                settings::kafka(config, node, &self.shared),
                 node.store.id,
                 broker.clone(),
                 node.groups.clone(),
@@ -223,7 +224,7 @@ impl ClientPorts {
             let server = RespServer::start(
                 listen(port)?,
                 acceptor(tls, None)?,
-                settings::resp(config, &self.budget),
+                settings::resp(config, &self.shared),
                 broker.clone(),
                 engine.writer.clone(),
                 auth.clone(),

@@ -38,6 +38,7 @@ fn host(config: &Config, dir: &Path) -> HostConfig {
             other_dirs: vec![dir.to_path_buf(), dir.join("topics")],
             ..WalConfig::default()
         },
+        lease: Duration::from_millis(config.limits.lease_ms),
         checkpoint_bytes: config.storage.checkpoint_bytes,
         checkpoint_interval: Duration::from_secs(config.storage.checkpoint_seconds),
         log_span: config.storage.checkpoint_bytes.saturating_mul(4),
@@ -128,7 +129,7 @@ pub fn kafka_flags(config: &Config) -> Option<String> {
     config.listen.kafka.first().map(|_| flags.join(" and "))
 }
 
-pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig {
+pub fn kafka(config: &Config, node: &Node, shared: &PortLimits) -> KafkaConfig {
     let cluster_id = node.broker.catalog().view().store().unwrap_or_default();
     let (flags, limits) = (&config.kafka, &config.limits);
     KafkaConfig {
@@ -142,7 +143,7 @@ pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig
         max_frame: limits.max_request_bytes as usize,
         port: PortLimits {
             per_address: limits.max_connections_per_address,
-            ..port(config, budget, limits.max_connections)
+            ..port(shared, limits.max_connections)
         },
         pipeline: limits.max_queued_requests,
         pipeline_bytes: limits.max_inflight_bytes_per_connection as usize,
@@ -151,7 +152,7 @@ pub fn kafka(config: &Config, node: &Node, budget: &MemoryBudget) -> KafkaConfig
     }
 }
 
-pub fn resp(config: &Config, budget: &MemoryBudget) -> RespConfig {
+pub fn resp(config: &Config, shared: &PortLimits) -> RespConfig {
     let (limits, defaults) = (&config.limits, RespConfig::default());
     RespConfig {
         names: names(config).with_full_names(),
@@ -159,32 +160,39 @@ pub fn resp(config: &Config, budget: &MemoryBudget) -> RespConfig {
             bytes: limits.max_request_bytes as usize,
             ..defaults.limits
         },
-        port: port(config, budget, limits.max_resp_connections),
+        port: port(shared, limits.max_resp_connections),
         pipeline: limits.max_queued_requests,
         ..defaults
     }
 }
 
-pub fn http(config: &Config, budget: &MemoryBudget) -> PortLimits {
+pub fn http(config: &Config, shared: &PortLimits) -> PortLimits {
     PortLimits {
         drain: Duration::from_secs(10),
-        ..port(config, budget, config.limits.max_http_connections)
+        ..port(shared, config.limits.max_http_connections)
     }
 }
 
 /// The limits of a port with this many connections. One address gets at most three quarters of them, so that a single
 /// client can't block all others.
-fn port(config: &Config, budget: &MemoryBudget, connections: usize) -> PortLimits {
-    let limits = &config.limits;
+fn port(shared: &PortLimits, connections: usize) -> PortLimits {
     PortLimits {
         connections,
         per_address: connections.saturating_mul(3).div_ceil(4),
+        ..shared.clone()
+    }
+}
+
+/// What all client ports have in common, including their memory and their tenures.
+pub fn ports(config: &Config) -> PortLimits {
+    let limits = &config.limits;
+    PortLimits {
         unauthenticated: limits.max_unauthenticated,
         sign_in: Duration::from_secs(limits.sign_in_seconds),
         idle: Duration::from_secs(limits.idle_seconds),
         stall: Duration::from_secs(limits.stall_seconds),
         send_buffer: Some(limits.send_buffer_bytes as usize).filter(|bytes| *bytes > 0),
-        budget: budget.clone(),
+        budget: MemoryBudget::new(limits.max_inflight_bytes as usize),
         proxies: config.listen.proxy_protocol_from.clone(),
         ..PortLimits::default()
     }

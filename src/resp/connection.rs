@@ -17,6 +17,7 @@ use super::transaction::Transaction;
 use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
+use cluster::lease::Origin;
 use connections::{BytePermit, ConnectionActivity, ResponsePermit, TrackedStream, send_last};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -29,7 +30,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use tls::ClientStream;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 /// Size up to which buffered input needs no memory permits.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
@@ -49,6 +50,8 @@ pub(crate) enum RespEnd {
     Revoked,
     #[error("the node is stopping")]
     Stopping,
+    #[error("its commands may be late")]
+    Late,
 }
 
 /// An unanswered XADD.
@@ -119,8 +122,10 @@ struct RespConnection<'s> {
 impl RespConnection<'_> {
     async fn run(mut self) -> io::Result<RespEnd> {
         let max_pending = self.shared.config.pipeline.max(1);
+        let origin = Origin::current();
+        let mut tenure_ended = pin!(origin.tenure_ended());
         loop {
-            while self.pending.len() < max_pending && !self.shared.stopping.is_cancelled() {
+            while self.pending.len() < max_pending && self.reason_to_end().is_none() {
                 match self.decoder.next(&mut self.buffer, self.peer.limits()) {
                     Ok(Some(command)) => {
                         self.free_buffer(&command);
@@ -144,10 +149,10 @@ impl RespConnection<'_> {
                 }
             }
             self.flush().await?;
-            if self.shared.stopping.is_cancelled() {
+            if let Some(end) = self.reason_to_end() {
                 self.answer_all().await?;
                 self.flush().await?;
-                return Ok(RespEnd::Stopping);
+                return Ok(end);
             }
             let stopping = &self.shared.stopping;
             let mut pending = std::mem::take(&mut self.pending);
@@ -157,6 +162,7 @@ impl RespConnection<'_> {
             let reply = tokio::select! {
                 biased;
                 () = stopping.cancelled() => None,
+                () = &mut tenure_ended => None,
                 reply = front(&mut pending) => Some(reply),
                 read = self.read(), if may_read => {
                     got = read;
@@ -168,11 +174,21 @@ impl RespConnection<'_> {
                 self.answered(reply);
             }
             if got? == 0 {
+                self.activity.input_ended();
                 // Answer what was sent before the client disconnected.
                 self.answer_all().await?;
                 self.flush().await?;
                 return Ok(RespEnd::Closed);
             }
+        }
+    }
+
+    /// Why no further command may start.
+    fn reason_to_end(&self) -> Option<RespEnd> {
+        if self.shared.stopping.is_cancelled() {
+            Some(RespEnd::Stopping)
+        } else {
+            Origin::current().is_late().then_some(RespEnd::Late)
         }
     }
 
@@ -352,8 +368,7 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Runs a command, and watches for a disconnect if it may take long. `None`: the client disconnected during a
-    /// blocking read.
+    /// Runs a command, and watches for a disconnect. `None`: the client or the tenure has ended during a blocking read.
     async fn execute(&mut self, request: &Request) -> io::Result<Option<Reply>> {
         let duration = request.duration();
         if duration == CommandDuration::MayBlock {
@@ -363,37 +378,35 @@ impl RespConnection<'_> {
         let (stream, buffer, peer) = (&mut self.stream, &mut self.buffer, self.peer);
         let running = pin!(dispatch::execute(peer, &mut self.session, request, &mut self.answer));
         let mut running = running.map(|reply| reply.unwrap_or_else(Reply::Refused));
-        if duration == CommandDuration::Short {
-            return Ok(Some(running.await));
+        let (origin, may_block) = (Origin::current(), duration == CommandDuration::MayBlock);
+        tokio::select! {
+            biased;
+            reply = &mut running => return Ok(Some(reply)),
+            () = origin.tenure_ended(), if may_block => return Ok(None),
+            () = until_input_ends(stream, buffer, &self.activity) => {}
         }
-        let mut open = true;
-        loop {
-            let left = READ_AHEAD_BYTES.saturating_sub(buffer.len());
-            make_room(buffer, left);
-            tokio::select! {
-                biased;
-                reply = &mut running => return Ok(Some(reply)),
-                got = async { stream.read_buf(&mut (&mut *buffer).limit(left)).await }, if open && left > 0 => match got? {
-                    0 if duration == CommandDuration::MayBlock => return Ok(None),
-                    // The client may only have closed its sending side and still wait for the response.
-                    0 => {
-                        peer.has_ended.store(true, Relaxed);
-                        open = false;
-                    }
-                    _ => {}
-                },
-            }
+        match duration {
+            CommandDuration::MayBlock => return Ok(None),
+            CommandDuration::Short => {}
+            CommandDuration::Long => peer.has_ended.store(true, Relaxed),
         }
+        // The client may only have closed its sending side and still wait for the response.
+        Ok(Some(running.await))
     }
 
     /// Awaits `doing` and keeps answering pending XADDs: `doing` may wait for the memory that they hold.
     async fn while_answering<F: Future>(&mut self, doing: F) -> io::Result<F::Output> {
         let mut doing = pin!(doing);
+        let mut is_open = true;
         loop {
             let reply = tokio::select! {
                 biased;
                 output = &mut doing => return Ok(output),
                 reply = front(&mut self.pending), if !self.pending.is_empty() => reply,
+                () = until_input_ends(&mut self.stream, &mut self.buffer, &self.activity), if is_open => {
+                    is_open = false;
+                    continue;
+                }
             };
             self.answered(reply);
             self.flush().await?;
@@ -440,6 +453,7 @@ impl RespConnection<'_> {
         if self.out.is_empty() {
             return Ok(());
         }
+        Origin::current().wait_for_fences().await;
         self.activity.set_write_memory(self.answer.bytes());
         self.stream.write_all(&self.out).await?;
         self.stream.flush().await?;
@@ -448,6 +462,18 @@ impl RespConnection<'_> {
         self.answer = ResponsePermit::default();
         Ok(())
     }
+}
+
+/// Reads ahead while a command runs, and resolves if the input ends or fails. A full buffer hides that. Cancel safe.
+async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut, activity: &ConnectionActivity) {
+    while buffer.len() < READ_AHEAD_BYTES {
+        let left = READ_AHEAD_BYTES - buffer.len();
+        make_room(buffer, left);
+        if let Ok(0) | Err(_) = stream.read_buf(&mut (&mut *buffer).limit(left)).await {
+            return activity.input_ended();
+        }
+    }
+    std::future::pending().await
 }
 
 /// Makes room for a read of up to `bytes` if the buffer is nearly full. A buffer shrinks as commands are taken off its

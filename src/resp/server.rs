@@ -90,7 +90,7 @@ impl Protocol for RespContext {
 
     fn reason(ended: &RespEnd) -> Option<CloseReason> {
         match ended {
-            RespEnd::Closed | RespEnd::Stopping | RespEnd::Io(_) | RespEnd::Revoked => None,
+            RespEnd::Closed | RespEnd::Stopping | RespEnd::Late | RespEnd::Io(_) | RespEnd::Revoked => None,
             RespEnd::Malformed(ProtocolError::Size(_) | ProtocolError::Arguments(_)) => Some(CloseReason::Request),
             RespEnd::Malformed(_) => Some(CloseReason::Frame),
         }

@@ -12,12 +12,13 @@ type Table = &'static [(&'static str, &'static str)];
 
 /// The modules of `cluster`, from top to bottom.
 const CLUSTER: Table = &[
-    ("membership", "catalog peer raft routes"),
+    ("membership", "catalog lease peer raft routes"),
     // Any member can propose declarations: they are forwarded.
     ("catalog", "forward peer raft"),
-    ("forward", "peer raft routes"),
+    ("forward", "lease peer raft routes"),
     ("routes", "raft"),
-    ("raft", "peer"),
+    ("raft", "lease peer"),
+    ("lease", "peer"),
     ("peer", ""),
 ];
 

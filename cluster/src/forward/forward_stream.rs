@@ -7,6 +7,7 @@
 //! ```
 
 use super::{MAX_MESSAGE, PendingOutcome, STREAM_BYTES};
+use crate::lease::{Leases, Ticket};
 use crate::peer::proto::forward_client::ForwardClient;
 use crate::peer::proto::propose_request::Message as Request;
 use crate::peer::proto::propose_response::Message as Response;
@@ -14,7 +15,6 @@ use crate::peer::proto::{self, OpenForwardStream, ProposeRequest};
 use crate::peer::{Class, PeerError, Peers};
 use crate::raft::{Applied, ProposeError};
 use crate::routes::Routes;
-use futures::FutureExt;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,9 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload};
 use storage::tasks;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Time limit for the leader to accept the stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for answers after another member has become the leader. A live one answers at once.
-const OLD_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Bytes that each command counts in addition to its own size.
 const COMMAND_OVERHEAD: usize = 1 << 10;
 /// Most commands that are passed to the connection before it can send them. They count as sent.
@@ -36,6 +32,7 @@ const MAX_QUEUED_COMMANDS: usize = 4;
 
 /// The caller that waits for a command's answer.
 struct Waiter {
+    ticket: proto::Ticket,
     to: oneshot::Sender<Result<Applied, ProposeError>>,
     _bytes: OwnedSemaphorePermit,
 }
@@ -47,23 +44,32 @@ impl Waiter {
     }
 }
 
+type OutcomeReceiver = oneshot::Receiver<Result<Applied, ProposeError>>;
 type Commands = mpsc::UnboundedReceiver<(Payload, Waiter)>;
 
-/// A forwarding stream. Its task ends some time after another member has become the leader, or when this is dropped.
+/// A forwarding stream. Its task ends with its connection, with the lease from the leader, shortly after another member
+/// has become the leader, or when this is dropped.
 pub(super) struct ForwardStream {
-    leader: NodeId,
+    pub leader: NodeId,
     commands: mpsc::UnboundedSender<(Payload, Waiter)>,
     /// A permit for each byte. Commands hold theirs until they are answered. Closed when the stream ends.
     capacity: Arc<Semaphore>,
 }
 
 impl ForwardStream {
-    pub fn start(open: OpenForwardStream, leader: NodeId, peers: Peers, routes: Routes) -> Self {
+    pub fn start(open: OpenForwardStream, leader: NodeId, peers: Peers, routes: Routes, leases: &Leases) -> Self {
         let (commands, waiting) = mpsc::unbounded_channel();
         let capacity = Arc::new(Semaphore::new(STREAM_BYTES));
+        let (range, expiry, grace) = (RangeId(open.range), leases.expiry(leader), leases.duration() / 2);
+        let given_up = async move {
+            tokio::select! {
+                () = expiry.cancelled() => "the leader is silent",
+                () = leader_changed(&routes, range, leader, grace) => "another member leads",
+            }
+        };
         tasks::spawn(
             "forwarding-stream",
-            run(open, leader, peers, routes, waiting, capacity.clone()),
+            run(open, leader, peers, given_up, waiting, capacity.clone()),
         );
         Self {
             leader,
@@ -96,16 +102,32 @@ impl ForwardStream {
     }
 
     /// Appends a command once there is capacity for it. Returns the command if the stream has ended.
-    pub async fn submit(&self, command: Payload) -> Result<PendingOutcome, Payload> {
+    pub async fn submit(&self, command: Payload, ticket: Ticket) -> Result<PendingOutcome, Payload> {
+        match self.enqueue(command, ticket.id()).await {
+            Ok(answer) => Ok(Box::pin(async move {
+                let closed = ProposeError::Unknown("the connection to the leader was closed");
+                let outcome = answer.await.unwrap_or(Err(closed));
+                if !matches!(outcome, Err(ProposeError::Unknown(_))) {
+                    ticket.close();
+                }
+                outcome
+            })),
+            Err(command) => {
+                ticket.close();
+                Err(command)
+            }
+        }
+    }
+
+    async fn enqueue(&self, command: Payload, ticket: proto::Ticket) -> Result<OutcomeReceiver, Payload> {
         let size = command.size().saturating_add(COMMAND_OVERHEAD).min(STREAM_BYTES) as u32;
         let Ok(_bytes) = self.capacity.clone().acquire_many_owned(size).await else {
             return Err(command);
         };
         let (to, answer) = oneshot::channel();
-        let sent = self.commands.send((command, Waiter { to, _bytes }));
+        let sent = self.commands.send((command, Waiter { ticket, to, _bytes }));
         sent.map_err(|mpsc::error::SendError((command, _))| command)?;
-        let unknown = |_| Err(ProposeError::Unknown("the connection to the leader was closed"));
-        Ok(answer.map(move |outcome| outcome.unwrap_or_else(unknown)).boxed())
+        Ok(answer)
     }
 }
 
@@ -113,7 +135,7 @@ async fn run(
     open: OpenForwardStream,
     leader: NodeId,
     peers: Peers,
-    routes: Routes,
+    given_up: impl Future<Output = &'static str>,
     mut waiting: Commands,
     capacity: Arc<Semaphore>,
 ) {
@@ -121,7 +143,7 @@ async fn run(
     let mut unanswered = VecDeque::new();
     let end = tokio::select! {
         end = drive(open, leader, &peers, &mut waiting, &mut unanswered) => end,
-        () = leader_changed(&routes, range, leader) => Err(PeerError::Unreachable("another member leads".into())),
+        why = given_up => Err(PeerError::Unreachable(why.into())),
     };
     capacity.close();
     waiting.close();
@@ -155,20 +177,21 @@ async fn drive(
     let broken = |why: &str| PeerError::Unreachable(why.into());
     let mut client = ForwardClient::new(peers.channel(leader, Class::Forward)?).max_encoding_message_size(MAX_MESSAGE);
     let (outgoing, requests) = mpsc::channel(MAX_QUEUED_COMMANDS);
-    let request = |message| ProposeRequest { message: Some(message) };
+    let request = |message, ticket| ProposeRequest {
+        message: Some(message),
+        ticket,
+    };
     // The channel is empty. No command follows before the leader has accepted the stream: it might get lost.
-    let _ = outgoing.try_send(request(Request::Open(open)));
-    let opened = timeout(OPEN_TIMEOUT, client.propose(ReceiverStream::new(requests))).await;
-    let mut answers = opened
-        .map_err(|_| broken("the leader did not accept the stream"))??
-        .into_inner();
+    let _ = outgoing.try_send(request(Request::Open(open), None));
+    let mut answers = client.propose(ReceiverStream::new(requests)).await?.into_inner();
     let mut more = true;
     while more || !unanswered.is_empty() {
         tokio::select! {
             next = async { Some((outgoing.reserve().await.ok()?, waiting.recv().await?)) }, if more => match next {
                 Some((slot, (Payload { head, parts, .. }, waiter))) => {
+                    let command = Request::Command(proto::Command { head, parts: parts.to_vec() });
+                    slot.send(request(command, Some(waiter.ticket)));
                     unanswered.push_back(waiter);
-                    slot.send(request(Request::Command(proto::Command { head, parts: parts.to_vec() })));
                 }
                 None => more = false,
             },
@@ -178,6 +201,7 @@ async fn drive(
                     Some(Response::Applied(proto::Applied { answer, index })) => Ok(Applied { index: LogIndex(index), answer }),
                     Some(Response::NotLeader(_)) => Err(ProposeError::NotLeader { range, leader: None }),
                     Some(Response::NoSpace(_)) => Err(ProposeError::NoSpace),
+                    Some(Response::Revoked(_)) => Err(ProposeError::Late),
                     // `None`: an outcome that only newer members know.
                     Some(Response::Unknown(_)) | None => {
                         Err(ProposeError::Unknown("the leader lost track of the command"))
@@ -191,14 +215,14 @@ async fn drive(
     Ok(())
 }
 
-/// Resolves some time after another member has become the leader.
-async fn leader_changed(routes: &Routes, range: RangeId, leader: NodeId) {
+/// Resolves `grace` after another member has become the leader. A leader that has handed over answers within that time.
+async fn leader_changed(routes: &Routes, range: RangeId, leader: NodeId, grace: Duration) {
     let moved = || routes.table().range(range).is_some_and(|now| now.node != leader);
     let mut changed = routes.changed();
     loop {
         changed.borrow_and_update();
         if moved() {
-            sleep(OLD_LEADER_TIMEOUT).await;
+            sleep(grace).await;
             if moved() {
                 return;
             }
@@ -223,15 +247,18 @@ mod tests {
             capacity,
         };
         let command = Payload::head(vec![1_u8]);
-        let answer = stream.submit(command.clone()).await.unwrap();
+        let answer = stream.enqueue(command.clone(), Default::default()).await.unwrap();
         assert!(!stream.close_if_idle());
         assert!(stream.is_open_to(leader));
         let (_, waiter) = waiting.recv().await.unwrap();
         waiter.resolve(Err(ProposeError::NoSpace));
-        assert_eq!(answer.await, Err(ProposeError::NoSpace));
+        assert_eq!(answer.await, Ok(Err(ProposeError::NoSpace)));
         assert!(stream.close_if_idle());
         assert!(stream.close_if_idle(), "again");
-        assert_eq!(stream.submit(command.clone()).await.err(), Some(command));
+        assert_eq!(
+            stream.enqueue(command.clone(), Default::default()).await.err(),
+            Some(command)
+        );
         assert!(!stream.is_busy());
     }
 }

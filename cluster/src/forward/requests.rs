@@ -6,31 +6,28 @@
 //!
 //! `proto/` defines the requests and answers. A handler that can't answer says so; it never forwards a request again.
 //!
-//! A request can be stuck on a connection for as long as the network is cut. Meanwhile its client may have given up,
-//! repeated it through another member, and moved on. Executing it now would undo newer changes: a committed offset once
-//! went back like this. If a request may change data, the receiver therefore first asks the caller whether it still
-//! waits, with a new message that can't have been stuck.
+//! A request that may change data has a [ticket](crate::lease), so that it is not executed after its sender has given up.
 
 use super::{Forward, MAX_MESSAGE};
+use crate::lease::{Origin, Ticket, renewal_interval};
 use crate::peer::proto::forward_client::ForwardClient;
 use crate::peer::proto::peer_answer::Part;
 use crate::peer::proto::peer_request::Request;
-use crate::peer::proto::{AwaitedRequest, PeerAnswer, PeerRequest};
+use crate::peer::proto::{PeerAnswer, PeerRequest};
 use crate::peer::{Class, PeerError};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
-use parking_lot::Mutex;
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// Time limit for the caller's confirmation that it still waits. Without it, the request is not executed.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// For how many renewals a request waits for a lease. A member that has just started or returned grants it at the first.
+const LEASE_WAIT_RENEWALS: u32 = 2;
 
 /// The module that answers a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -75,6 +72,8 @@ pub struct AnswerSender(mpsc::Sender<Result<PeerAnswer, Status>>);
 impl AnswerSender {
     /// Sends a part, once the connection has capacity for it.
     pub async fn send(&self, part: Part) {
+        // The handler may itself have forwarded a change, and given it up.
+        Origin::current().wait_for_fences().await;
         // If the caller is gone, the handler will be dropped.
         let _ = self.0.send(Ok(PeerAnswer { part: Some(part) })).await;
     }
@@ -115,33 +114,40 @@ impl From<PeerError> for ForwardError {
     }
 }
 
-/// Numbers of this node's requests that may change data and are still waited for.
-pub(super) type AwaitedRequests = Arc<Mutex<HashSet<u64>>>;
-
-/// A request that is waited for until this is dropped.
-struct Awaited {
-    number: u64,
-    all: AwaitedRequests,
+/// What ends the wait for an answer.
+struct AnswerLimit {
+    deadline: Instant,
+    lease_expiry: CancellationToken,
 }
 
-impl Drop for Awaited {
-    fn drop(&mut self) {
-        self.all.lock().remove(&self.number);
+impl AnswerLimit {
+    async fn wait_for<T>(&self, answer: impl Future<Output = Result<T, Status>>) -> Result<T, ForwardError> {
+        tokio::select! {
+            biased;
+            answer = answer => Ok(answer.map_err(PeerError::from)?),
+            () = self.lease_expiry.cancelled() => Err(ForwardError::Unknown("the member is silent".into())),
+            () = sleep_until(self.deadline) => Err(ForwardError::late()),
+        }
     }
 }
 
 /// An answer being received. Dropping it cancels the request.
 pub struct AnswerStream {
     parts: Streaming<PeerAnswer>,
-    until: Instant,
-    _awaited: Option<Awaited>,
+    limit: AnswerLimit,
+    ticket: Option<Ticket>,
 }
 
 impl AnswerStream {
     /// The next part, or `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Part>, ForwardError> {
-        let answer = timeout_at(self.until, self.parts.message()).await;
-        match answer.map_err(|_| ForwardError::late())?.map_err(PeerError::from)? {
+        let answer = self.limit.wait_for(self.parts.message()).await?;
+        if answer.is_none()
+            && let Some(ticket) = self.ticket.take()
+        {
+            ticket.close();
+        }
+        match answer {
             Some(PeerAnswer { part: None }) => Err(ForwardError::unexpected_answer()),
             answer => Ok(answer.and_then(|answer| answer.part)),
         }
@@ -170,7 +176,7 @@ impl Forward {
         Ok(part)
     }
 
-    /// Sends a request. The whole answer must arrive `within` this time.
+    /// Sends a request. The whole answer must arrive `within` this time, and before the lease from `to` expires.
     pub async fn request_stream(
         &self,
         to: NodeId,
@@ -180,26 +186,40 @@ impl Forward {
         let mut client = ForwardClient::new(self.peers()?.channel(to, Class::Forward)?)
             .max_encoding_message_size(MAX_MESSAGE)
             .max_decoding_message_size(MAX_MESSAGE);
-        let until = Instant::now() + within;
-        let awaited = matches!(request, Request::Kafka(_) | Request::QueueChange(_)).then(|| {
-            // Random, so that numbers from before a restart are not valid.
-            let number = rand::random_range(1..=u64::MAX);
-            let all = self.inner.awaited.clone();
-            all.lock().insert(number);
-            Awaited { number, all }
-        });
+        let deadline = Instant::now() + within;
+        let ticket = match request {
+            Request::Kafka(_) | Request::QueueChange(_) => Some(self.wait_for_ticket(to).await?),
+            _ => None,
+        };
+        let lease_expiry = match request {
+            // No client waits for an upload, and it would be costly to repeat.
+            Request::Backup(_) => CancellationToken::new(),
+            _ => self.inner.leases.expiry(to),
+        };
         let request = PeerRequest {
-            number: awaited.as_ref().map_or(0, |awaited| awaited.number),
+            ticket: ticket.as_ref().map(Ticket::id),
             request: Some(request),
         };
-        let parts = timeout_at(until, client.request(request))
-            .await
-            .map_err(|_| ForwardError::late())?;
-        Ok(AnswerStream {
-            parts: parts.map_err(PeerError::from)?.into_inner(),
-            until,
-            _awaited: awaited,
-        })
+        let limit = AnswerLimit { deadline, lease_expiry };
+        let parts = limit.wait_for(Box::pin(client.request(request))).await?.into_inner();
+        Ok(AnswerStream { parts, limit, ticket })
+    }
+
+    async fn wait_for_ticket(&self, to: NodeId) -> Result<Ticket, ForwardError> {
+        let leases = &self.inner.leases;
+        let deadline = Instant::now() + LEASE_WAIT_RENEWALS * renewal_interval(leases.duration());
+        let mut acquired = leases.acquired();
+        loop {
+            if let Some(ticket) = leases.ticket(to) {
+                return Ok(ticket);
+            }
+            if Origin::current().is_late() {
+                return Err(ForwardError::NotSent("its client may have given it up".into()));
+            }
+            if timeout_at(deadline, acquired.changed()).await.is_err() {
+                return Err(ForwardError::NotSent(format!("node {to} is silent")));
+            }
+        }
     }
 
     /// Answers a request of another member.
@@ -208,21 +228,26 @@ impl Forward {
         from: NodeId,
         request: PeerRequest,
     ) -> Result<BoxStream<'static, Result<PeerAnswer, Status>>, Status> {
-        let PeerRequest { number, request } = request;
+        let PeerRequest { ticket, request } = request;
         let request = request.ok_or_else(|| Status::unimplemented("this version does not know the request"))?;
         let endpoint = ForwardEndpoint::of(&request);
         let handler = self.inner.handlers.read().get(&endpoint).cloned();
         let handler = handler.ok_or_else(|| Status::failed_precondition(format!("{endpoint:?} is not open yet")))?;
+        let origin = ticket
+            .map(|ticket| self.inner.leases.origin(from, ticket))
+            .unwrap_or_default();
+        if origin.is_late() {
+            return Err(Status::failed_precondition(
+                "the request's ticket was revoked or has expired",
+            ));
+        }
         let (sender, parts) = mpsc::channel(1);
-        let (forward, answer) = (self.clone(), AnswerSender(sender.clone()));
+        let answer = AnswerSender(sender.clone());
         tokio::spawn(async move {
-            let answering = async {
-                if number != 0 {
-                    forward.check_awaited(from, number).await?;
-                }
+            let answering = origin.scope(async {
                 let answered = handler(request, answer).await;
                 answered.map_err(|HandlerError(why)| Status::aborted(why))
-            };
+            });
             tokio::select! {
                 () = sender.closed() => {}
                 answered = answering => if let Err(status) = answered {
@@ -232,23 +257,5 @@ impl Forward {
             }
         });
         Ok(ReceiverStream::new(parts).boxed())
-    }
-
-    /// Refuses a request whose caller no longer waits.
-    async fn check_awaited(&self, by: NodeId, number: u64) -> Result<(), Status> {
-        let confirmation = async {
-            let peers = self.inner.parts.peers.as_ref().ok_or(PeerError::NoAddress(by))?;
-            let mut client = ForwardClient::new(peers.channel(by, Class::Urgent)?);
-            let answer = timeout(CONFIRM_TIMEOUT, client.awaited(AwaitedRequest { number })).await;
-            let silent = |_| PeerError::Unreachable("the caller did not confirm that it still waits".into());
-            Ok::<_, PeerError>(answer.map_err(silent)??.into_inner().awaited)
-        };
-        let why = match confirmation.await {
-            Ok(true) => return Ok(()),
-            Ok(false) => "the caller no longer waits for the answer".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        tracing::info!(node = %by, why, "dropped a forwarded request");
-        Err(Status::failed_precondition(why))
     }
 }

@@ -1,20 +1,20 @@
 //! The receiving side: proposes forwarded commands and passes requests to their handlers.
 
 use super::{Forward, MAX_MESSAGE, PendingOutcome};
+use crate::lease::TicketState;
 use crate::peer::CallingNode;
 use crate::peer::proto::forward_server::{Forward as ForwardRpc, ForwardServer};
 use crate::peer::proto::propose_request::Message as RequestMessage;
 use crate::peer::proto::propose_response::Message as ResponseMessage;
 use crate::peer::proto::{
-    self, AwaitedReply, AwaitedRequest, HandOverReply, HandOverRequest, OpenForwardStream, PeerAnswer, PeerRequest,
-    ProposeRequest, ProposeResponse,
+    self, HandOverReply, HandOverRequest, OpenForwardStream, PeerAnswer, PeerRequest, ProposeRequest, ProposeResponse,
+    RenewReply, RenewRequest,
 };
 use crate::raft::{Applied, ProposeError};
 use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;
-use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::Payload;
 use tokio::sync::mpsc;
@@ -24,8 +24,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Most unanswered commands of one forwarding stream. The range limits their bytes.
 const MAX_UNANSWERED: usize = 8 << 10;
-/// How long a new stream waits until a new leader has committed its first entry.
-const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service that receives forwarded commands and requests.
 pub(super) fn server(forward: Forward) -> ForwardServer<impl ForwardRpc> {
@@ -61,7 +59,14 @@ impl ForwardRpc for Service {
         let session = session.ok_or_else(|| Status::aborted("a later forwarding stream was opened"))?;
         let (answers, proposed) = mpsc::channel(MAX_UNANSWERED);
         let stop = session.stop.clone();
-        tokio::spawn(propose(self.0.clone(), RangeId(open.range), session, commands, answers));
+        tokio::spawn(propose(
+            self.0.clone(),
+            from,
+            RangeId(open.range),
+            session,
+            commands,
+            answers,
+        ));
         Ok(Response::new(outcomes(proposed, stop)))
     }
 
@@ -77,9 +82,9 @@ impl ForwardRpc for Service {
         Ok(Response::new(HandOverReply {}))
     }
 
-    async fn awaited(&self, request: Request<AwaitedRequest>) -> Result<Response<AwaitedReply>, Status> {
-        let awaited = self.0.inner.awaited.lock().contains(&request.into_inner().number);
-        Ok(Response::new(AwaitedReply { awaited }))
+    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
+        let from = caller(&request)?;
+        Ok(Response::new(self.0.inner.leases.grant(from, request.into_inner())))
     }
 }
 
@@ -95,6 +100,28 @@ pub(super) struct ForwardSession {
 }
 
 impl Forward {
+    /// Submits a command of another member, if its ticket is open. [`ProposeError::Late`]: only this ticket is revoked.
+    async fn submit_forwarded(
+        &self,
+        from: NodeId,
+        ticket: proto::Ticket,
+        range: RangeId,
+        command: Payload,
+    ) -> Result<PendingOutcome, ProposeError> {
+        let leases = &self.inner.leases;
+        let refused = || ProposeError::NotLeader { range, leader: None };
+        let local = self.inner.parts.host.range(range).ok_or_else(refused)?;
+        match leases
+            .origin(from, ticket)
+            .scope(self.submit_local(local, command))
+            .await
+        {
+            // The sender may still wait, and commands with its next lease must not overtake this one.
+            Err(ProposeError::Late) if leases.ticket_state(from, ticket) == TicketState::Expired => Err(refused()),
+            submitted => submitted,
+        }
+    }
+
     /// Accepts a stream and stops the previous one. `None` if a later stream of the same run was already accepted.
     fn accept(&self, from: NodeId, open: &OpenForwardStream) -> Option<ForwardSession> {
         let mut sessions = self.inner.sessions.lock();
@@ -121,6 +148,7 @@ impl Forward {
 /// `None`.
 async fn propose(
     forward: Forward,
+    from: NodeId,
     id: RangeId,
     session: ForwardSession,
     mut commands: Streaming<ProposeRequest>,
@@ -133,21 +161,19 @@ async fn propose(
         if let Some(range) = forward.inner.parts.host.range(id) {
             let (mut leadership, me) = (range.leadership(), forward.inner.parts.node);
             let settled = leadership.wait_for(|now| now.serves_here || now.leader.is_some_and(|leader| leader != me));
-            let _ = timeout(NEW_LEADER_TIMEOUT, settled).await;
+            let _ = timeout(forward.inner.leases.duration(), settled).await;
         }
         while let Ok(Some(ProposeRequest {
             message: Some(RequestMessage::Command(proto::Command { head, parts })),
+            ticket: Some(ticket),
         })) = commands.message().await
         {
             let Ok(slot) = answers.reserve().await else { return };
-            let answer = match forward.inner.parts.host.range(id) {
-                Some(range) => forward.submit_local(range, Payload::new(head, parts)).await,
-                None => Err(ProposeError::NotLeader {
-                    range: id,
-                    leader: None,
-                }),
-            };
-            let refused = answer.is_err();
+            let answer = forward
+                .submit_forwarded(from, ticket, id, Payload::new(head, parts))
+                .await;
+            // The stream carries the commands of many clients. One that has given up must not disturb the others.
+            let refused = answer.as_ref().is_err_and(|error| *error != ProposeError::Late);
             slot.send(Some(
                 answer.unwrap_or_else(|error| std::future::ready(Err(error)).boxed()),
             ));
@@ -192,6 +218,7 @@ fn encode_outcome(outcome: Result<Applied, ProposeError>) -> ResponseMessage {
     match outcome {
         Ok(Applied { index, answer }) => ResponseMessage::Applied(proto::Applied { answer, index: index.0 }),
         Err(ProposeError::NoSpace) => ResponseMessage::NoSpace(proto::NoSpace {}),
+        Err(ProposeError::Late) => ResponseMessage::Revoked(proto::Revoked {}),
         // The sender checks the size itself.
         Err(ProposeError::Unknown(_) | ProposeError::TooLarge(_)) => ResponseMessage::Unknown(proto::OutcomeUnknown {}),
         // The last two are returned before anything was proposed. This node can't write, but another may lead.

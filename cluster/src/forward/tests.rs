@@ -6,7 +6,6 @@ use crate::peer::proto::peer_request::Request;
 use crate::peer::proto::{GroupQuery, KafkaRequest, PeerRequest};
 use crate::raft::tests::cluster::{RANGE, RaftCluster, Way as Relayed, config, numbers, until};
 use crate::raft::{HostConfig, Start};
-use futures::StreamExt;
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +40,9 @@ enum Fate {
 fn fate(outcome: Result<Applied, ProposeError>) -> Fate {
     match outcome {
         Ok(_) => Fate::Applied,
-        Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace | ProposeError::Stalled(_)) => Fate::Rejected,
+        Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace | ProposeError::Stalled(_) | ProposeError::Late) => {
+            Fate::Rejected
+        }
         Err(ProposeError::Unknown(_)) => Fate::Unknown,
         Err(error @ ProposeError::TooLarge(_)) => panic!("{error}"),
         Err(ProposeError::Fatal(why)) => panic!("{why}"),
@@ -171,7 +172,7 @@ async fn no_command_overtakes_another_while_leaders_change() {
 /// Timeouts so long that no election happens by itself.
 fn still() -> HostConfig {
     HostConfig {
-        election: (Duration::from_secs(100), Duration::from_secs(200)),
+        lease: Duration::from_secs(200),
         ..config()
     }
 }
@@ -260,6 +261,9 @@ async fn a_later_stream_ends_the_previous_one() {
     let cluster = RaftCluster::formed(3, still(), None).await;
     let peers = forward(&cluster, 2).inner.parts.peers.clone().unwrap();
     let leaders = forward(&cluster, 2).inner.parts.leaders.clone();
+    let leases = forward(&cluster, 2).leases();
+    until("member 2 has a lease", || leases.ticket(NodeId(1)).is_some()).await;
+    let ticket = || leases.ticket(NodeId(1)).unwrap();
     let stream = |number| {
         let (range, run) = (RANGE.0, Bytes::from_static(b"one run"));
         ForwardStream::start(
@@ -267,21 +271,28 @@ async fn a_later_stream_ends_the_previous_one() {
             NodeId(1),
             peers.clone(),
             leaders.clone(),
+            &leases,
         )
     };
     let old = stream(4);
-    let answer = old.submit(command(0, 0)).await.unwrap().await;
+    let answer = old.submit(command(0, 0), ticket()).await.unwrap().await;
     assert_eq!(fate(answer), Fate::Applied);
     let new = stream(5);
-    assert_eq!(fate(new.submit(command(1, 0)).await.unwrap().await), Fate::Applied);
-    match old.submit(command(2, 0)).await {
+    assert_eq!(
+        fate(new.submit(command(1, 0), ticket()).await.unwrap().await),
+        Fate::Applied
+    );
+    match old.submit(command(2, 0), ticket()).await {
         Ok(answer) => assert_eq!(fate(answer.await), Fate::Rejected),
         Err(back) => assert_eq!(back, command(2, 0)),
     }
     let older = stream(3);
-    let answer = older.submit(command(3, 0)).await.unwrap().await;
+    let answer = older.submit(command(3, 0), ticket()).await.unwrap().await;
     assert_eq!(fate(answer), Fate::Rejected);
-    assert_eq!(fate(new.submit(command(4, 0)).await.unwrap().await), Fate::Applied);
+    assert_eq!(
+        fate(new.submit(command(4, 0), ticket()).await.unwrap().await),
+        Fate::Applied
+    );
     assert_eq!(numbers(cluster.history(1)), [0, 1, 4]);
 }
 
@@ -301,7 +312,13 @@ async fn commands_are_not_forwarded_while_local_ones_are_unanswered() {
         range: RANGE.0,
         ..OpenForwardStream::default()
     };
-    let stream = ForwardStream::start(open, NodeId(2), peers.clone().unwrap(), leaders.clone());
+    let stream = ForwardStream::start(
+        open,
+        NodeId(2),
+        peers.clone().unwrap(),
+        leaders.clone(),
+        &forward.leases(),
+    );
     forward.inner.streams.lock().insert(RANGE, Arc::new(stream));
     assert!(matches!(forward.route(RANGE), Err(ProposeError::NotLeader { .. })));
     cut_replication(&cluster, 1, Relayed::Open);
@@ -430,15 +447,15 @@ async fn abandoned_requests_are_not_executed() {
     let answer = two.request(NodeId(1), kafka(b"hello"), LONG).await.unwrap();
     assert_eq!(answer, Part::Kafka(Bytes::from_static(b"hello")));
 
+    let client = Origin::client(Tenures::default().current());
+    let given_up = async { two.leases().ticket(NodeId(1)).unwrap().id() };
     let late = PeerRequest {
-        number: 42,
+        ticket: Some(client.clone().scope(given_up).await),
         request: Some(kafka(b"hello")),
     };
-    let parts: Vec<_> = one.answer(NodeId(2), late).unwrap().collect().await;
-    let [Err(refused)] = &parts[..] else {
-        panic!("{parts:?}")
-    };
-    assert!(refused.message().contains("no longer waits"), "{refused}");
+    client.wait_for_fences().await;
+    let refused = one.answer(NodeId(2), late).map(drop).unwrap_err();
+    assert!(refused.message().contains("revoked"), "{refused}");
 }
 
 /// A request of a newer version is refused, so that the caller knows that it had no effect.

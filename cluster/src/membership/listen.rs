@@ -39,6 +39,7 @@ pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: wat
                     "member-status",
                     follow_status(store.clone(), identity.clone(), dropped.clone(), node),
                 );
+                tasks::spawn_in(&mut tasks, "member-lease", follow_lease(store.clone(), node));
                 tasks
             });
         }
@@ -52,7 +53,11 @@ pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: wat
 /// ended.
 async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     let StoreHandles {
-        host, peers, routes, ..
+        host,
+        peers,
+        routes,
+        leases,
+        ..
     } = store;
     // True from a failure until the member answers again.
     let mut silent = false;
@@ -83,10 +88,25 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
         }
         if listened && peers.has_ended(node).await {
             gossip.set_ended(node);
+            leases.member_ended(node);
             routes.member_ended(node);
             host.member_ended(node).await;
         }
         sleep(RECONNECT_DELAY).await;
+    }
+}
+
+/// Continues without a member while its lease is expired. It loses a leadership only if most voters find it silent.
+async fn follow_lease(store: StoreHandles, node: NodeId) {
+    let mut silent = store.leases.silent();
+    while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {
+        store.routes.member_ended(node);
+        let returned = async {
+            // `store` keeps the sender alive.
+            let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
+            store.routes.member_answers(node);
+        };
+        tokio::join!(store.host.member_ended(node), returned);
     }
 }
 

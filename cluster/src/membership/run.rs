@@ -16,9 +16,10 @@ use super::probation::Probation;
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
-use super::status::{hide_ended, status};
+use super::status::{hide_ended, note_silent, status};
 use super::steps::{Step, next_step};
 use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
+use crate::lease::Leases;
 use crate::peer::proto::MemberLoad;
 use crate::peer::{Peers, SUPPORTED_STORE_VERSION};
 use crate::raft::{DiskState, RangeHost, RangeProgress};
@@ -77,6 +78,8 @@ pub struct StoreHandles {
     pub peers: Peers,
     /// The routing table.
     pub routes: Routes,
+    /// The leases, which tell whether a member is silent.
+    pub leases: Arc<Leases>,
 }
 
 /// The control loop and the subscriptions to other members. They end when this is dropped.
@@ -287,6 +290,7 @@ impl Membership {
             let system = store.host.range(SYSTEM_RANGE);
             let voters = system.map(|range| range.voters()).unwrap_or_default();
             let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
+            note_silent(&mut status, &state, &store.leases.silent().borrow());
             status.moved = self.inner.identity.moved.borrow().clone();
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
             match status.no_majority {
@@ -323,6 +327,7 @@ impl Membership {
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
         let mut broken_links = store.peers.broken_links();
+        let mut silent = store.leases.silent();
         let mut tick = clock::ticks(REPORT_INTERVAL);
         let mut work = LoopState {
             started,
@@ -362,6 +367,7 @@ impl Membership {
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
                 () = self.inner.gossip.until_one_ends() => {}
                 Ok(()) = broken_links.changed() => {}
+                Ok(()) = silent.changed() => {}
                 Some(_) = work.proposals.join_next() => {}
                 changed = changed.changed() => if changed.is_err() { return },
             }

@@ -66,6 +66,13 @@ pub(super) fn status(
     }
 }
 
+/// Reports a lost majority as soon as its leases have expired. The status reports show it only seconds later.
+pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silent: &BTreeSet<NodeId>) {
+    if status.no_majority.is_none() {
+        status.no_majority = no_majority(state, &status.catalog_voters, |node| !silent.contains(node));
+    }
+}
+
 /// Hides the members whose process has ended, without waiting for a timeout. While such a member is listed, consumers of
 /// its rack are sent to it, and Java's share consumer does not turn to the new leader.
 pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {

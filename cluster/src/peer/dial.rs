@@ -204,7 +204,7 @@ impl Peers {
         address.ok_or(PeerError::NoAddress(node))
     }
 
-    pub(super) fn addresses(&self) -> watch::Receiver<Arc<BTreeMap<NodeId, String>>> {
+    pub(crate) fn addresses(&self) -> watch::Receiver<Arc<BTreeMap<NodeId, String>>> {
         self.inner.addresses.clone()
     }
 

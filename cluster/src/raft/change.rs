@@ -173,7 +173,7 @@ impl RangeHost {
         tokio::select! {
             moved = moved => return moved.map(drop).map_err(|_| ChangeError::Fatal("the node is stopping".into())),
             () = has_ended => {}
-            () = tokio::time::sleep(self.inner.log.config.election.1) => {}
+            () = tokio::time::sleep(self.inner.log.config.lease) => {}
         }
         resign(local.raft(), progress.term).await?;
         self.campaign(&local, ElectionOrder::ALONE).await?;

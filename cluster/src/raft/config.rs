@@ -5,18 +5,17 @@ use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 use storage::wal::WalConfig;
 
+const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
+
 /// Settings of all ranges of a node.
 #[derive(Clone, Debug)]
 pub struct HostConfig {
     /// Settings of the write-ahead log.
     pub wal: WalConfig,
-    /// Interval of a leader's heartbeats. Default: three in a second.
-    pub heartbeat: Duration,
-    /// Election timeout, as (min, max). A follower that receives nothing waits for max plus a random time between min
-    /// and max, then stands for election: after 1.5 to 2 s by default. A leader that no majority has answered for max
-    /// refuses commands. Followers don't wait for a leader whose process has ended. The values must be long compared to
-    /// the pauses of a process on a busy machine. Default 500 to 1000 ms.
-    pub election: (Duration, Duration),
+    /// How long a member may be silent before the others continue without it: the duration of its
+    /// [leases](crate::lease), and of Raft's leader lease. It must be long compared to a round trip, and to the pauses of
+    /// a process on a busy machine. Default 1.2 s.
+    pub lease: Duration,
     /// Bytes of commands after which a range takes a checkpoint. Default 64 MiB.
     pub checkpoint_bytes: u64,
     /// Longest time from a change to the checkpoint that covers it. Default 30 s.
@@ -39,8 +38,7 @@ impl Default for HostConfig {
     fn default() -> Self {
         Self {
             wal: WalConfig::default(),
-            heartbeat: Duration::from_secs(1) / 3,
-            election: (Duration::from_millis(500), Duration::from_millis(1000)),
+            lease: Duration::from_millis(1200),
             checkpoint_bytes: 64 << 20,
             checkpoint_interval: Duration::from_secs(30),
             log_span: 512 << 20,
@@ -52,14 +50,20 @@ impl Default for HostConfig {
 }
 
 impl HostConfig {
+    /// The interval of a leader's heartbeats. They also tell followers of commits, so a long lease does not delay them.
+    pub(super) fn heartbeat(&self) -> Duration {
+        MAX_HEARTBEAT_INTERVAL.min(self.lease / 3)
+    }
+
     /// openraft's settings.
     pub(super) fn raft(&self) -> Result<Config, HostError> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let election_timeout_max = millis(self.election.1);
+        // Raft's own elections begin after 1.5 to 2 leases. They replace a leader that renews its leases, but does not lead.
+        let election_timeout_max = millis(self.lease);
         let raft = Config {
             cluster_name: "tessaridb".into(),
-            heartbeat_interval: millis(self.heartbeat),
-            election_timeout_min: millis(self.election.0),
+            heartbeat_interval: millis(self.heartbeat()),
+            election_timeout_min: millis(self.lease / 2),
             election_timeout_max,
             install_snapshot_timeout: 10_000,
             snapshot_policy: SnapshotPolicy::Never,

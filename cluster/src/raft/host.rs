@@ -160,7 +160,7 @@ impl RangeHost {
                 peers,
                 feed: LeadershipFeed::default(),
                 fetch_pace: Arc::new(FetchPace::new(config.fetch_rate)),
-                first_tick: next_tick(config.heartbeat),
+                first_tick: next_tick(config.heartbeat()),
                 heartbeat_streams: HeartbeatStreams::new(stop.clone()),
                 stop,
                 starting: TaskTracker::new(),
@@ -210,6 +210,11 @@ impl RangeHost {
     /// A running range.
     pub fn range(&self, id: RangeId) -> Option<Range> {
         self.inner.running.lock().get(&id).map(|running| running.range.clone())
+    }
+
+    /// See [`HostConfig::lease`].
+    pub fn lease(&self) -> std::time::Duration {
+        self.inner.log.config.lease
     }
 
     pub(crate) fn running_ranges(&self) -> Vec<Range> {
@@ -315,7 +320,7 @@ impl RangeHost {
             "leadership",
             leadership::follow(range.clone(), inner.feed.clone(), state.clone()),
         );
-        let interval = inner.log.config.heartbeat;
+        let interval = inner.log.config.heartbeat();
         tasks::spawn_in(
             &mut tasks,
             "heartbeats",

@@ -4,6 +4,7 @@ use super::checkpoint::{NodeLog, ReplicaState};
 use super::state_machine::StateDigest;
 use super::synthetic::skip_to_term;
 use super::{Raft, Types};
+use crate::lease::Origin;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
@@ -51,6 +52,9 @@ pub enum ProposeError {
     /// majority.
     #[error("range {0} is stalled: a majority of its members is unreachable or can't write; try again later")]
     Stalled(RangeId),
+    /// Rejected: surely not applied. The client may have given up the request, see [`Origin::is_late`].
+    #[error("the change was not made, because this member was out of contact with the others; connect and try again")]
+    Late,
     /// Invalid: the command has this many bytes, which no entry of the log can hold.
     #[error("a command of {0} bytes is too large; the limit is {MAX_COMMAND}")]
     TooLarge(usize),
@@ -271,6 +275,10 @@ impl Range {
         }
         let bytes = inner.acquire_capacity(size).await?;
         let turn = inner.log.wal.scheduler().take_turn(&command).await;
+        // This check follows all waits, so that no later request of the same client can get ahead of the command.
+        if Origin::current().is_late() {
+            return Err(ProposeError::Late);
+        }
         let (to, answer) = oneshot::channel();
         let reply = ReplySender {
             to,

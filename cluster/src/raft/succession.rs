@@ -1,4 +1,4 @@
-//! Fast elections after a leader's process has ended. Its followers don't wait for the election timeout.
+//! Fast elections after a leader's process has ended or its lease has expired. Its followers don't wait for the election timeout.
 //!
 //! ```text
 //!   connection breaks --> connections to the address are refused --> RangeHost::member_ended, at each follower
@@ -56,7 +56,7 @@ impl ElectionOrder {
 }
 
 impl RangeHost {
-    /// Reports that a member's process has ended. Ranges that it led soon elect another leader, if a quorum has
+    /// Reports that a member has ended or is silent. Ranges that it led soon elect another leader, if a quorum has
     /// observed the same. Returns when all have one, or when the ordinary elections begin.
     pub async fn member_ended(&self, ended: NodeId) {
         // Fails if no leader transfer is waiting.
@@ -82,7 +82,7 @@ impl RangeHost {
         if now.current_leader != Some(ended) {
             return Ok(());
         }
-        tracing::info!(range = %range.id(), leader = %ended, "the leader's process has ended");
+        tracing::info!(range = %range.id(), leader = %ended, "the leader has ended or is silent");
         // Learners end the lease, too, because the other members may already count on their votes.
         end_lease(range.raft(), now.vote).await?;
         let order = ElectionOrder::of(range.id(), now.membership_config.voter_ids(), ended, now.id);
@@ -115,7 +115,7 @@ impl RangeHost {
             }
             Ok(())
         };
-        timeout(self.inner.log.config.election.1, turns).await.unwrap_or(Ok(()))
+        timeout(self.inner.log.config.lease, turns).await.unwrap_or(Ok(()))
     }
 }
 
@@ -128,8 +128,8 @@ mod tests {
 
     /// A cluster whose ordinary elections begin after minutes.
     async fn slow_cluster() -> RaftCluster {
-        let election = (Duration::from_secs(100), Duration::from_secs(200));
-        let cluster = RaftCluster::formed(3, HostConfig { election, ..config() }, None).await;
+        let lease = Duration::from_secs(200);
+        let cluster = RaftCluster::formed(3, HostConfig { lease, ..config() }, None).await;
         // A majority formed the cluster. The third member may still be behind.
         takes(&cluster, 1).await;
         let has_all = |id| !cluster.history(id).seen.lock().is_empty();

@@ -98,6 +98,7 @@ impl TestMember {
             host: host.clone(),
             leaders: routes.clone(),
             peers: Some(peers),
+            tenures: Default::default(),
             check_command: command_check(&logs),
         });
         catalog.forward_through(&forward);

@@ -16,14 +16,14 @@ impl ReplicatedCluster {
     /// Nodes 1 to 3. Node 1 leads all new ranges until it hands them over: election timeouts are too long for a busy
     /// machine to trigger.
     pub async fn new() -> Self {
-        Self::electing((Duration::from_secs(100), Duration::from_secs(200))).await
+        Self::electing(Duration::from_secs(200)).await
     }
 
-    /// For tests that stop a leader: elections start after these timeouts, on a busy machine also while the leader
+    /// For tests that stop a leader: elections start after this lease, on a busy machine also while the leader
     /// lives.
-    pub async fn electing(election: (Duration, Duration)) -> Self {
+    pub async fn electing(lease: Duration) -> Self {
         Self::with(HostConfig {
-            election,
+            lease,
             ..store::host_config()
         })
         .await

@@ -70,6 +70,7 @@ impl Store {
             host: host.clone(),
             leaders: routes.clone(),
             peers: None,
+            tenures: Default::default(),
             check_command: command_check(&logs),
         });
         let broker = Broker::start(BrokerParts {

@@ -55,7 +55,6 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
         checkpoint_bytes: 256 << 10,
         checkpoint_interval: Duration::from_millis(500),
         keep_bytes: 0,
-        election: (Duration::from_millis(600), Duration::from_millis(1200)),
         ..HostConfig::default()
     };
     let host = RangeHost::open_with_peers(shared, Path::new("/data/wal"), id, config, Some(peers))

@@ -203,7 +203,7 @@ async fn a_declaration_is_answered_once_every_member_knows_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_move_to_the_next_leader_when_one_stops() {
-    let mut many = ReplicatedCluster::electing((Duration::from_millis(1500), Duration::from_secs(3))).await;
+    let mut many = ReplicatedCluster::electing(Duration::from_secs(3)).await;
     let topic = many.topic(3, "t", partitions(1)).await;
     let range = topic.partitions[0];
     many.give(range, 2).await;

@@ -14,7 +14,7 @@ use storage::ids::NodeId;
 async fn a_stalled_range_does_not_block_other_ranges() {
     let long = Duration::from_secs(100);
     let many = ReplicatedCluster::with(HostConfig {
-        election: (long, 2 * long),
+        lease: 2 * long,
         in_flight_bytes: 64 << 10,
         ..host_config()
     })
@@ -83,7 +83,7 @@ async fn a_stalled_range_does_not_block_other_ranges() {
 async fn a_deletion_does_not_wait_for_ever_for_a_majority() {
     let long = Duration::from_secs(100);
     let mut many = ReplicatedCluster::with(HostConfig {
-        election: (long, 2 * long),
+        lease: 2 * long,
         ..host_config()
     })
     .await;

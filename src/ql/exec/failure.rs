@@ -55,7 +55,7 @@ impl From<ProposeError> for ErrorKind {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader { .. } => Self::NoLeader(error.to_string()),
-            ProposeError::Stalled(_) => Self::Retry(error.to_string()),
+            ProposeError::Stalled(_) | ProposeError::Late => Self::Retry(error.to_string()),
             ProposeError::NoSpace | ProposeError::Fatal(_) => Self::Unavailable(error.to_string()),
             ProposeError::TooLarge(_) => Self::InvalidValue(error.to_string()),
             ProposeError::Unknown(why) => Self::OutcomeUnknown(why.to_owned()),

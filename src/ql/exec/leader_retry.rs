@@ -5,6 +5,7 @@
 use super::super::error::ErrorKind;
 use broker::Broker;
 use cluster::catalog::Topic;
+use cluster::lease::Origin;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -56,10 +57,10 @@ impl LeaderRetry {
         }
     }
 
-    /// Waits before the next try. False if the error is permanent or the time is up.
+    /// Waits before the next try. False if the error is permanent, the time is up, or the request is late.
     pub(super) async fn wait_for_retry(&mut self, why: &ErrorKind) -> bool {
         let now = Instant::now();
-        if !matches!(why, ErrorKind::NoLeader(_)) || now >= self.until {
+        if !matches!(why, ErrorKind::NoLeader(_)) || now >= self.until || Origin::current().is_late() {
             return false;
         }
         // The watch channel closes when the node stops.

@@ -141,6 +141,7 @@ impl Beginning {
             seeds: (0..seeds).map(address_of).collect(),
             announcement: ReportedAddresses::default(),
             claimed: (self.launch == Launch::New).then(Uuid::nil),
+            tenures: Default::default(),
         }
     }
 
@@ -177,8 +178,6 @@ fn host_config(plan: &Plan) -> HostConfig {
             extent_bytes: 400,
             large_bytes: 400,
         },
-        heartbeat: Duration::from_millis(300),
-        election: (Duration::from_millis(600), Duration::from_millis(1200)),
         checkpoint_bytes: plan.checkpoint_bytes,
         checkpoint_interval: Duration::from_millis(plan.checkpoint),
         log_span: 256 << 10,

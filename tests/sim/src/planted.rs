@@ -35,6 +35,8 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::SkipsFence => "fence",
         Bug::ReadsPositionsLast => "restores",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
+        Bug::KeepsTenure | Bug::IgnoresTickets => "offsets",
+        Bug::WaitsForSilentLeader => "liveness",
         Bug::SkipsExpired | Bug::SplitForgetsWindows => "queues",
     }
 }

@@ -153,6 +153,7 @@ fn is_retriable(error: &ProposeError) -> bool {
         ProposeError::NotLeader { .. }
         | ProposeError::NoSpace
         | ProposeError::Stalled(_)
+        | ProposeError::Late
         | ProposeError::Unknown(_)
         | ProposeError::Fatal(_) => true,
         ProposeError::TooLarge(_) => false,

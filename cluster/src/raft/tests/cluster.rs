@@ -124,8 +124,6 @@ pub(crate) struct RaftCluster {
 pub(crate) fn config() -> HostConfig {
     HostConfig {
         checkpoint_interval: Duration::from_secs(1),
-        // Test machines are busy, so elections take longer.
-        election: (Duration::from_millis(600), Duration::from_millis(1200)),
         ..small()
     }
 }
@@ -228,6 +226,7 @@ impl RaftCluster {
             host: host.clone(),
             leaders: routes,
             peers: Some(peers),
+            tenures: Default::default(),
             check_command: Arc::new(|_, _| Ok(())),
         });
         let server = host.serve(PeerServer::new(id, node_status.subscribe(), host.feed()));

@@ -275,7 +275,7 @@ async fn a_term_is_raised_also_if_it_equals_the_minimum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_takes_no_bulk_still_hears_the_leader() {
     let config = HostConfig {
-        election: (Duration::from_millis(1000), Duration::from_millis(2000)),
+        lease: Duration::from_secs(2),
         ..config()
     };
     let mut cluster = RaftCluster::formed(3, config, None).await;

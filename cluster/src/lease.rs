@@ -1,0 +1,253 @@
+//! Leases between members. They detect a silent member, and keep late requests from being executed.
+//!
+//! A client that gets no response repeats its request at another member, and continues. The first request may still be
+//! in a frozen process or on a stuck connection. If it were executed later, it would undo or reorder newer changes.
+//!
+//! ```text
+//!   client --connection of one Tenure--> member --change with a Ticket--> leader
+//!                                          '---- renewal, with the open tickets ---->'
+//! ```
+//!
+//! Each member holds a lease from every other one, and renews it several times within its duration.
+//!
+//! * A [`Tenure`] lasts while a majority answers the renewals. Client connections of an ended tenure change nothing.
+//! * A forwarded change has a ticket. The receiver refuses it once the lease has expired, or a renewal has omitted it.
+//! * An [`Origin`] connects a task to its tenure or ticket. It is checked right before a change is proposed.
+//!
+//! The monotonic clocks of members must run at about the same rate. They need not agree, and they may stop with their
+//! machine. Raft's safety does not depend on these leases.
+
+mod granted;
+mod held;
+mod origin;
+mod tenure;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use granted::TicketState;
+pub(crate) use held::Ticket;
+pub use origin::Origin;
+pub use tenure::{Tenure, Tenures};
+
+use crate::peer::proto::forward_client::ForwardClient;
+use crate::peer::proto::{self, RenewReply, RenewRequest};
+use crate::peer::{Class, PeerError, Peers};
+use granted::GrantedLeases;
+use held::HeldLease;
+use parking_lot::{Mutex, RwLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::next_tick;
+use storage::ids::NodeId;
+use storage::planted::{self, Bug};
+use storage::tasks;
+use tenure::TenureKeeper;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// With a long lease, a member that returns must still get a new one soon.
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval between two renewals. A member can stall for the rest of the lease without harm.
+pub(crate) fn renewal_interval(lease: Duration) -> Duration {
+    MAX_RENEWAL_INTERVAL.min(lease / 5)
+}
+
+/// How long a renewal keeps tickets valid, counted from the reply to the renewal before it. If the time counted from
+/// its arrival, the holder could not tell when a delayed renewal stops having an effect.
+fn validity(lease: Duration) -> Duration {
+    lease + renewal_interval(lease)
+}
+
+/// The leases that this node holds and grants: one of each for every other member.
+pub struct Leases {
+    me: NodeId,
+    /// Tells this process from earlier ones of the same node.
+    run: u64,
+    duration: Duration,
+    held: RwLock<BTreeMap<NodeId, Arc<HeldLease>>>,
+    granted: Arc<GrantedLeases>,
+    keeper: Mutex<TenureKeeper>,
+    /// Signals that this node has got a lease which it lacked.
+    acquired: watch::Sender<()>,
+    silent: watch::Sender<BTreeSet<NodeId>>,
+}
+
+impl Leases {
+    pub(crate) fn new(me: NodeId, duration: Duration, tenures: Tenures) -> Self {
+        Self {
+            me,
+            run: rand::random(),
+            duration,
+            held: RwLock::default(),
+            granted: Arc::new(GrantedLeases::new()),
+            keeper: Mutex::new(TenureKeeper::new(tenures, duration)),
+            acquired: watch::Sender::default(),
+            silent: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn duration(&self) -> Duration {
+        self.duration
+    }
+
+    /// The members that have let their lease from this node expire.
+    pub(crate) fn silent(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.silent.subscribe()
+    }
+
+    /// A channel that signals when [`Self::ticket`] may succeed again.
+    pub(crate) fn acquired(&self) -> watch::Receiver<()> {
+        self.acquired.subscribe()
+    }
+
+    /// A ticket for a change of the current task. `None` without a lease from `to`, or if the change is late.
+    pub(crate) fn ticket(&self, to: NodeId) -> Option<Ticket> {
+        self.held_from(to)?.ticket(Origin::current())
+    }
+
+    /// A token that is cancelled when the lease from `node` expires next.
+    pub(crate) fn expiry(&self, node: NodeId) -> CancellationToken {
+        self.held_from(node).map(|held| held.expiry()).unwrap_or_default()
+    }
+
+    /// Reports that a member's process has ended. It executes no more tickets, and its clients continue elsewhere.
+    pub(crate) fn member_ended(&self, node: NodeId) {
+        self.granted.end_tickets(node);
+        if let Some(held) = self.held_from(node) {
+            held.grantor_ended();
+        }
+    }
+
+    /// The origin of a change that `from` has forwarded with this ticket.
+    pub(crate) fn origin(&self, from: NodeId, ticket: proto::Ticket) -> Origin {
+        Origin::member(self.granted.clone(), from, ticket)
+    }
+
+    pub(crate) fn ticket_state(&self, from: NodeId, ticket: proto::Ticket) -> TicketState {
+        self.granted.state_of(from, ticket)
+    }
+
+    /// Answers a renewal of another member.
+    pub(crate) fn grant(&self, to: NodeId, request: RenewRequest) -> RenewReply {
+        let known = request.lease;
+        let (lease, clock_ms) = self.granted.renew(to, request);
+        if lease != known {
+            self.publish_silent();
+            // The member has started or returned, so this node probably needs a new lease, too.
+            if let Some(held) = self.held_from(to) {
+                held.hurry();
+            }
+        }
+        let run = self.run;
+        RenewReply { run, lease, clock_ms }
+    }
+
+    fn held_from(&self, node: NodeId) -> Option<Arc<HeldLease>> {
+        self.held.read().get(&node).cloned()
+    }
+
+    /// Renews the leases from all members and watches all expiries, until it is dropped. `voters`: those of the catalog.
+    pub(crate) async fn run(self: Arc<Self>, peers: Peers, voters: impl Fn() -> Vec<NodeId>) {
+        let mut addresses = peers.addresses();
+        // The task for a former member ends when its set is dropped.
+        let mut renewals: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
+        loop {
+            let members = addresses.borrow_and_update().clone();
+            renewals.retain(|node, _| members.contains_key(node));
+            self.held.write().retain(|node, _| members.contains_key(node));
+            self.granted.forget_expired_unless(|node| members.contains_key(&node));
+            for &node in members.keys().filter(|node| **node != self.me) {
+                renewals.entry(node).or_insert_with(|| {
+                    let mut task = JoinSet::new();
+                    let renewing = self.clone().renew(peers.clone(), node, self.add_member(node));
+                    tasks::spawn_in(&mut task, "lease-renewal", renewing);
+                    task
+                });
+            }
+            self.keeper.lock().voters = voters();
+            let next = self.check_expiries();
+            tokio::select! {
+                () = sleep_until(next), if !renewals.is_empty() => {}
+                changed = addresses.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    fn add_member(&self, node: NodeId) -> Arc<HeldLease> {
+        let held = Arc::new(HeldLease::new(self.duration));
+        self.held.write().insert(node, held.clone());
+        held
+    }
+
+    /// Acts on all that has expired. Returns the time of the next check.
+    fn check_expiries(&self) -> Instant {
+        self.update_tenure();
+        self.publish_silent();
+        let held = self.held.read();
+        let expiries = held.values().filter_map(|held| held.check_expiry());
+        let expiries = expiries.chain(self.granted.next_expiry());
+        expiries.fold(next_tick(renewal_interval(self.duration)), Instant::min)
+    }
+
+    fn publish_silent(&self) {
+        if planted::has(Bug::WaitsForSilentLeader) {
+            return;
+        }
+        self.silent.send_if_modified(|silent| {
+            let before = std::mem::replace(silent, self.granted.expired());
+            before != *silent
+        });
+    }
+
+    fn update_tenure(&self) {
+        let mut keeper = self.keeper.lock();
+        let held = self.held.read();
+        if held.is_empty() {
+            return keeper.continue_alone();
+        }
+        keeper.update(|voter| match held.get(&voter) {
+            Some(held) => held.renewed_at(),
+            None => (voter == self.me).then(Instant::now),
+        });
+    }
+
+    /// Renews one lease for ever, with one call at a time.
+    async fn renew(self: Arc<Self>, peers: Peers, node: NodeId, held: Arc<HeldLease>) {
+        loop {
+            let next = next_tick(renewal_interval(self.duration));
+            let (sent, request) = (Instant::now(), held.next_request(self.run));
+            let sequence = request.sequence;
+            let call = async {
+                let mut client = ForwardClient::new(peers.channel(node, Class::Urgent)?);
+                Ok::<_, PeerError>(client.renew(request).await?.into_inner())
+            };
+            // The probes of the link report why a member does not answer.
+            if let Ok(Ok(reply)) = timeout(self.duration, call).await {
+                self.accept(&held, sequence, sent, reply);
+            }
+            tokio::select! {
+                () = sleep_until(next) => {}
+                () = held.until_hurried() => {}
+            }
+        }
+    }
+
+    /// Takes the reply to a renewal. A tenure ends before the lease can be used, so its requests get no new tickets.
+    fn accept(&self, held: &HeldLease, sequence: u64, sent: Instant, reply: RenewReply) {
+        let was_expired = held.check_expiry().is_none();
+        if held.shows_stopped_clock(reply) {
+            self.keeper.lock().begin_next("its clock had stopped");
+        } else if was_expired {
+            self.keeper.lock().note_return();
+        }
+        held.renewed(sequence, sent, reply);
+        self.update_tenure();
+        if was_expired {
+            self.acquired.send_replace(());
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The receiver's side: the leases that this node has granted, and which of their tickets may be executed.
+
+use crate::peer::proto::{RenewRequest, Ticket};
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use storage::ids::NodeId;
+use storage::planted::{self, Bug};
+use tokio::time::Instant;
+
+/// Whether a forwarded change may be executed. Only `Open` can change to another state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TicketState {
+    /// The sender still waits for the outcome.
+    Open,
+    /// The sender has given up this change.
+    Revoked,
+    /// The lease has expired, with all its tickets.
+    Expired,
+}
+
+struct GrantedLease {
+    id: u64,
+    expires: Instant,
+    /// The holder's latest renewal.
+    renewal: RenewRequest,
+}
+
+/// The last lease of each other member.
+pub(super) struct GrantedLeases {
+    /// The zero of the clock in the replies.
+    started: Instant,
+    leases: RwLock<BTreeMap<NodeId, GrantedLease>>,
+}
+
+impl GrantedLeases {
+    pub fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            leases: RwLock::default(),
+        }
+    }
+
+    /// Extends a lease, or grants a new one if it has expired. Returns its id, and this node's clock in milliseconds.
+    pub fn renew(&self, holder: NodeId, renewal: RenewRequest) -> (u64, u64) {
+        let mut leases = self.leases.write();
+        let now = Instant::now();
+        let clock = now - self.started;
+        let validity = Duration::from_millis(renewal.validity_ms.into());
+        match leases.get_mut(&holder) {
+            Some(lease) if lease.renewal.run == renewal.run && now < lease.expires => {
+                if renewal.lease == lease.id {
+                    let replied = self.started + clock.min(Duration::from_millis(renewal.clock_ms));
+                    lease.expires = lease.expires.max(replied + validity);
+                }
+                if renewal.sequence > lease.renewal.sequence {
+                    lease.renewal = renewal;
+                }
+            }
+            _ => {
+                let (id, expires) = (new_id(), now + validity);
+                leases.insert(holder, GrantedLease { id, expires, renewal });
+            }
+        }
+        (leases[&holder].id, clock.as_millis() as u64)
+    }
+
+    pub fn state_of(&self, holder: NodeId, ticket: Ticket) -> TicketState {
+        if planted::has(Bug::IgnoresTickets) {
+            return TicketState::Open;
+        }
+        let leases = self.leases.read();
+        let is_current = |lease: &&GrantedLease| lease.id == ticket.lease && Instant::now() < lease.expires;
+        let Some(lease) = leases.get(&holder).filter(is_current) else {
+            return TicketState::Expired;
+        };
+        let bounds = &lease.renewal.open_tickets;
+        if bounds.partition_point(|bound| *bound <= ticket.number) % 2 == 1 {
+            TicketState::Open
+        } else {
+            TicketState::Revoked
+        }
+    }
+
+    /// Ends all tickets that a member has issued so far.
+    pub fn end_tickets(&self, holder: NodeId) {
+        self.leases
+            .write()
+            .entry(holder)
+            .and_modify(|lease| lease.id = new_id());
+    }
+
+    /// The holders of expired leases.
+    pub fn expired(&self) -> BTreeSet<NodeId> {
+        let (leases, now) = (self.leases.read(), Instant::now());
+        let expired = leases.iter().filter(|(_, lease)| lease.expires <= now);
+        expired.map(|(holder, _)| *holder).collect()
+    }
+
+    pub fn next_expiry(&self) -> Option<Instant> {
+        let (leases, now) = (self.leases.read(), Instant::now());
+        leases.values().map(|lease| lease.expires).filter(|at| *at > now).min()
+    }
+
+    /// A valid lease stays, because its holder may be a new member that this node's catalog does not show yet.
+    pub fn forget_expired_unless(&self, is_member: impl Fn(NodeId) -> bool) {
+        let (mut leases, now) = (self.leases.write(), Instant::now());
+        leases.retain(|holder, lease| is_member(*holder) || now < lease.expires);
+    }
+}
+
+/// Ids are random, so that no ticket from before a restart is valid.
+fn new_id() -> u64 {
+    rand::random_range(1..=u64::MAX)
+}

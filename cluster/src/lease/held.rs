@@ -1,0 +1,198 @@
+//! The sender's side: the lease that this node holds from one member, and the tickets of the changes that it sends there.
+
+use super::{Origin, validity};
+use crate::peer::proto::{self, RenewReply, RenewRequest};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::planted::{self, Bug};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+pub(super) struct HeldLease {
+    duration: Duration,
+    state: Mutex<HeldState>,
+    /// The sequence of the last renewal that the grantor has confirmed.
+    confirmed: watch::Sender<u64>,
+    hurry: Notify,
+}
+
+#[derive(Default)]
+struct HeldState {
+    last: Option<Renewal>,
+    /// Whether the expiry of `last` is still to come.
+    is_valid: bool,
+    expiry: CancellationToken,
+    /// The sequence of the last renewal that was sent.
+    sequence: u64,
+    next_ticket: u64,
+    /// One entry for each forwarded change that has no outcome yet. The limits of requests in flight bound them.
+    open: BTreeMap<u64, Origin>,
+}
+
+/// A renewal that was answered.
+#[derive(Clone, Copy)]
+struct Renewal {
+    sent: Instant,
+    received: Instant,
+    reply: RenewReply,
+}
+
+/// The permission to execute one forwarded change. Dropping it revokes that permission.
+pub(crate) struct Ticket {
+    id: proto::Ticket,
+    held: Arc<HeldLease>,
+}
+
+/// Tells when the grantor surely refuses the tickets that were revoked so far.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Fence {
+    /// The last renewal that may list them as open.
+    sequence: u64,
+    /// When the lease expires at the grantor, unless a later renewal arrives.
+    expires: Instant,
+}
+
+impl HeldLease {
+    pub fn new(duration: Duration) -> Self {
+        Self {
+            duration,
+            state: Mutex::default(),
+            confirmed: watch::Sender::default(),
+            hurry: Notify::new(),
+        }
+    }
+
+    pub fn ticket(self: Arc<Self>, origin: Origin) -> Option<Ticket> {
+        origin.note_receiver(&self, None);
+        let mut state = self.state.lock();
+        let last = state.last.filter(|last| last.sent.elapsed() < self.duration)?;
+        // The check is under the lock. Otherwise a request could pass it, stall, and then get a ticket of a newer lease.
+        if origin.is_late() {
+            return None;
+        }
+        let id = proto::Ticket {
+            lease: last.reply.lease,
+            number: state.next_ticket,
+        };
+        state.next_ticket += 1;
+        state.open.insert(id.number, origin);
+        drop(state);
+        Some(Ticket { id, held: self })
+    }
+
+    pub fn next_request(&self, run: u64) -> RenewRequest {
+        let mut state = self.state.lock();
+        state.sequence += 1;
+        let mut open_tickets = Vec::new();
+        for (&number, _) in state.open.iter().filter(|(_, origin)| !origin.is_late()) {
+            match open_tickets.last_mut() {
+                Some(end) if *end == number => *end += 1,
+                _ => open_tickets.extend([number, number + 1]),
+            }
+        }
+        open_tickets.push(state.next_ticket);
+        let reply = state.last.map(|last| last.reply).unwrap_or_default();
+        RenewRequest {
+            run,
+            sequence: state.sequence,
+            lease: reply.lease,
+            clock_ms: reply.clock_ms,
+            validity_ms: validity(self.duration).as_millis().try_into().unwrap_or(u32::MAX),
+            open_tickets,
+        }
+    }
+
+    /// Whether much more time has passed at the grantor than here. A suspended virtual machine sees no other sign.
+    pub fn shows_stopped_clock(&self, reply: RenewReply) -> bool {
+        let last = self.state.lock().last.filter(|last| last.reply.run == reply.run);
+        last.is_some_and(|last| {
+            let there = Duration::from_millis(reply.clock_ms.saturating_sub(last.reply.clock_ms));
+            let here = last.sent.elapsed();
+            let drift = here / 100;
+            there > here + drift + self.duration / 2
+        })
+    }
+
+    pub fn renewed(&self, sequence: u64, sent: Instant, reply: RenewReply) {
+        let mut state = self.state.lock();
+        let received = Instant::now();
+        state.last = Some(Renewal { sent, received, reply });
+        state.is_valid = true;
+        self.confirmed.send_modify(|last| *last = sequence.max(*last));
+    }
+
+    /// When the last renewal was sent that got a reply.
+    pub fn renewed_at(&self) -> Option<Instant> {
+        self.state.lock().last.map(|last| last.sent)
+    }
+
+    /// Returns when the lease expires. If that has happened, it cancels [`Self::expiry`] and returns `None`.
+    pub fn check_expiry(&self) -> Option<Instant> {
+        let mut state = self.state.lock();
+        let expires = state.last.map(|last| last.sent + self.duration);
+        let expires = expires.filter(|at| *at > Instant::now());
+        if expires.is_none() && std::mem::take(&mut state.is_valid) && !planted::has(Bug::WaitsForSilentLeader) {
+            std::mem::take(&mut state.expiry).cancel();
+        }
+        expires
+    }
+
+    pub fn expiry(&self) -> CancellationToken {
+        self.state.lock().expiry.clone()
+    }
+
+    /// Passes all fences, and issues no tickets until a new process grants a lease.
+    pub fn grantor_ended(&self) {
+        let mut state = self.state.lock();
+        state.last = None;
+        state.sequence += 1;
+        self.confirmed.send_replace(state.sequence);
+    }
+
+    /// Starts the next renewal as soon as the current one has ended.
+    pub fn hurry(&self) {
+        self.hurry.notify_one();
+    }
+
+    pub async fn until_hurried(&self) {
+        self.hurry.notified().await;
+    }
+
+    /// Takes one round trip if the grantor answers, and otherwise a little more than the lease's duration at most.
+    pub async fn wait_for(&self, fence: Fence) {
+        let mut confirmed = self.confirmed.subscribe();
+        // After the time limit, the grantor refuses all tickets of this lease.
+        let _ = timeout_at(fence.expires, confirmed.wait_for(|last| *last > fence.sequence)).await;
+    }
+}
+
+impl Ticket {
+    /// What the change carries.
+    pub fn id(&self) -> proto::Ticket {
+        self.id
+    }
+
+    /// Reports that the receiver has dealt with the change, or that it was never sent. No fence is needed then.
+    pub fn close(self) {
+        self.held.state.lock().open.remove(&self.id.number);
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut state = self.held.state.lock();
+        let Some(origin) = state.open.remove(&self.id.number) else {
+            return;
+        };
+        let fence = state.last.map(|last| Fence {
+            sequence: state.sequence,
+            expires: last.received + validity(self.held.duration),
+        });
+        drop(state);
+        origin.note_receiver(&self.held, fence);
+        self.held.hurry();
+    }
+}

@@ -1,0 +1,127 @@
+//! The origin of a task's work: a client connection, or a change that another member has forwarded.
+//!
+//! It is a task-local value, so that every proposal is checked without a handler having to remember it. A handler that
+//! moves a change to another task passes the origin on with [`Origin::scope`].
+
+use super::Tenure;
+use super::granted::{GrantedLeases, TicketState};
+use super::held::{Fence, HeldLease};
+use crate::peer::proto;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use storage::ids::NodeId;
+
+tokio::task_local! {
+    static ORIGIN: Origin;
+}
+
+/// Who has requested the work of a task. The default is the node itself, whose work is never late. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Origin(Option<Arc<OriginState>>);
+
+struct OriginState {
+    source: RequestSource,
+    is_abandoned: AtomicBool,
+    /// The members that changes were forwarded to, each with the fence that the next response must wait for.
+    receivers: Mutex<Vec<(Arc<HeldLease>, Option<Fence>)>>,
+}
+
+enum RequestSource {
+    Client(Tenure),
+    Member(Arc<GrantedLeases>, NodeId, proto::Ticket),
+}
+
+impl Origin {
+    /// The origin of all requests on a connection that was accepted in `tenure`.
+    pub fn client(tenure: Tenure) -> Self {
+        Self::of(RequestSource::Client(tenure))
+    }
+
+    pub(super) fn member(granted: Arc<GrantedLeases>, from: NodeId, ticket: proto::Ticket) -> Self {
+        Self::of(RequestSource::Member(granted, from, ticket))
+    }
+
+    fn of(source: RequestSource) -> Self {
+        Self(Some(Arc::new(OriginState {
+            source,
+            is_abandoned: AtomicBool::new(false),
+            receivers: Mutex::default(),
+        })))
+    }
+
+    /// The origin of the calling task.
+    pub fn current() -> Self {
+        ORIGIN.try_with(Self::clone).unwrap_or_default()
+    }
+
+    /// Runs `work` with this origin as [`Self::current`].
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        ORIGIN.scope(self, work)
+    }
+
+    /// Whether the client may have given up and continued elsewhere. Its requests must change nothing then.
+    pub fn is_late(&self) -> bool {
+        self.0.as_ref().is_some_and(|state| match &state.source {
+            RequestSource::Client(tenure) => state.is_abandoned.load(Relaxed) || tenure.has_ended(),
+            RequestSource::Member(granted, from, ticket) => granted.state_of(*from, *ticket) != TicketState::Open,
+        })
+    }
+
+    fn tenure(&self) -> Option<&Tenure> {
+        match &self.0.as_ref()?.source {
+            RequestSource::Client(tenure) => Some(tenure),
+            RequestSource::Member(..) => None,
+        }
+    }
+
+    /// Resolves when the tenure of a client connection has ended. The connection must then finish and close.
+    pub async fn tenure_ended(&self) {
+        match self.tenure() {
+            Some(tenure) => tenure.ended().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Reports that the client has disconnected after it had `waited` for a response.
+    ///
+    /// After a lease or more, that is its timeout, and its requests are late. A client that closes at once wants no
+    /// response, or has only closed its sending side. Its requests still run.
+    pub fn note_disconnect(&self, waited: Duration) {
+        let lease = self.tenure().and_then(Tenure::lease);
+        if let (Some(state), Some(lease)) = (&self.0, lease)
+            && waited >= lease
+        {
+            state.is_abandoned.store(true, Relaxed);
+            state.receivers.lock().iter().for_each(|(held, _)| held.hurry());
+        }
+    }
+
+    pub(super) fn note_receiver(&self, held: &Arc<HeldLease>, fence: Option<Fence>) {
+        let Some(state) = &self.0 else { return };
+        let mut receivers = state.receivers.lock();
+        match receivers.iter_mut().find(|(known, _)| Arc::ptr_eq(known, held)) {
+            Some((_, pending)) => *pending = fence.max(*pending),
+            None => receivers.push((held.clone(), fence)),
+        }
+    }
+
+    /// Waits until no other member can still propose a change that this node has given up. Call it before each response
+    /// and before the connection closes, because the client continues then.
+    ///
+    /// It returns at once if all changes got an outcome, and otherwise within a little more than a lease. Cancel safe.
+    pub async fn wait_for_fences(&self) {
+        let Some(state) = &self.0 else { return };
+        let next = || {
+            let receivers = state.receivers.lock();
+            let mut pending = receivers.iter().enumerate();
+            pending.find_map(|(index, (held, fence))| fence.map(|fence| (index, held.clone(), fence)))
+        };
+        while let Some((index, held, fence)) = next() {
+            // The box keeps this rare wait out of the size of every connection.
+            Box::pin(held.wait_for(fence)).await;
+            state.receivers.lock()[index].1.take_if(|pending| *pending == fence);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Tenures: the periods in which a member was neither frozen nor cut off for as long as a lease.
+//!
+//! A period without a majority is a tenure, too. The member then still serves the partitions that have one.
+
+use arc_swap::ArcSwap;
+use parking_lot::RwLock;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::NodeId;
+use storage::planted::{self, Bug};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Gives the client ports the node's current tenure. That of a node without other members never ends. Clones share it.
+#[derive(Clone, Default)]
+pub struct Tenures(Arc<ArcSwap<TenureState>>);
+
+/// One tenure. Cheap to clone.
+#[derive(Clone)]
+pub struct Tenure(Arc<TenureState>);
+
+#[derive(Default)]
+struct TenureState {
+    /// `None` while the node is alone or starting.
+    limit: RwLock<Option<TenureLimit>>,
+    ended: CancellationToken,
+}
+
+#[derive(Clone, Copy)]
+struct TenureLimit {
+    expires: Instant,
+    lease: Duration,
+}
+
+impl Tenures {
+    /// The latest tenure.
+    pub fn current(&self) -> Tenure {
+        Tenure(self.0.load_full())
+    }
+}
+
+impl Tenure {
+    /// Reads the clock, so it is right in the first moment after a freeze, before any timer has fired.
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.limit.read().is_some_and(|limit| limit.expires <= Instant::now())
+    }
+
+    /// Resolves once the next tenure has begun.
+    pub async fn ended(&self) {
+        self.0.ended.cancelled().await;
+    }
+
+    pub(super) fn lease(&self) -> Option<Duration> {
+        self.0.limit.read().map(|limit| limit.lease)
+    }
+}
+
+/// Extends the current tenure, and begins the next one.
+pub(super) struct TenureKeeper {
+    /// The voters of the catalog.
+    pub voters: Vec<NodeId>,
+    tenures: Tenures,
+    lease: Duration,
+    /// Whether the current tenure began without a majority, and has had none since.
+    lacks_majority: bool,
+}
+
+impl TenureKeeper {
+    pub fn new(tenures: Tenures, lease: Duration) -> Self {
+        Self {
+            voters: Vec::new(),
+            tenures,
+            lease,
+            lacks_majority: false,
+        }
+    }
+
+    /// Lifts the limit of the tenure: the clients of the only member can't continue elsewhere.
+    pub fn continue_alone(&mut self) {
+        self.replace_expired();
+        self.lacks_majority = false;
+        *self.tenures.current().0.limit.write() = None;
+    }
+
+    /// `renewed_at`: when this node sent the last renewal that a voter has answered.
+    pub fn update(&mut self, renewed_at: impl Fn(NodeId) -> Option<Instant>) {
+        if planted::has(Bug::KeepsTenure) {
+            return;
+        }
+        self.replace_expired();
+        let mut renewals: Vec<Instant> = self.voters.iter().copied().filter_map(renewed_at).collect();
+        renewals.sort_unstable();
+        let of_majority = renewals.into_iter().nth_back(self.voters.len() / 2);
+        match of_majority.filter(|at| at.elapsed() < self.lease) {
+            Some(at) => {
+                self.lacks_majority = false;
+                self.extend_from(at);
+            }
+            // Only a freeze or the return of a member ends this tenure.
+            None if self.lacks_majority => self.extend_from(Instant::now()),
+            None => {}
+        }
+    }
+
+    /// Reports that a member answers again. Without a majority, that may be the end of a fault which also held back the
+    /// bytes of clients.
+    pub fn note_return(&mut self) {
+        if self.lacks_majority {
+            self.begin_next("it had no majority, and a member answers again");
+        }
+    }
+
+    fn replace_expired(&mut self) {
+        if self.tenures.current().has_ended() {
+            self.lacks_majority = true;
+            self.begin_next("it has stalled, or no majority has answered it within --lease-ms");
+        }
+    }
+
+    /// The expiry never moves back, so a new voter has time for its first answer.
+    fn extend_from(&self, renewed: Instant) {
+        let (tenure, lease) = (self.tenures.current(), self.lease);
+        let mut limit = tenure.0.limit.write();
+        let expires = renewed + lease;
+        if limit.is_none_or(|limit| (Instant::now()..expires).contains(&limit.expires)) {
+            *limit = Some(TenureLimit { expires, lease });
+        }
+    }
+
+    pub fn begin_next(&mut self, why: &str) {
+        if planted::has(Bug::KeepsTenure) {
+            return;
+        }
+        let last = self.tenures.0.swap(Arc::default());
+        let (expires, lease) = (Instant::now(), self.lease);
+        self.extend_from(expires);
+        *last.limit.write() = Some(TenureLimit { expires, lease });
+        last.ended.cancel();
+        tracing::warn!("this member closes its client connections, as their requests may be late: {why}");
+    }
+}

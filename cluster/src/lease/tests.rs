@@ -1,0 +1,142 @@
+//! Leases between members whose messages the tests deliver by hand.
+
+use super::*;
+use futures::FutureExt;
+use tokio::time::advance;
+
+const LEASE: Duration = Duration::from_secs(1);
+const SENDER: NodeId = NodeId(1);
+const RECEIVER: NodeId = NodeId(2);
+
+/// Two of three voters.
+struct Pair {
+    sender: Leases,
+    receiver: Leases,
+    held: Arc<HeldLease>,
+    tenures: Tenures,
+}
+
+impl Pair {
+    fn new() -> Self {
+        let tenures = Tenures::default();
+        let sender = Leases::new(SENDER, LEASE, tenures.clone());
+        sender.keeper.lock().voters = [1, 2, 3].map(NodeId).into();
+        let pair = Self {
+            held: sender.add_member(RECEIVER),
+            sender,
+            receiver: Leases::new(RECEIVER, LEASE, Tenures::default()),
+            tenures,
+        };
+        pair.renew();
+        pair
+    }
+
+    fn renew(&self) {
+        self.renew_with_clock_ahead(0);
+    }
+
+    fn renew_with_clock_ahead(&self, ms: u64) {
+        let request = self.held.next_request(self.sender.run);
+        let sequence = request.sequence;
+        let mut reply = self.receiver.grant(SENDER, request);
+        reply.clock_ms += ms;
+        self.sender.accept(&self.held, sequence, Instant::now(), reply);
+    }
+
+    fn connect(&self) -> Origin {
+        Origin::client(self.tenures.current())
+    }
+
+    fn ticket(&self, client: &Origin) -> Option<Ticket> {
+        self.held.clone().ticket(client.clone())
+    }
+
+    fn state(&self, ticket: proto::Ticket) -> TicketState {
+        self.receiver.ticket_state(SENDER, ticket)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_waits_until_the_receiver_knows_of_a_revoked_ticket() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    let [first, second, third] = [(); 3].map(|()| pair.ticket(&client).unwrap());
+    let ids = [&first, &second, &third].map(Ticket::id);
+    let delayed = pair.held.next_request(pair.sender.run);
+    drop(second);
+    assert_eq!(client.wait_for_fences().now_or_never(), None);
+    pair.renew();
+    assert_eq!(client.wait_for_fences().now_or_never(), Some(()));
+    pair.receiver.grant(SENDER, delayed);
+    let expected = [TicketState::Open, TicketState::Revoked, TicketState::Open];
+    assert_eq!(ids.map(|id| pair.state(id)), expected);
+    first.close();
+    assert_eq!(client.wait_for_fences().now_or_never(), Some(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delayed_renewal_does_not_keep_a_ticket_beyond_its_fence() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    let ticket = pair.ticket(&client).unwrap();
+    let (id, delayed) = (ticket.id(), pair.held.next_request(pair.sender.run));
+    drop(ticket);
+    advance(LEASE).await;
+    pair.receiver.grant(SENDER, delayed);
+    assert_eq!(pair.state(id), TicketState::Open);
+    client.wait_for_fences().await;
+    assert_eq!(pair.state(id), TicketState::Expired);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenure_lasts_while_a_majority_answers_and_ends_with_a_freeze() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    let ticket = pair.ticket(&client).unwrap();
+    for _ in 0..20 {
+        advance(renewal_interval(LEASE)).await;
+        pair.renew();
+    }
+    assert_eq!(pair.state(ticket.id()), TicketState::Open);
+    advance(LEASE).await;
+    assert!(client.is_late(), "before any timer has fired");
+    pair.renew();
+    assert_eq!(pair.state(ticket.id()), TicketState::Expired);
+    assert!(pair.ticket(&client).is_none());
+    assert!(pair.ticket(&pair.connect()).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_from_a_time_without_a_majority_end_with_it() {
+    let pair = Pair::new();
+    advance(LEASE).await;
+    pair.sender.check_expiries();
+    let client = pair.connect();
+    for _ in 0..20 {
+        advance(renewal_interval(LEASE)).await;
+        pair.sender.check_expiries();
+    }
+    assert!(!client.is_late());
+    pair.renew();
+    assert!(client.is_late());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenure_ends_if_the_own_clock_had_stopped() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    pair.renew_with_clock_ahead(2_000);
+    assert!(client.is_late());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_disconnect_after_a_long_wait_revokes_tickets() {
+    let pair = Pair::new();
+    for (waited, expected) in [(Duration::ZERO, TicketState::Open), (LEASE, TicketState::Revoked)] {
+        let client = pair.connect();
+        let ticket = pair.ticket(&client).unwrap();
+        client.note_disconnect(waited);
+        pair.renew();
+        assert_eq!(pair.state(ticket.id()), expected);
+    }
+}
