@@ -49,7 +49,7 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::machine::Payload;
 use storage::tasks;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 /// Most bytes of unanswered commands in one forwarding stream.
@@ -97,7 +97,8 @@ struct Inner {
     sessions: Mutex<HashMap<(NodeId, RangeId), ForwardSession>>,
     handlers: RwLock<HashMap<ForwardEndpoint, Handler>>,
     leases: Arc<Leases>,
-    renewals: Option<AbortOnDropHandle<()>>,
+    /// Ends the renewals of leases, in both directions.
+    stop: DropGuard,
 }
 
 /// A weak handle, for modules that [`Forward`] itself depends on.
@@ -124,11 +125,13 @@ impl Forward {
     /// Must be called within a tokio runtime.
     pub fn new(parts: ForwardParts) -> Self {
         let leases = Arc::new(Leases::new(parts.node, parts.host.lease(), parts.tenures.clone()));
-        let renewals = parts.peers.clone().map(|peers| {
+        let stop = CancellationToken::new();
+        if let Some(peers) = parts.peers.clone() {
             let host = parts.host.clone();
             let voters = move || host.range(SYSTEM_RANGE).map(|range| range.voters()).unwrap_or_default();
-            AbortOnDropHandle::new(tasks::spawn("leases", leases.clone().run(peers, voters)))
-        });
+            let renewals = leases.clone().run(peers, voters);
+            tasks::spawn("leases", stop.clone().run_until_cancelled_owned(renewals));
+        }
         let inner = Inner {
             parts,
             run: Uuid::new_v4(),
@@ -137,7 +140,7 @@ impl Forward {
             sessions: Mutex::default(),
             handlers: RwLock::default(),
             leases,
-            renewals,
+            stop: stop.drop_guard(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -149,9 +152,7 @@ impl Forward {
 
     /// Stops renewing the leases. Call it when the node stops.
     pub fn stop(&self) {
-        if let Some(renewals) = &self.inner.renewals {
-            renewals.abort();
-        }
+        self.inner.stop.token().cancel();
     }
 
     /// A weak handle.

@@ -35,7 +35,8 @@ use crate::peer::{Class, PeerError, Peers};
 use granted::GrantedLeases;
 use held::HeldLease;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::next_tick;
@@ -43,11 +44,14 @@ use storage::ids::NodeId;
 use storage::planted::{self, Bug};
 use storage::tasks;
 use tenure::TenureKeeper;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+/// A stream is opened again after this many renewals without a reply.
+const MAX_UNANSWERED: usize = 12;
 /// With a long lease, a member that returns must still get a new one soon.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -215,25 +219,40 @@ impl Leases {
         });
     }
 
-    /// Renews one lease for ever, with one call at a time.
+    /// Renews one lease for ever.
     async fn renew(self: Arc<Self>, peers: Peers, node: NodeId, held: Arc<HeldLease>) {
         loop {
-            let next = next_tick(renewal_interval(self.duration));
-            let (sent, request) = (Instant::now(), held.next_request(self.run));
-            let sequence = request.sequence;
-            let call = async {
-                let mut client = ForwardClient::new(peers.channel(node, Class::Urgent)?);
-                Ok::<_, PeerError>(client.renew(request).await?.into_inner())
-            };
-            // The probes of the link report why a member does not answer.
-            if let Ok(Ok(reply)) = timeout(self.duration, call).await {
-                self.accept(&held, sequence, sent, reply);
-            }
-            tokio::select! {
-                () = sleep_until(next) => {}
-                () = held.until_hurried() => {}
-            }
+            let Err(error) = self.renew_on_stream(&peers, node, &held).await;
+            tracing::debug!(%node, %error, "a stream of renewals has ended");
+            // A member that has started is called at once.
+            let _ = timeout(renewal_interval(self.duration), held.until_hurried()).await;
         }
+    }
+
+    /// A renewal does not wait for the reply to the last one, so a round trip may take most of the lease.
+    async fn renew_on_stream(&self, peers: &Peers, node: NodeId, held: &HeldLease) -> Result<Infallible, PeerError> {
+        let silent = || PeerError::Unreachable("no reply to the renewals".into());
+        let (renewals, outgoing) = mpsc::channel(MAX_UNANSWERED);
+        let mut client = ForwardClient::new(peers.channel(node, Class::Urgent)?);
+        let opened = timeout(2 * self.duration, client.renew(ReceiverStream::new(outgoing))).await;
+        let mut replies = opened.map_err(|_| silent())??.into_inner();
+        let mut unanswered = VecDeque::new();
+        let mut due = Instant::now();
+        while unanswered.len() < MAX_UNANSWERED {
+            tokio::select! {
+                reply = replies.message() => {
+                    let (reply, (sequence, sent)) = reply?.zip(unanswered.pop_front()).ok_or_else(silent)?;
+                    self.accept(held, sequence, sent, reply);
+                    continue;
+                }
+                () = sleep_until(due) => due = next_tick(renewal_interval(self.duration)),
+                () = held.until_hurried(), if unanswered.is_empty() => {}
+            }
+            let renewal = held.next_request(self.run);
+            unanswered.push_back((renewal.sequence, Instant::now()));
+            renewals.try_send(renewal).map_err(|_| silent())?;
+        }
+        Err(silent())
     }
 
     /// Takes the reply to a renewal. A tenure ends before the lease can be used, so its requests get no new tickets.

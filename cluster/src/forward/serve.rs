@@ -44,6 +44,7 @@ fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
 #[tonic::async_trait]
 impl ForwardRpc for Service {
     type ProposeStream = BoxStream<'static, Result<ProposeResponse, Status>>;
+    type RenewStream = BoxStream<'static, Result<RenewReply, Status>>;
     type RequestStream = BoxStream<'static, Result<PeerAnswer, Status>>;
 
     async fn propose(
@@ -82,9 +83,13 @@ impl ForwardRpc for Service {
         Ok(Response::new(HandOverReply {}))
     }
 
-    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
-        let from = caller(&request)?;
-        Ok(Response::new(self.0.inner.leases.grant(from, request.into_inner())))
+    async fn renew(&self, request: Request<Streaming<RenewRequest>>) -> Result<Response<Self::RenewStream>, Status> {
+        let (from, leases) = (caller(&request)?, self.0.leases());
+        let replies = request
+            .into_inner()
+            .map(move |renewal| Ok(leases.grant(from, renewal?)));
+        let stopped = self.0.inner.stop.token().clone().cancelled_owned();
+        Ok(Response::new(replies.take_until(stopped).boxed()))
     }
 }
 

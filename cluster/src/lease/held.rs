@@ -152,7 +152,7 @@ impl HeldLease {
         self.confirmed.send_replace(state.sequence);
     }
 
-    /// Starts the next renewal as soon as the current one has ended.
+    /// Starts the next renewal as soon as the earlier ones are answered.
     pub fn hurry(&self) {
         self.hurry.notify_one();
     }

@@ -53,7 +53,7 @@ pub enum ProposeError {
     #[error("range {0} is stalled: a majority of its members is unreachable or can't write; try again later")]
     Stalled(RangeId),
     /// Rejected: surely not applied. The client may have given up the request, see [`Origin::is_late`].
-    #[error("the change was not made, because this member was out of contact with the others; connect and try again")]
+    #[error("this member has been out of contact with the others since the connection was opened")]
     Late,
     /// Invalid: the command has this many bytes, which no entry of the log can hold.
     #[error("a command of {0} bytes is too large; the limit is {MAX_COMMAND}")]
