@@ -9,6 +9,7 @@
 
 mod accounts;
 mod backup;
+mod barrier;
 mod cleanup;
 mod command;
 mod error;
@@ -32,6 +33,7 @@ mod version;
 
 pub use accounts::{Account, Charge, Charges};
 pub use backup::{BackupCommand, BackupSchedule, Restore, RestoreSpec, RestoreState};
+pub use barrier::Unconfirmed;
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};
 pub use command::{CatalogCommand, CatalogReply, Requester, ScopeName, TopicChange, TopicSpec, UserChange, UserRef};
 pub use error::{CatalogError, CatalogFailure, ObjectKind};

@@ -21,6 +21,7 @@
 
 mod forward_stream;
 mod hand_over;
+mod read_index;
 mod requests;
 mod salvage;
 mod serve;

@@ -21,6 +21,10 @@ pub enum Bug {
     UnevenStamp,
     /// A node that does not lead a partition serves reads from its copy.
     ReadWithoutLead,
+    /// A leader answers queries for offsets without a read index.
+    UnconfirmedOffsets,
+    /// A member gives final answers from its own catalog without a read index.
+    UnconfirmedCatalog,
     /// A checkpoint omits the readers' positions.
     UnsavedPositions,
     /// A node's catalog skips some commands.

@@ -76,6 +76,9 @@ pub enum SignInError {
     /// The queue was too long. This password was not checked in time.
     #[error("too many are signing in; try again in a moment")]
     Busy,
+    /// The password is wrong by this member's catalog, which may be outdated.
+    #[error("the name or the password is wrong, or this member does not know it yet; try again, or use another member")]
+    Unconfirmed,
 }
 
 fn seconds(wait: Duration) -> u64 {
@@ -87,7 +90,7 @@ impl SignInError {
     pub fn retry_after(&self) -> Option<u64> {
         match self {
             Self::Throttled { wait } => Some(seconds(*wait)),
-            Self::Crowded | Self::Busy => Some(1),
+            Self::Crowded | Self::Busy | Self::Unconfirmed => Some(1),
             Self::Refused => None,
         }
     }
@@ -166,7 +169,7 @@ impl Auth {
     /// exists. Under load it waits longer, in the order of `queue.rs`.
     ///
     /// # Errors
-    /// See [`SignInError`]. Only [`SignInError::Refused`] counts as a wrong password.
+    /// See [`SignInError`]. Only `Refused` and `Unconfirmed` count as a wrong password.
     pub async fn sign_in(
         self: &Arc<Self>,
         name: &str,
@@ -202,7 +205,7 @@ impl Auth {
         let (outcome, logged) = match &result {
             Ok(principal) if self.is_old(principal) => (OLD_PASSWORD, OLD_PASSWORD),
             Ok(_) => ("good", "good"),
-            Err(SignInError::Refused) => ("refused", "refused"),
+            Err(SignInError::Refused | SignInError::Unconfirmed) => ("refused", "refused"),
             Err(SignInError::Throttled { .. }) => ("throttled", "throttled"),
             Err(SignInError::Crowded | SignInError::Busy) => ("busy", "not looked at"),
         };
@@ -239,11 +242,15 @@ impl Auth {
                 checked.map_err(|guess| guess.filter(|guess| auth.attempts.note_failure(&from, count, *guess)));
             Ok((checked, count))
         };
+        let rights_version = self.view().progress().rights_version;
         let (checked, count) = self.hasher.run(class, client, check).await??;
         match checked {
             Ok(_) => self.attempts.record_success(client, count).await,
             Err(Some(guess)) => self.attempts.record_failure(client, count, guess).await,
             Err(None) => {}
+        }
+        if checked.is_err() && !self.catalog.confirms_denial(rights_version).await {
+            return Err(SignInError::Unconfirmed);
         }
         checked.map_err(|_| SignInError::Refused)
     }

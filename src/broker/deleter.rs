@@ -27,11 +27,12 @@ impl Deleter {
         index: u32,
         to: Option<Offset>,
     ) -> Result<Offset, DeleteError> {
-        let offsets = self
-            .queries
-            .query_offset(topic, index, OffsetQuery::Offsets)
-            .await?
-            .offsets;
+        let ask = |query| self.queries.query_offset(topic, index, query);
+        let mut offsets = ask(OffsetQuery::Unconfirmed).await?.offsets;
+        // The end only grows, so an offset below any known end needs no barrier.
+        if to.is_none_or(|to| to > offsets.high_watermark) {
+            offsets = ask(OffsetQuery::Offsets).await?.offsets;
+        }
         let to = to.unwrap_or(offsets.high_watermark);
         if to < Offset(0) || to > offsets.high_watermark {
             return Err(offsets.out_of_range(to).into());

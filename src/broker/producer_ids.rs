@@ -4,7 +4,6 @@ use super::BrokerParts;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::raft::ProposeError;
 use std::ops::Range;
-use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Number of producer ids allocated from the catalog at a time.
@@ -13,8 +12,6 @@ const PRODUCER_ID_BLOCK: u32 = 1000;
 /// Issues the ids of idempotent producers.
 pub struct ProducerIds {
     catalog: Catalog,
-    /// How long the catalog may take to catch up. `None` without other members.
-    catch_up: Option<Duration>,
     /// Allocated from the catalog, and not yet issued.
     block: Mutex<Range<i64>>,
 }
@@ -23,7 +20,6 @@ impl ProducerIds {
     pub(super) fn new(parts: &BrokerParts) -> Self {
         Self {
             catalog: parts.catalog.clone(),
-            catch_up: parts.forward.reaches_others().then_some(parts.config.range_wait),
             block: Mutex::new(0..0),
         }
     }
@@ -44,18 +40,5 @@ impl ProducerIds {
             *block = first..first.saturating_add(i64::from(PRODUCER_ID_BLOCK));
         }
         block.next().ok_or(ProposeError::Unknown("no producer ids are left"))
-    }
-
-    /// The next producer id to be issued: all issued ids are below it. If the local catalog does not know `wanted` yet,
-    /// this waits until it has caught up, for `range_wait` at most.
-    pub async fn wait_until_issued(&self, wanted: i64) -> i64 {
-        let next = || self.catalog.view().next_producer_id();
-        if let Some(catch_up) = self.catch_up {
-            let mut changed = self.catalog.changed();
-            let caught_up = async { while next() <= wanted && changed.changed().await.is_ok() {} };
-            // After a timeout, the local catalog decides.
-            let _ = tokio::time::timeout(catch_up, caught_up).await;
-        }
-        next()
     }
 }

@@ -52,7 +52,7 @@ pub struct Ranges {
     routes: Routes,
     forward: Forward,
     /// See [`BrokerConfig::range_wait`](super::BrokerConfig::range_wait).
-    wait: Duration,
+    pub(super) wait: Duration,
     held: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,
     /// Notifies of changes to `held`.
     added: watch::Sender<()>,

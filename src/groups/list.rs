@@ -62,7 +62,7 @@ impl Coordinator {
     /// The first groups of a home from an id on. Fails if this node does not coordinate it.
     async fn list_home(&self, home: Scope, from: &str, most: usize) -> Result<Vec<ListedGroup>, GroupError> {
         self.placement.term(home)?;
-        self.coordinated(home).await?;
+        self.coordinated_now(home).await?;
         let select = |reader: &StoredReader| (reader.group.clone().unwrap_or_default(), !reader.members.is_empty());
         let stored = home
             .database()

@@ -192,6 +192,7 @@ impl Coordinator {
 
     async fn snapshot(&self, address: &GroupAddress) -> Result<Option<GroupSnapshot>, GroupError> {
         let (topics, home) = (self.topics(), self.placement.home(address));
+        self.coordinated_now(home).await?;
         let taken = self.step(address, home, None, |live, _| live.group.snapshot(&topics));
         Ok(match taken.await? {
             GroupLookup::Live(snapshot) => Some(snapshot),
@@ -204,7 +205,7 @@ impl Coordinator {
     /// Deletes a group with its offsets or queues. The group must have no members.
     pub async fn delete(&self, address: &GroupAddress) -> Result<(), GroupError> {
         let home = self.placement.home(address);
-        let term = self.coordinated(home).await?;
+        let term = self.coordinated_now(home).await?;
         let found = self.step(address, home, None, |_, _| ()).await?;
         let is_unknown = matches!(found, GroupLookup::Stored(None));
         self.groups.lock().unload(&(home, address.group.clone()))?;

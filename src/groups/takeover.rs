@@ -115,6 +115,14 @@ impl Coordinator {
         Ok(term)
     }
 
+    /// Like [`Self::coordinated`], but it trusts no earlier confirmation. For answers that a client takes as final.
+    pub(super) async fn coordinated_now(&self, home: Scope) -> Result<u64, GroupError> {
+        match (self.placement.term(home), home.database()) {
+            (term @ Err(GroupError::NotCoordinator), _) | (term, None) => term,
+            (_, Some(database)) => self.confirm(database).await,
+        }
+    }
+
     /// Confirms the lead before a refusal that costs a member its partitions: the member may know a newer coordinator.
     pub(super) async fn confirm_refusal(&self, home: Scope, refusal: Option<GroupError>) -> Result<(), GroupError> {
         match home

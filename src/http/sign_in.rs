@@ -148,7 +148,7 @@ fn refusal(error: &SignInError) -> Response {
         SignInError::Throttled { .. } | SignInError::Crowded => {
             response::failure(StatusCode::TOO_MANY_REQUESTS, &message, "throttled")
         }
-        SignInError::Busy => response::refusal(Code::Unavailable, &message),
+        SignInError::Busy | SignInError::Unconfirmed => response::refusal(Code::Unavailable, &message),
     };
     if let Some(seconds) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, seconds.into());

@@ -263,9 +263,11 @@ impl<'s> Access<'s> {
         bits(ResourceKind::Group, |action| self.may_group(action, home, group))
     }
 
-    /// Writes a denial to the audit log and returns `error`.
+    /// Writes a denial to the audit log, notes it for the read barrier, and returns `error`.
     pub(crate) fn refused(&self, action: Action, what: &str, error: ResponseError) -> ResponseError {
         let call = self.call;
+        let rights_version = self.state.progress().rights_version;
+        call.peer.denied_by.lock().get_or_insert(rights_version);
         if call.peer.refusals.is_new((call.api.key as i16, what)) {
             let line = format!("{:?}: {action:?} {what}", call.api.key);
             call.shared

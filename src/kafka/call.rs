@@ -30,6 +30,7 @@ use connections::{BytePool, RepeatFilter, ResponseMemory};
 use consumer_groups::{Client, Coordinator};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use metrics::KafkaMetrics;
+use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
@@ -87,6 +88,7 @@ impl KafkaPeer {
             ended: CancellationToken::new(),
             disconnected: CancellationToken::new(),
             refusals: RepeatFilter::default(),
+            denied_by: Mutex::default(),
             refused_batches: RefusedBatches::default(),
             redirects: Redirects::default(),
             subscribed: SubscribedNames::default(),
@@ -147,6 +149,8 @@ pub(crate) struct KafkaPeer {
     pub disconnected: CancellationToken,
     /// Denials that were logged already.
     pub refusals: RepeatFilter,
+    /// The version of the rights by which the running request was first denied something.
+    pub denied_by: Mutex<Option<u64>>,
     /// Batches that its producers must send again.
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,

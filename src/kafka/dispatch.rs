@@ -1,5 +1,6 @@
 //! Routes requests to their handlers.
 
+use super::barrier;
 use super::call::KafkaCall;
 use super::forwarding;
 use super::guard;
@@ -15,7 +16,6 @@ use super::sign_in::Admission;
 use super::table::Api;
 use bytes::{Bytes, BytesMut};
 use connections::BytePermit;
-use connections::NoMemory;
 use futures::future::{BoxFuture, FutureExt, err};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
@@ -82,19 +82,22 @@ pub(crate) async fn execute(
         call.subject = subject;
     }
     let version = call.version;
-    Ok(RequestProgress::Answered(match call.api.key {
+    barrier::before(&call).await?;
+    let response = match call.api.key {
         ApiKey::Produce => {
-            let response = produce::submit(call, decode(version, body)?).await;
+            let response = produce::submit(call, decode(version, body)?).await?;
             return Ok(RequestProgress::Submitted(response));
         }
         ApiKey::Fetch => fetch::fetch(&call, decode(version, body)?).boxed().await?,
         ApiKey::SaslHandshake => sasl::handshake(&call, &decode(version, body)?)?,
         ApiKey::SaslAuthenticate => Box::pin(sasl::authenticate(&call, decode(version, body)?)).await?,
         _ => match run(&call, body).await? {
-            answer if call.peer.redirects.must_close() => KafkaResponse::Last(answer, RequestError::NoMajority),
+            answer if barrier::is_last(&call, &answer) => KafkaResponse::Last(answer, RequestError::NoMajority),
             answer => KafkaResponse::Whole(answer),
         },
-    }))
+    };
+    barrier::after(&call).await?;
+    Ok(RequestProgress::Answered(response))
 }
 
 /// A response that is encoded at once. The box hides the handler's type, so an edit there does not rebuild the callers.
@@ -111,12 +114,12 @@ async fn answer<'a, Q: Decodable, F: Future<Output: Encodable>>(
 }
 
 /// For a handler that reserves memory for stored state. The connection closes if the answer would be too large.
-async fn large_answer<'a, Q: Decodable, A: Encodable, F: Future<Output = Result<A, NoMemory>>>(
+async fn large_answer<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
     call: &'a KafkaCall,
     body: Bytes,
     handler: fn(&'a KafkaCall, Q) -> F,
 ) -> Result<BytesMut, RequestError> {
-    let response = handler(call, decode(call.version, body)?).await?;
+    let response = handler(call, decode(call.version, body)?).await.map_err(Into::into)?;
     call.encode_charged(response).await
 }
 

@@ -13,6 +13,7 @@
 mod requests;
 
 use super::access::Access;
+use super::barrier;
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch;
 use super::handlers::groups::{self, list_groups};
@@ -283,7 +284,10 @@ async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
     if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
         held.shrink_to(0);
     }
-    Ok(dispatch::run_group_request(call, body).await?.freeze())
+    barrier::before(call).await?;
+    let response = dispatch::run_group_request(call, body).await?;
+    barrier::after(call).await?;
+    Ok(response.freeze())
 }
 
 #[cfg(test)]

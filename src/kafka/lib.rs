@@ -11,6 +11,7 @@
 //! follow at once. Any other request runs when all before it are answered.
 
 mod access;
+mod barrier;
 mod call;
 mod client_library;
 mod config;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | is leaving the store | "not leader" for all that others lead. It might know no other member once this one is gone |
 //! | has lost a lead | "not leader" for a moment, or a hint. Forwarding would hide the new leader from the client |
-//! | has no majority | its answer, and then the connection closes. Clients ask for leaders on the connections they have |
+//! | has no majority | its answer, and then the connection closes (`barrier.rs`). Clients ask for leaders on the connections they have |
 
 use crate::call::KafkaCall;
 use cluster::catalog::MemberPhase;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::atomic::AtomicI32;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use tokio::time::Instant;
@@ -39,7 +39,6 @@ pub(crate) enum Repeatable {
 pub(crate) struct Redirects {
     /// When each notice of a new leader began.
     notices: Mutex<HashMap<(Repeatable, NodeId), Instant>>,
-    must_close: AtomicBool,
     /// The correlation id of the last request that has arrived.
     last_request: AtomicI32,
 }
@@ -48,11 +47,6 @@ impl Redirects {
     /// Notes that a request has arrived.
     pub fn note_request(&self, correlation: i32) {
         self.last_request.store(correlation, Relaxed);
-    }
-
-    /// Whether the connection closes after the current answer.
-    pub fn must_close(&self) -> bool {
-        self.must_close.load(Relaxed)
     }
 
     /// Whether a request falls into the one notice of a lead that was lost at `lost`.
@@ -109,13 +103,6 @@ impl KafkaCall {
         let state = self.view();
         let address = |node| state.member(node)?.kafka_address(self.peer.listener.name.as_deref());
         address(leader).is_some_and(|at| Some(at) != address(self.shared.node))
-    }
-
-    /// Reports that the answer lacks a leader which a member with a majority may know.
-    pub(crate) fn note_missing_leader(&self) {
-        if self.broker().routes().members().no_majority.is_some() {
-            self.peer.redirects.must_close.store(true, Relaxed);
-        }
     }
 }
 

@@ -54,6 +54,8 @@ pub(crate) enum RequestError {
     #[error(transparent)]
     CatalogLags(#[from] cluster::catalog::CatalogLags),
     #[error(transparent)]
+    Unconfirmed(#[from] cluster::catalog::Unconfirmed),
+    #[error(transparent)]
     AboveQuota(#[from] auth::AboveQuota),
     #[error(transparent)]
     NoMemory(#[from] connections::NoMemory),

@@ -131,7 +131,7 @@ impl Protocol for KafkaContext {
     fn reason(ended: &KafkaEnd) -> Option<CloseReason> {
         match ended {
             KafkaEnd::Stopping
-            | KafkaEnd::Refused(RequestError::NoMajority | RequestError::Late)
+            | KafkaEnd::Refused(RequestError::NoMajority | RequestError::Late | RequestError::Unconfirmed(_))
             | KafkaEnd::Write(_)
             | KafkaEnd::Frame(FrameError::End | FrameError::Cut | FrameError::Io(_)) => None,
             KafkaEnd::Frame(_) => Some(CloseReason::Frame),

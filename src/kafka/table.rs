@@ -22,6 +22,35 @@ pub struct Api {
     pub(super) layout: &'static [Field],
     /// The memory that the handler and the answer need for each entry of a list in the request, in bytes.
     pub(super) entry_bytes: usize,
+    /// How current the catalog must be. `barrier.rs` enforces it.
+    pub(super) consistency: Consistency,
+}
+
+/// How current this member's catalog must be for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Consistency {
+    /// Clients take the answer as final, so the request runs behind a read barrier.
+    Confirmed,
+    /// The request runs on the local view. Clients retry a missing topic, so only a denial needs a barrier.
+    Local,
+    /// The same, for a request that clients repeat at the same member until it finds a leader.
+    Discovery,
+}
+
+const fn consistency(key: ApiKey) -> Consistency {
+    use ApiKey::*;
+    match key {
+        Metadata | FindCoordinator | InitProducerId => Consistency::Discovery,
+        // The partition's leader decides these.
+        Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | ShareFetch | ShareAcknowledge => Consistency::Local,
+        // The group's coordinator decides these.
+        JoinGroup | SyncGroup | LeaveGroup | OffsetCommit => Consistency::Local,
+        Heartbeat | ConsumerGroupHeartbeat | ShareGroupHeartbeat => Consistency::Local,
+        // Operators need these while there is no majority.
+        ApiVersions | SaslHandshake | SaslAuthenticate => Consistency::Local,
+        DescribeCluster | DescribeQuorum | DescribeLogDirs => Consistency::Local,
+        _ => Consistency::Confirmed,
+    }
 }
 
 /// For requests without a flexible version.
@@ -44,6 +73,7 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16, layout: &'stat
         flexible_from,
         layout,
         entry_bytes: entry_bytes(key),
+        consistency: consistency(key),
     }
 }
 

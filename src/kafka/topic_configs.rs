@@ -59,26 +59,17 @@ pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSp
     settings
 }
 
-/// The settings that differ.
-pub(crate) fn changes(before: &TopicSpec, after: &TopicSpec) -> Vec<TopicChange> {
-    let all = |settings: &TopicSpec| -> Vec<TopicChange> {
-        let fields = [
-            TopicChange::RetainMs(settings.retain_ms),
-            TopicChange::RetainBytes(settings.retain_bytes),
-            TopicChange::MaxBytes(settings.max_bytes),
-            TopicChange::LogAppendTime(settings.log_append_time),
-            TopicChange::MaxAheadMs(settings.max_ahead_ms),
-            TopicChange::MaxBehindMs(settings.max_behind_ms),
-            TopicChange::MinInSync(settings.min_in_sync),
-        ];
-        let cleanup = settings.cleanup.fields().map(TopicChange::Cleanup);
-        let text = |key: &ConfigKey| {
-            TopicChange::KafkaConfig(key.name.to_owned(), settings.kafka_configs.get(key.name).cloned())
-        };
-        itertools::chain!(fields, cleanup, TOPIC_KEYS.iter().map(text)).collect()
+/// The changes that give the named keys their values in `settings`, whatever they are now.
+pub(crate) fn changes(settings: &TopicSpec, is_named: impl Fn(&str) -> bool) -> Vec<TopicChange> {
+    let of_key = |key: &ConfigKey| {
+        let text = TopicChange::KafkaConfig(key.name.to_owned(), settings.kafka_configs.get(key.name).cloned());
+        fields::change(settings, key.name).into_iter().chain([text])
     };
-    let pairs = all(before).into_iter().zip(all(after));
-    pairs.filter(|(old, new)| old != new).map(|(_, new)| new).collect()
+    TOPIC_KEYS
+        .iter()
+        .filter(|key| is_named(key.name))
+        .flat_map(of_key)
+        .collect()
 }
 
 fn invalid(why: String) -> AdminError {

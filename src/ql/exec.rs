@@ -5,6 +5,7 @@
 
 mod append;
 mod backups;
+mod barrier;
 mod compaction;
 mod declare;
 mod explain;
@@ -51,7 +52,9 @@ use auth::{Action, Auth, Caller, Subject, access_rights};
 use backup::Backup;
 use broker::Broker;
 use bytes::Bytes;
-use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, CatalogState, Requester, Scope, User};
+use cluster::catalog::{
+    CatalogCommand, CatalogError, CatalogFailure, CatalogState, Requester, Scope, Unconfirmed, User,
+};
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
 use consumer_groups::group_of_reader;
@@ -117,6 +120,7 @@ impl Scripts for Engine {
                 caller: &caller,
                 session: user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view)),
                 group: None,
+                barrier: None,
                 answer: ResultBudget {
                     size: self.answer_bytes,
                     left: self.answer_bytes,
@@ -129,7 +133,7 @@ impl Scripts for Engine {
                     // Others may need this memory, so READ no longer waits for messages.
                     run.waits_until = Instant::now();
                 }
-                match run.statement(statement).boxed().await {
+                match run.confirmed_statement(statement).boxed().await {
                     Ok(outcome) => outcomes.push(outcome),
                     Err(kind) => {
                         if kind.code() == Code::Forbidden {
@@ -249,6 +253,8 @@ struct ScriptRun<'e> {
     /// The declarations since BEGIN. Until it ends, the parser allows only USE and further declarations.
     group: Option<DeclarationGroup>,
     answer: ResultBudget,
+    /// The result of the read barrier on the catalog. One covers the whole script.
+    barrier: Option<Result<(), Unconfirmed>>,
     /// The end of the time that READ with WAIT may take.
     waits_until: Instant,
 }
@@ -273,11 +279,13 @@ impl ScriptRun<'_> {
             Statement::Use { namespace, database } => self.session = rights.select(namespace.as_deref(), database)?,
             Statement::Append { topic, messages } => {
                 let topic = rights.topic(&topic, Action::Write)?;
-                return engine.writer.append(topic, messages).await;
+                let appended = engine.writer.append(topic, messages).await;
+                return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Produce(record) => {
                 let topic = rights.topic(&record.topic, Action::Write)?;
-                return engine.writer.produce(topic, record).await;
+                let appended = engine.writer.produce(topic, record).await;
+                return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Read(read) => {
                 rights.topic(&read.topic, Action::Read)?;

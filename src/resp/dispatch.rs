@@ -10,7 +10,7 @@ use super::table::{CommandKind, CommandRow, find};
 use super::transaction::{self, Transaction};
 use super::write::{append, xadd, xtrim};
 use super::xread::{XreadArguments, xread};
-use super::{groups, locks, read, session};
+use super::{barrier, groups, locks, read, session};
 use connections::ResponsePermit;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
@@ -149,6 +149,7 @@ pub(crate) async fn run(
     command: &Command,
     permit: &mut ResponsePermit,
 ) -> Result<Reply, RespError> {
+    barrier::before(call, command).await?;
     match call.row.kind {
         CommandKind::Auth => session::sign_in(call, command).await,
         CommandKind::Hello => session::hello(call, session, command).await,

@@ -46,6 +46,12 @@ impl From<cluster::catalog::CatalogLags> for RespError {
     }
 }
 
+impl From<cluster::catalog::Unconfirmed> for RespError {
+    fn from(error: cluster::catalog::Unconfirmed) -> Self {
+        Self::try_again(error)
+    }
+}
+
 impl RespError {
     pub(crate) fn new(word: ErrorWord, why: impl Into<String>) -> Self {
         Self { word, why: why.into() }
@@ -90,7 +96,7 @@ impl From<SignInError> for RespError {
                 ErrorWord::WrongPass,
                 "invalid username-password pair or user is disabled.",
             ),
-            SignInError::Throttled { .. } | SignInError::Crowded | SignInError::Busy => {
+            SignInError::Throttled { .. } | SignInError::Crowded | SignInError::Busy | SignInError::Unconfirmed => {
                 Self::new(ErrorWord::TryAgain, error.to_string())
             }
         }

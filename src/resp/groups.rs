@@ -60,6 +60,11 @@ fn find_stream(
     StreamPartition::new(&Key::parse(key)?, topic).map(Some)
 }
 
+/// Whether the local catalog has the group, and lets the caller work in it.
+pub(crate) fn knows_group(call: &RespCall<'_>, key: &[u8], group: &[u8]) -> bool {
+    matches!(StreamGroup::find(call, Action::Read, key, group), Ok(Some(_)))
+}
+
 fn name(text: &[u8]) -> Result<&str, RespError> {
     std::str::from_utf8(text).map_err(|_| RespError::invalid("the names of groups and consumers must be UTF-8"))
 }

@@ -12,6 +12,7 @@
 //! A key is a topic name, a partition is a stream, and an entry's id is its position. docs/use/redis.md is the user
 //! documentation.
 
+mod barrier;
 mod call;
 mod command_metrics;
 mod config;

@@ -35,6 +35,18 @@ pub(crate) struct PreparedEntry {
 /// NOMKSTREAM, and the topic does not exist.
 pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<PreparedEntry>, RespError> {
     let (call, command) = (request.admit(peer)?, &request.command);
+    let catalog = call.shared.broker.catalog();
+    let version = catalog.view().version();
+    let prepared = prepare(&call, command).await;
+    // The client takes a refusal as final, so it must not rest on an outdated catalog.
+    if matches!(prepared, Ok(Some(_))) || Box::pin(catalog.confirm()).await?.version() == version {
+        return prepared;
+    }
+    prepare(&call, command).await
+}
+
+async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<PreparedEntry>, RespError> {
+    let peer = call.peer;
     let raw = command.argument(1);
     let key = Key::parse(raw)?;
     let mut at = 2;

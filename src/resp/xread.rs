@@ -16,6 +16,7 @@ use super::read::count;
 use super::reply::{Reply, RespVersion, bulk};
 use super::stream::{EncodedEntries, EntryRange, StreamPartition, wait_for_leader};
 use auth::Action;
+use broker::{OffsetQuery, PartitionQuery};
 use connections::ResponsePermit;
 use partition_log::Offset;
 use std::sync::atomic::Ordering::Relaxed;
@@ -147,6 +148,8 @@ pub(crate) async fn xread(
     let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
     let mut first = true;
+    // Without BLOCK, an empty reply says that the streams end here. A blocking client asks again anyway.
+    let mut must_confirm = requested.block.is_none();
     loop {
         changes.mark_unchanged();
         for cursor in &mut cursors {
@@ -162,6 +165,9 @@ pub(crate) async fn xread(
         }
         // Release the memory budget while blocked.
         *permit = ResponsePermit::default();
+        if std::mem::take(&mut must_confirm) && has_more(call, &cursors).await? {
+            continue;
+        }
         let left = deadline - Instant::now();
         if left.is_zero() || shared.stopping.is_cancelled() {
             return Ok(Reply::NullArray);
@@ -175,6 +181,29 @@ pub(crate) async fn xread(
             () = shared.stopping.cancelled() => {}
         }
     }
+}
+
+/// Whether the confirmed end of a stream lies beyond its cursor.
+async fn has_more(call: &RespCall<'_>, cursors: &[StreamCursor<'_>]) -> Result<bool, RespError> {
+    let (mut queries, mut nexts) = (Vec::new(), Vec::new());
+    for (stream, next) in cursors.iter().filter_map(|cursor| cursor.at.as_ref()) {
+        queries.push(PartitionQuery::new(&stream.topic, stream.index, OffsetQuery::Offsets));
+        nexts.push(*next);
+    }
+    for (end, next) in call
+        .shared
+        .broker
+        .queries
+        .query_offsets(queries)
+        .await
+        .into_iter()
+        .zip(nexts)
+    {
+        if end?.offsets.high_watermark > next {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl StreamCursor<'_> {

@@ -13,4 +13,6 @@ mod lost_disk;
 mod moves;
 mod opening;
 mod racks;
+#[cfg(target_os = "linux")]
+mod stale_answers;
 mod upkeep;

@@ -150,7 +150,7 @@ impl From<Option<&User>> for Requester {
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs)]
 pub enum CatalogCommand {
-    /// Changes nothing. See [`Catalog::read_barrier`](super::Catalog::read_barrier).
+    /// Changes nothing. A member that has applied it knows all earlier changes.
     ReadBarrier,
     /// Gives the store its identity, unless it has one.
     InitializeStore {

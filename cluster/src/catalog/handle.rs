@@ -1,5 +1,6 @@
 //! The handle through which the node reads and changes the catalog.
 
+use super::barrier::NextRound;
 use super::command::{CatalogCommand, CatalogReply, CatalogResult};
 use super::error::CatalogFailure;
 use super::machine::{CatalogMachine, PublishedCatalog};
@@ -23,8 +24,9 @@ const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Catalog {
     pub(super) shared: Arc<PublishedCatalog>,
-    range: Range,
-    forward: Arc<ArcSwap<WeakForward>>,
+    pub(super) range: Range,
+    pub(super) forward: Arc<ArcSwap<WeakForward>>,
+    pub(super) next_round: Arc<NextRound>,
 }
 
 /// The part of a [`CatalogMachine`] that a [`Catalog`] needs. Taken before the state machine is given to its range.
@@ -44,6 +46,7 @@ impl Catalog {
             shared: source.0,
             range,
             forward: Arc::default(),
+            next_round: Arc::default(),
         }
     }
 
@@ -110,20 +113,7 @@ impl Catalog {
         Ok((index, outcome?))
     }
 
-    /// Waits until [`Catalog::view`] contains every change that was committed before this call. Call it before
-    /// deleting anything by a topic's settings: a member's catalog may be far behind.
-    ///
-    /// # Errors
-    /// The catalog has no leader, or this node does not catch up in time.
-    pub async fn read_barrier(&self) -> Result<(), CatalogFailure> {
-        let (index, _) = self.propose_at(CatalogCommand::ReadBarrier).await?;
-        if *self.shared.applied.borrow() < index.0 {
-            return Err(ProposeError::Unknown("this node's catalog lags behind").into());
-        }
-        Ok(())
-    }
-
-    /// Like [`Self::read_barrier`], but only for the catalog's leader. It writes nothing.
+    /// Like [`Self::read_barrier`], but only for the catalog's leader.
     ///
     /// # Errors
     /// This node does not lead the catalog.

@@ -13,7 +13,6 @@ pub(super) fn estimate(command: &Payload) -> SpaceNeed {
 impl CatalogCommand {
     fn space_use(&self) -> SpaceUse {
         match self {
-            // Retention and compaction wait for a read barrier.
             Self::ReadBarrier
             | Self::DropNamespace { .. }
             | Self::DropDatabase { .. }

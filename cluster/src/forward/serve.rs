@@ -76,6 +76,16 @@ impl ForwardRpc for Service {
         Ok(Response::new(self.0.answer(from, request.into_inner())?))
     }
 
+    async fn read_index(
+        &self,
+        request: Request<proto::ReadIndexRequest>,
+    ) -> Result<Response<proto::ReadIndexReply>, Status> {
+        let range = RangeId(request.into_inner().range);
+        let index = self.0.read_index_at(self.0.inner.parts.node, range).await;
+        let index = index.ok_or_else(|| Status::aborted("no majority confirms this member as the leader"))?;
+        Ok(Response::new(proto::ReadIndexReply { index: index.0 }))
+    }
+
     async fn hand_over(&self, request: Request<HandOverRequest>) -> Result<Response<HandOverReply>, Status> {
         let HandOverRequest { range, to } = request.into_inner();
         let transfer = self.0.hand_over_local(RangeId(range), proto::node_id(&to)?);

@@ -378,13 +378,39 @@ impl Range {
     /// A read barrier (read index): resolves once this node surely leads and has applied all that was committed at the
     /// call.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
-        let inner = &self.inner;
-        // A sole voter can't be replaced, and it sends no answer before the command is applied.
-        if inner.check_leads()?.serves_here && inner.is_sole_voter() {
+        if self.leads_alone() {
             return Ok(());
         }
+        self.read_index().await.map(drop)
+    }
+
+    /// Whether this copy is current without a read index. A sole voter can't be replaced, and it sends no answer before
+    /// the command is applied.
+    pub(crate) fn leads_alone(&self) -> bool {
+        self.inner.check_leads().is_ok_and(|now| now.serves_here) && self.inner.is_sole_voter()
+    }
+
+    /// Resolves once this copy has applied the entry at `index`. `false`: the range has stopped.
+    pub(crate) async fn wait_applied(&self, index: LogIndex) -> bool {
+        let mut metrics = self.inner.raft.data_metrics();
+        while metrics
+            .borrow_watched()
+            .last_applied
+            .is_none_or(|last| last.index < index.0)
+        {
+            if metrics.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Like [`Self::read_barrier`], and returns the index up to which another copy must apply to be as current.
+    pub(crate) async fn read_index(&self) -> Result<LogIndex, ProposeError> {
+        let inner = &self.inner;
+        inner.check_leads()?;
         match inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(_) => Ok(()),
+            Ok(read) => Ok(LogIndex(read.index())),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
             Err(RaftError::APIError(_)) => Err(inner.not_leader(None)),
             Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal(fatal.to_string())),

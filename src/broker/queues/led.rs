@@ -114,16 +114,26 @@ impl LedWindow {
 
     /// Applies a change. Those that idle clients repeat write nothing.
     pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult {
-        let is_known = || self.look(|window, _| window.known(&self.command.worker).is_some());
-        match &mut change {
-            Some(WindowChange::Reset(reset)) => reset.to = reset.to.clamp(0, self.stored().end),
-            Some(WindowChange::EndSession(())) if !is_known() => return Ok(QueueAnswer::default()),
-            Some(WindowChange::Claim(claim)) if claim.offsets.is_empty() && is_known() => {
-                return Ok(QueueAnswer::default());
+        if self.has_no_effect(change.as_ref()) {
+            // A newer leader may know other workers.
+            self.held.range.read_barrier().await?;
+            if self.has_no_effect(change.as_ref()) {
+                return self.check_lead().map(|()| QueueAnswer::default());
             }
-            _ => {}
+        }
+        if let Some(WindowChange::Reset(reset)) = &mut change {
+            reset.to = reset.to.clamp(0, self.stored().end);
         }
         self.submit(change).await?.await
+    }
+
+    fn has_no_effect(&self, change: Option<&WindowChange>) -> bool {
+        let is_known = || self.look(|window, _| window.known(&self.command.worker).is_some());
+        match change {
+            Some(WindowChange::EndSession(())) => !is_known(),
+            Some(WindowChange::Claim(claim)) => claim.offsets.is_empty() && is_known(),
+            _ => false,
+        }
     }
 
     /// Reads records, on another thread. `more` may take further ones behind those of the query.

@@ -1,17 +1,15 @@
-//! Confirms a lead before a client is told that it has read too far.
+//! Confirms a lead before a client is told where a partition begins or ends.
 //!
 //! A leader that is cut off serves reads until it notices. All that it returns is committed, but its successor may have
-//! more. If it called that offset out of range, or ended an epoch before it, the consumer would be reset.
+//! more. If it called that offset out of range, or ended an epoch before it, the consumer would be reset. If it
+//! named its own end, a client that reads up to there would miss acknowledged records.
 
 use crate::{LocalReader, OffsetQuery};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use storage::ids::{PartitionId, RangeId};
+use storage::planted::{self, Bug};
 use tokio::time::timeout;
-
-/// A lead that no majority confirms within this time counts as lost. The client then asks again.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl LocalReader {
     /// Those of the partitions that this node surely leads. Their logs now have all that was committed before this call.
@@ -22,20 +20,25 @@ impl LocalReader {
                 by_range.entry(range).or_default().push(id);
             }
         }
-        let barriers = by_range.into_iter().map(|(range, partitions)| async move {
+        let barriers = by_range.into_iter().map(|(range, mut partitions)| async move {
             let held = self.ranges.get(range)?;
-            let passed = timeout(CONFIRM_TIMEOUT, held.range.read_barrier()).await;
+            let passed = timeout(self.ranges.wait, held.range.read_barrier()).await;
+            // A split may have moved a partition meanwhile.
+            partitions.retain(|id| self.ranges.current(*id) == Some(range));
             matches!(passed, Ok(Ok(()))).then_some(partitions)
         });
         join_all(barriers).await.into_iter().flatten().flatten().collect()
     }
 
-    /// The partitions that must refuse their queries: these ask for the end of an epoch, and the lead is in doubt.
+    /// The partitions that must refuse their queries, because the lead is in doubt.
     pub(crate) async fn unconfirmed(&self, queries: &[(PartitionId, OffsetQuery)]) -> BTreeSet<PartitionId> {
-        let epoch_ends = queries
-            .iter()
-            .filter(|(_, query)| matches!(query, OffsetQuery::EpochEnd(_)));
-        let partitions: BTreeSet<_> = epoch_ends.map(|(id, _)| *id).collect();
+        let needs_barrier = |query| match query {
+            OffsetQuery::Unconfirmed => false,
+            OffsetQuery::EpochEnd(_) => true,
+            _ => !planted::has(Bug::UnconfirmedOffsets),
+        };
+        let queries = queries.iter().filter(|(_, query)| needs_barrier(*query));
+        let partitions: BTreeSet<_> = queries.map(|(id, _)| *id).collect();
         &partitions - &self.confirm_leads(&partitions).await
     }
 }

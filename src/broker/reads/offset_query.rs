@@ -1,4 +1,4 @@
-//! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader.
+//! Offset queries (ListOffsets, OffsetForLeaderEpoch), answered by the partition's leader behind a read barrier.
 
 use crate::reads::local::storage;
 use crate::{AccessError, LocalReader, PartitionOffsets};
@@ -15,6 +15,8 @@ use storage::ids::PartitionId;
 pub enum OffsetQuery {
     /// Only the partition's own offsets.
     Offsets,
+    /// The same without a read barrier, so the offsets may be too low. No client may get them as a final answer.
+    Unconfirmed,
     /// The log start, and the epoch of its record.
     Earliest,
     /// The first record at or after a timestamp.
@@ -34,7 +36,7 @@ impl OffsetQuery {
     /// Whether it may read from disk and decompress a batch.
     pub(crate) fn is_slow(self) -> bool {
         match self {
-            Self::Offsets | Self::Earliest | Self::EpochEnd(_) => false,
+            Self::Offsets | Self::Unconfirmed | Self::Earliest | Self::EpochEnd(_) => false,
             Self::ByTimestamp(_) | Self::MaxTimestamp | Self::AppendTime(_) | Self::Since(_) => true,
         }
     }
@@ -126,7 +128,7 @@ impl LocalReader {
                 let end = self.epoch_end(topic, *index, epoch)?;
                 end.map(|(epoch, offset)| OffsetMatch::in_epoch(offset, epoch))
             }
-            (OffsetQuery::Offsets, _) | (_, None) => None,
+            (OffsetQuery::Offsets | OffsetQuery::Unconfirmed, _) | (_, None) => None,
             (OffsetQuery::ByTimestamp(timestamp), Some(log)) => match log.batch_by_timestamp(timestamp)? {
                 Some(offset) => find(log, offset, timestamp)?,
                 None => None,

@@ -62,6 +62,7 @@ impl From<OffsetQuery> for Find {
     fn from(query: OffsetQuery) -> Self {
         match query {
             OffsetQuery::Offsets => Self::Offsets(true),
+            OffsetQuery::Unconfirmed => Self::Unconfirmed(true),
             OffsetQuery::Earliest => Self::Earliest(true),
             OffsetQuery::ByTimestamp(timestamp) => Self::ByTimestamp(timestamp),
             OffsetQuery::MaxTimestamp => Self::MaxTimestamp(true),
@@ -76,6 +77,7 @@ impl From<Find> for OffsetQuery {
     fn from(find: Find) -> Self {
         match find {
             Find::Offsets(_) => Self::Offsets,
+            Find::Unconfirmed(_) => Self::Unconfirmed,
             Find::Earliest(_) => Self::Earliest,
             Find::ByTimestamp(timestamp) => Self::ByTimestamp(timestamp),
             Find::MaxTimestamp(_) => Self::MaxTimestamp,

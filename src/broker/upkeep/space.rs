@@ -51,7 +51,7 @@ impl SpaceWatch {
         for log in self.logs.all().into_iter().filter(|log| log.size() > 0) {
             let id = log.id();
             match catalog.topic_by_id(id.topic) {
-                Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Offsets))),
+                Some(topic) => followed.push((log, PartitionQuery::new(topic, id.index, OffsetQuery::Unconfirmed))),
                 None if catalog.was_dropped(id.topic) => log.trim(Offset::MAX),
                 None => {}
             }

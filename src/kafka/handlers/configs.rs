@@ -308,7 +308,7 @@ fn check_names(resource: &AlterConfigsResource, repeated: bool) -> Result<(), Ad
     }
 }
 
-/// The command that makes the requested changes; `None` if there are none.
+/// The command that makes the requested changes; `None` if the request names no known key.
 fn alter_command(
     call: &KafkaCall,
     resource: &AlterConfigsResource,
@@ -344,7 +344,8 @@ fn alter_command(
     {
         check(&after, &state, namespace.replication)?;
     }
-    let (topic, changes) = (topic.id, changes(&before, &after));
+    let is_named = |name: &str| replace || resource.configs.iter().any(|config| &*config.name == name);
+    let (topic, changes) = (topic.id, changes(&after, is_named));
     Ok((!changes.is_empty()).then(|| CatalogCommand::AlterTopic { topic, changes }.on_behalf_of(by)))
 }
 

@@ -242,7 +242,7 @@ pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorR
     };
     let answer = |key: &StrBytes| {
         let answer = Coordinator::default().with_key(key.clone());
-        match find(key).inspect_err(|_| call.note_missing_leader()) {
+        match find(key) {
             Ok(e) => answer
                 .with_node_id(BrokerId(e.broker))
                 .with_host(string(&e.host))

@@ -5,9 +5,9 @@ use crate::call::KafkaCall;
 use crate::new_topics::{INTERNAL_TOPICS, NotCreated, create_missing};
 use crate::partitions::listing_bytes;
 use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
+use crate::response::RequestError;
 use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
-use connections::NoMemory;
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -18,12 +18,13 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
-pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Result<MetadataResponse, NoMemory> {
+pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Result<MetadataResponse, RequestError> {
     if let Some(refused) = refused_whole(call, &request) {
         return Ok(refused);
     }
+    let is_in_doubt = confirm_absences(call, &request).await?;
     let named = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
-    let not_created = if request.allow_auto_topic_creation {
+    let not_created = if request.allow_auto_topic_creation && !is_in_doubt {
         create_missing(call, named.filter_map(|topic| topic.name.as_ref()).collect()).await
     } else {
         NotCreated::new()
@@ -62,18 +63,13 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
         access: &access,
         leaders,
         not_created,
+        is_in_doubt,
         operations: request.include_topic_authorized_operations,
     };
     let topics = match requested {
         Some(requested) => requested.into_iter().map(|topic| topics.one(topic)).collect(),
         None => topics.all(),
     };
-    // A request without topics is for the controller. An unknown topic may have been declared elsewhere.
-    let is_served =
-        |topic: &MetadataResponseTopic| topic.error_code == 0 && topic.partitions.iter().all(|p| p.error_code == 0);
-    if topics.is_empty() || !topics.iter().all(is_served) {
-        call.note_missing_leader();
-    }
     let mut response = MetadataResponse::default()
         .with_brokers(brokers)
         .with_cluster_id(Some(StrBytes::from_string(call.shared.config.cluster_id.clone())))
@@ -85,13 +81,35 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
     Ok(response)
 }
 
+/// Takes a read barrier if the answer says that a topic does not exist, which admin clients take as final. Returns whether
+/// that is still in doubt. A list of all topics can't express doubt, so it fails.
+async fn confirm_absences(call: &KafkaCall, request: &MetadataRequest) -> Result<bool, RequestError> {
+    let Some(named) = request
+        .topics
+        .as_ref()
+        .filter(|topics| !topics.is_empty() || call.version > 0)
+    else {
+        call.catalog().confirm().await?;
+        return Ok(false);
+    };
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let is_visible = |topic: &Arc<Topic>| access.may(Action::Describe, AccessTarget::Topic(topic));
+    let knows_all = named.iter().all(|topic| find(&access, topic).is_some_and(is_visible));
+    Ok(!knows_all && call.catalog().confirm().await.is_err())
+}
+
+fn find<'s>(access: &Access<'s>, topic: &MetadataRequestTopic) -> Option<&'s Arc<Topic>> {
+    match &topic.name {
+        Some(name) if topic.topic_id.is_nil() => access.names.topic(access.state(), name).ok(),
+        _ => access.state().topic_by_uuid(topic.topic_id),
+    }
+}
+
 /// Approximate memory of the existing topics in the answer. `None`: all topics are requested.
 fn answer_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]>) -> usize {
     let is_visible = |topic: &&Arc<Topic>| access.may(Action::Describe, AccessTarget::Topic(topic));
-    let find = |topic: &MetadataRequestTopic| match &topic.name {
-        Some(name) if topic.topic_id.is_nil() => access.names.topic(access.state(), name).ok(),
-        _ => access.state().topic_by_uuid(topic.topic_id),
-    };
+    let find = |topic| find(access, topic);
     match requested {
         Some(requested) => listing_bytes(requested.iter().filter_map(find).filter(is_visible)),
         None => listing_bytes(access.named_topics().filter(is_visible)),
@@ -120,6 +138,8 @@ struct Topics<'a> {
     access: &'a Access<'a>,
     leaders: LeaderLookup<'a>,
     not_created: NotCreated,
+    /// A missing topic may have been declared elsewhere.
+    is_in_doubt: bool,
     operations: bool,
 }
 
@@ -138,6 +158,9 @@ impl Topics<'_> {
             // A topic that the caller may not describe is reported as unknown.
             return match self.access.topic_by_id(Action::Describe, requested.topic_id) {
                 Ok(topic) => self.describe(topic, self.access.subscribed_name(topic)),
+                Err(_) if self.is_in_doubt => {
+                    failed(None, ResponseError::LeaderNotAvailable).with_topic_id(requested.topic_id)
+                }
                 Err(_) => failed(None, ResponseError::UnknownTopicId).with_topic_id(requested.topic_id),
             };
         }
@@ -146,6 +169,9 @@ impl Topics<'_> {
         };
         match self.access.topic(Action::Describe, &name) {
             Ok(topic) => self.describe(topic, Some(name)),
+            Err(ResponseError::UnknownTopicOrPartition) if self.is_in_doubt => {
+                failed(Some(name), ResponseError::LeaderNotAvailable)
+            }
             Err(error) => {
                 let error = self.not_created.get(&name).copied().unwrap_or(error);
                 failed(Some(name), error)

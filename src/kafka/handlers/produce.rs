@@ -12,6 +12,7 @@ mod answers;
 mod validate;
 
 use crate::access::Access;
+use crate::barrier;
 use crate::call::KafkaCall;
 use crate::partitions;
 use crate::response::{KafkaResponse, RequestError};
@@ -60,12 +61,16 @@ struct ReceivedBatch {
 }
 
 /// Validates and submits the batches. On return, their order is fixed.
-pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFuture<'static, KafkaResponse> {
+pub(crate) async fn submit(
+    call: KafkaCall,
+    request: ProduceRequest,
+) -> Result<BoxFuture<'static, KafkaResponse>, RequestError> {
     let acks = request.acks;
     let wait = Duration::from_millis(request.timeout_ms.max(0) as u64).max(MIN_WAIT);
     let state = call.view();
     let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
     let received = resolve(&call, &state, request, &mut response);
+    barrier::after(&call).await?;
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let deadline = Instant::now() + wait;
@@ -91,7 +96,7 @@ pub(crate) async fn submit(call: KafkaCall, request: ProduceRequest) -> BoxFutur
             Err(refusal) => KafkaResponse::Close(refusal),
         }
     };
-    answer.boxed()
+    Ok(answer.boxed())
 }
 
 /// With acks=0 there is no response. Kafka closes the connection after an error, so that the client refreshes its

@@ -41,7 +41,6 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
         // Repeating the request is safe, as ids are never issued twice. All clients retry on this code.
         Err(error) => {
             tracing::warn!(%error, "can't issue a producer id");
-            call.note_missing_leader();
             failed(ResponseError::CoordinatorLoadInProgress)
         }
     }

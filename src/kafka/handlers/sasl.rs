@@ -39,7 +39,7 @@ pub(crate) async fn authenticate(
     request: SaslAuthenticateRequest,
 ) -> Result<KafkaResponse, RequestError> {
     let response = SaslAuthenticateResponse::default().with_error_message(None);
-    match check(call, request.auth_bytes).await {
+    match check(call, request.auth_bytes).await? {
         Ok(lifetime) => {
             let response = match call.version {
                 1.. => response.with_session_lifetime_ms(lifetime),
@@ -60,14 +60,16 @@ pub(crate) async fn authenticate(
 /// Checks a token without a request header (after a handshake of version 0). The response to PLAIN is empty.
 /// After an error, the connection closes without one.
 pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
-    check(call, token).await.map_err(|_| RequestError::SignInRefused)?;
+    check(call, token).await?.map_err(|_| RequestError::SignInRefused)?;
     // A frame of length 0.
     Ok(KafkaResponse::Whole(BytesMut::zeroed(4)))
 }
 
 /// Checks a token. Returns the lifetime of the sign-in in milliseconds, or the message of the refusal. That also covers
 /// temporary errors, after which the client should retry.
-async fn check(call: &KafkaCall, token: Bytes) -> Result<i64, String> {
+///
+/// Clients take a refusal as final. So if this member may not know the password yet, the connection closes instead.
+async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let sign_in = &call.peer.sign_in;
     // Wrong passwords are answered with a delay. Sign-ins that were not checked are not: they have waited already, or
     // there are too many of them.
@@ -85,6 +87,10 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<i64, String> {
             } else {
                 auth.sign_in(plain.name, plain.password, &origin).await
             };
+            if matches!(signed_in, Err(SignInError::Unconfirmed)) {
+                sign_in.failed();
+                return Err(RequestError::SignInRefused);
+            }
             signed_in.map(Subject::User).map_err(|error| {
                 guessed = matches!(error, SignInError::Refused | SignInError::Throttled { .. });
                 error.to_string()
@@ -109,7 +115,7 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<i64, String> {
             }
         }
     }
-    outcome
+    Ok(outcome)
 }
 
 /// Encodes ILLEGAL_SASL_STATE (34) as a response to the request.

@@ -2,7 +2,7 @@
 
 use super::keys::*;
 use super::values::ratio;
-use cluster::catalog::{CleanupPolicy, TopicSpec};
+use cluster::catalog::{CleanupChange, CleanupPolicy, TopicChange, TopicSpec};
 
 /// Sets the field of a key, if it has one. `value` is normalised. A negative number means no limit.
 pub(super) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) {
@@ -30,6 +30,28 @@ pub(super) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) {
         SEGMENT_BYTES => cleanup.segment_bytes = number,
         _ => {}
     }
+}
+
+/// The change that sets the field of a key to its value in `settings`; `None` if the key has no field.
+pub(super) fn change(settings: &TopicSpec, name: &str) -> Option<TopicChange> {
+    let cleanup = &settings.cleanup;
+    Some(match name {
+        RETAIN_MS => TopicChange::RetainMs(settings.retain_ms),
+        RETAIN_BYTES => TopicChange::RetainBytes(settings.retain_bytes),
+        MAX_BYTES => TopicChange::MaxBytes(settings.max_bytes),
+        MAX_AHEAD => TopicChange::MaxAheadMs(settings.max_ahead_ms),
+        MAX_BEHIND => TopicChange::MaxBehindMs(settings.max_behind_ms),
+        MIN_IN_SYNC => TopicChange::MinInSync(settings.min_in_sync),
+        TIMESTAMP_TYPE => TopicChange::LogAppendTime(settings.log_append_time),
+        POLICY => TopicChange::Cleanup(CleanupChange::Policy(cleanup.policy)),
+        DIRTY_RATIO => TopicChange::Cleanup(CleanupChange::MinDirtyRatio(cleanup.min_dirty_ratio)),
+        MIN_LAG => TopicChange::Cleanup(CleanupChange::MinLagMs(cleanup.min_lag_ms)),
+        MAX_LAG => TopicChange::Cleanup(CleanupChange::MaxLagMs(cleanup.max_lag_ms)),
+        TOMBSTONE_MS => TopicChange::Cleanup(CleanupChange::TombstoneMs(cleanup.tombstone_ms)),
+        SEGMENT_MS => TopicChange::Cleanup(CleanupChange::SegmentMs(cleanup.segment_ms)),
+        SEGMENT_BYTES => TopicChange::Cleanup(CleanupChange::SegmentBytes(cleanup.segment_bytes)),
+        _ => return None,
+    })
 }
 
 /// The field of a key as text; `None` if it has its default, or if the key has no field.

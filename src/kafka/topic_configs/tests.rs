@@ -107,7 +107,12 @@ fn each_key_sets_and_resets_only_its_own_field() {
             );
         }
         // The field and the text.
-        assert_eq!(changes(&TopicSpec::default(), &settings).len(), 2, "{name}");
+        let [new, default] = [&settings, &TopicSpec::default()].map(|of| changes(of, |key| key == name));
+        assert_eq!(
+            new.iter().zip(&default).filter(|(new, default)| new != default).count(),
+            2,
+            "{name}"
+        );
         set(&mut settings, name, None).unwrap();
         assert_eq!(settings, TopicSpec::default(), "{name}");
     }

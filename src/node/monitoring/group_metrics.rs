@@ -166,7 +166,7 @@ async fn ends(
     let partitions: BTreeSet<PartitionId> = committed.map(|(id, _)| *id).collect();
     let query = |id: PartitionId| {
         let topic = catalog.topic_by_id(id.topic)?;
-        Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Offsets)))
+        Some((id, PartitionQuery::new(topic, id.index, OffsetQuery::Unconfirmed)))
     };
     let (ids, queries): (Vec<PartitionId>, Vec<PartitionQuery>) = partitions.into_iter().filter_map(query).unzip();
     let answers = ids.into_iter().zip(broker.queries.query_offsets(queries).await);

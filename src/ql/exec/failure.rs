@@ -5,7 +5,7 @@ use auth::{HashError, NotAuthenticated};
 use backup::BackupError;
 use broker::queues::QueueError;
 use broker::{AccessError, AppendError, PositionError};
-use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind};
+use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind, Unconfirmed};
 use cluster::raft::ProposeError;
 use connections::NoMemory;
 
@@ -48,6 +48,12 @@ impl From<CatalogFailure> for ErrorKind {
             CatalogFailure::Refused(error) => error.into(),
             CatalogFailure::Range(error) => error.into(),
         }
+    }
+}
+
+impl From<Unconfirmed> for ErrorKind {
+    fn from(error: Unconfirmed) -> Self {
+        Self::NoLeader(error.to_string())
     }
 }
 

@@ -109,6 +109,9 @@ impl CatalogState {
 
     pub(super) fn alter_topic(&mut self, id: TopicId, changes: Vec<TopicChange>) -> Result<CatalogReply, CatalogError> {
         let mut topic = (**self.find_topic(id)?).clone();
+        let needs_room = changes
+            .iter()
+            .any(|change| !is_of_retention(change) && differs(&topic, change));
         // Check these first: placing partitions changes the state.
         for change in &changes {
             if let TopicChange::Cleanup(change) = change {
@@ -116,7 +119,6 @@ impl CatalogState {
             }
         }
         topic.cleanup.check()?;
-        let needs_room = !changes.iter().all(is_of_retention);
         for change in changes {
             match change {
                 TopicChange::Partitions(count) => {
@@ -156,6 +158,22 @@ impl CatalogState {
             self.dropped.remember(&topic);
         }
         Ok(CatalogReply::Topic(topic))
+    }
+}
+
+/// Whether a change has an effect. Members propose what clients ask for, because their own view may be outdated.
+fn differs(topic: &Topic, change: &TopicChange) -> bool {
+    match change {
+        TopicChange::Partitions(count) => topic.partitions.len() != *count as usize,
+        TopicChange::RetainMs(v) => topic.retain_ms != *v,
+        TopicChange::RetainBytes(v) => topic.retain_bytes != *v,
+        TopicChange::MaxBytes(v) => topic.max_bytes != *v,
+        TopicChange::LogAppendTime(v) => topic.log_append_time != *v,
+        TopicChange::MaxAheadMs(v) => topic.max_ahead_ms != *v,
+        TopicChange::MaxBehindMs(v) => topic.max_behind_ms != *v,
+        TopicChange::MinInSync(v) => topic.min_in_sync != *v,
+        TopicChange::KafkaConfig(name, value) => topic.kafka_configs.get(name) != value.as_ref(),
+        TopicChange::Cleanup(change) => !topic.cleanup.fields().contains(change),
     }
 }
 

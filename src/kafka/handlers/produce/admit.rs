@@ -29,19 +29,33 @@ pub(super) async fn admit(
     validated: Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)>,
     response: &mut ProduceResponse,
 ) -> (Vec<AppendBatch>, Vec<SubmittedBatch>) {
-    let valid = validated.iter().filter_map(|(_, outcome)| outcome.as_ref().ok());
-    let next_producer_id = match valid.map(|batch| batch.header.producer_id).max() {
-        Some(highest) if highest >= state.next_producer_id() => {
-            call.broker().producer_ids.wait_until_issued(highest).await
-        }
-        _ => state.next_producer_id(),
+    let is_refused = |outcome: &Result<AppendBatch, BatchError>, by: &CatalogState| {
+        !outcome
+            .as_ref()
+            .is_ok_and(|batch| batch.header.producer_id < by.next_producer_id())
     };
+    // Producers take these refusals as final, but another member may have issued the id or changed the topic's limits.
+    let confirmed = if validated.iter().any(|(_, outcome)| is_refused(outcome, state)) {
+        Box::pin(call.catalog().confirm()).await.ok()
+    } else {
+        None
+    };
+    let newest = confirmed.as_deref().unwrap_or(state);
+    let is_final = |target: &Target| confirmed.is_some() && newest.topic_by_id(target.topic.id) == Some(&target.topic);
     let (mut batches, mut submitted) = (Vec::with_capacity(validated.len()), Vec::with_capacity(validated.len()));
     let mut redirected = Vec::new();
-    for (ReceivedBatch { target, .. }, outcome) in validated {
+    for (ReceivedBatch { target, sent, .. }, outcome) in validated {
         match outcome {
+            _ if is_refused(&outcome, newest) && !is_final(&target) => {
+                if let Ok(header) = BatchHeader::parse(&sent)
+                    && let Some(batch) = Sequenced::new(target.partition, &header)
+                {
+                    call.peer.refused_batches.refused(batch);
+                }
+                refuse(call, response, &target, ResponseError::NotLeaderOrFollower.into());
+            }
             Err(error) => refuse(call, response, &target, error),
-            Ok(batch) if batch.header.producer_id >= next_producer_id => {
+            Ok(batch) if batch.header.producer_id >= newest.next_producer_id() => {
                 refuse(call, response, &target, unknown_producer(&batch.header));
             }
             Ok(batch) if must_redirect(call, acks, &target, &batch) => {

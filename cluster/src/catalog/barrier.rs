@@ -1,0 +1,109 @@
+//! The read barrier: proves that this member's copy of the catalog is current.
+//!
+//! ```text
+//!   callers --> next round --> read index from the catalog's leader --> applied here --> all callers of the round
+//! ```
+//!
+//! It writes nothing. A member runs one round at a time. A caller never joins the running round, whose index may be
+//! older than the call.
+
+use super::error::CatalogFailure;
+use super::handle::Catalog;
+use super::state::CatalogState;
+use crate::raft::ProposeError;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::ids::SYSTEM_RANGE;
+use storage::planted::{self, Bug};
+use storage::tasks;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// The deadline of a barrier. It is long enough for an election.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Tells the callers of the next round that it has passed, and is dropped if it fails. `None` while no round runs.
+pub(super) type NextRound = Mutex<Option<watch::Sender<()>>>;
+
+/// Rejected: this member's catalog may be outdated. Another member may answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no majority confirms that this member's catalog is current")]
+pub struct Unconfirmed;
+
+impl Catalog {
+    /// Waits until [`Catalog::view`] contains every change that was committed before this call. Call it before
+    /// deleting anything by a topic's settings: a member's catalog may be far behind.
+    ///
+    /// # Errors
+    /// The catalog has no leader, or this node does not catch up in time.
+    pub async fn read_barrier(&self) -> Result<(), CatalogFailure> {
+        if self.range.leads_alone() {
+            return Ok(());
+        }
+        if !self.lags() && matches!(timeout(BARRIER_TIMEOUT, self.join_round().changed()).await, Ok(Ok(()))) {
+            return Ok(());
+        }
+        let (range, leader) = (SYSTEM_RANGE, None);
+        Err(ProposeError::NotLeader { range, leader }.into())
+    }
+
+    /// The state behind a read barrier. Only this view and later ones may give an answer that a client takes as final.
+    ///
+    /// # Errors
+    /// See [`Self::read_barrier`].
+    pub async fn confirm(&self) -> Result<Arc<CatalogState>, Unconfirmed> {
+        if !planted::has(Bug::UnconfirmedCatalog) {
+            self.read_barrier().await.map_err(|_| Unconfirmed)?;
+        }
+        Ok(self.view())
+    }
+
+    /// Whether a denial by the users and rights of this version is final. If not, the client must ask again.
+    pub async fn confirms_denial(&self, rights_version: u64) -> bool {
+        self.range.leads_alone()
+            || self
+                .confirm()
+                .await
+                .is_ok_and(|view| view.rights_version == rights_version)
+    }
+
+    fn join_round(&self) -> watch::Receiver<()> {
+        let mut next = self.next_round.lock();
+        if next.is_none() {
+            // The rounds have their own task, so that a caller that is dropped or not polled delays no other.
+            tasks::spawn("catalog-barrier", self.clone().run_rounds());
+        }
+        next.get_or_insert_default().subscribe()
+    }
+
+    /// Runs until no caller waits.
+    async fn run_rounds(self) {
+        while let Some(callers) = self.begin_round() {
+            tokio::select! {
+                biased;
+                () = callers.closed() => {}
+                passed = timeout(BARRIER_TIMEOUT, self.catch_up()) => if passed == Ok(true) {
+                    callers.send_replace(());
+                }
+            }
+        }
+    }
+
+    fn begin_round(&self) -> Option<watch::Sender<()>> {
+        let mut next = self.next_round.lock();
+        let callers = next.take().filter(|callers| !callers.is_closed())?;
+        *next = Some(watch::Sender::default());
+        Some(callers)
+    }
+
+    async fn catch_up(&self) -> bool {
+        let Some(forward) = self.forward.load().upgrade() else {
+            return self.range.read_barrier().await.is_ok();
+        };
+        match forward.read_index(SYSTEM_RANGE).await {
+            Some(index) => self.range.wait_applied(index).await,
+            None => false,
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Keeps final answers from resting on an outdated catalog, by the [`Consistency`] of each request.
+//!
+//! If the barrier fails, the connection closes without a response. No error code makes all clients leave a member, but
+//! after a disconnect they look for leaders again.
+
+use crate::call::KafkaCall;
+use crate::response::RequestError;
+use crate::table::Consistency;
+use cluster::catalog::Unconfirmed;
+use kafka_protocol::messages::{ApiKey, FindCoordinatorResponse, InitProducerIdResponse, MetadataResponse};
+use kafka_protocol::protocol::Decodable;
+
+/// Runs before the handler of each request.
+pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
+    if call.api.consistency == Consistency::Confirmed {
+        Box::pin(call.catalog().confirm()).await?;
+    }
+    Ok(())
+}
+
+/// Runs after the handler. It fails if the handler has denied something that the current rights may allow.
+pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
+    let denied_by = call.peer.denied_by.lock().take();
+    if let Some(rights_version) = denied_by
+        && call.api.consistency != Consistency::Confirmed
+        && !Box::pin(call.catalog().confirms_denial(rights_version)).await
+    {
+        return Err(Unconfirmed.into());
+    }
+    Ok(())
+}
+
+/// Whether the connection closes after this framed response: it lacks a leader that a member with a majority may know.
+pub(crate) fn is_last(call: &KafkaCall, response: &[u8]) -> bool {
+    call.api.consistency == Consistency::Discovery
+        && call.broker().routes().members().no_majority.is_some()
+        && is_complete(call, response) != Some(true)
+}
+
+fn is_complete(call: &KafkaCall, response: &[u8]) -> Option<bool> {
+    let header = 8 + usize::from(call.api.response_header(call.version) > 0);
+    let body = &mut response.get(header..)?;
+    Some(match call.api.key {
+        ApiKey::Metadata => {
+            let topics = MetadataResponse::decode(body, call.version).ok()?.topics;
+            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            // A request without topics is for the controller.
+            !topics.is_empty() && topics.iter().all(|t| t.error_code == 0) && partitions.all(|p| p.error_code == 0)
+        }
+        ApiKey::FindCoordinator => {
+            let found = FindCoordinatorResponse::decode(body, call.version).ok()?;
+            found.error_code == 0 && found.coordinators.iter().all(|one| one.error_code == 0)
+        }
+        ApiKey::InitProducerId => InitProducerIdResponse::decode(body, call.version).ok()?.error_code == 0,
+        _ => false,
+    })
+}

@@ -1,0 +1,130 @@
+//! Keeps the results of statements from resting on an outdated catalog.
+
+use super::ScriptRun;
+use super::leader_retry::retry_without_leader;
+use super::outcome::Outcome;
+use super::rights::Rights;
+use super::start::partitions;
+use crate::ast::{Info, QueueAction, Statement, TopicName};
+use crate::error::{Code, ErrorKind};
+use crate::value::Value;
+use auth::{Action, access_rights};
+use broker::Broker;
+use cluster::catalog::{Topic, Unconfirmed};
+use futures::FutureExt;
+use std::sync::Arc;
+
+/// How current this member's catalog must be for a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Consistency {
+    /// The statement runs on the local view: it describes this member, or a partition's leader decides it.
+    Local,
+    /// The statement runs behind a read barrier.
+    Confirmed,
+    /// The same, but operators need it without a majority. If the barrier fails, the result says so.
+    Diagnostic,
+}
+
+fn consistency(statement: &Statement, rights: &Rights<'_>) -> Consistency {
+    let is_local = match statement {
+        Statement::Info(Info::Node | Info::Health) | Statement::Commit | Statement::Cancel => true,
+        Statement::Info(_) => return Consistency::Diagnostic,
+        Statement::Use { namespace, database } => rights.select(namespace.as_deref(), database.clone()).is_ok(),
+        Statement::Append { topic, .. } => rights.topic(topic, Action::Write).is_ok(),
+        Statement::Produce(record) => rights.topic(&record.topic, Action::Write).is_ok(),
+        Statement::Read(read) => may_read(rights, &read.topic, read.partition, read.consumer.as_deref()),
+        Statement::Queue(queue) => {
+            matches!(queue.action, QueueAction::Ack(_) | QueueAction::Nack { .. })
+                && may_read(rights, &queue.topic, queue.partition, Some(&queue.group))
+        }
+        Statement::Reset(_)
+        | Statement::Declare(_)
+        | Statement::Administer(_)
+        | Statement::Backup(_)
+        | Statement::Begin => false,
+    };
+    if is_local {
+        Consistency::Local
+    } else {
+        Consistency::Confirmed
+    }
+}
+
+/// Whether the local view has all that a read names, and allows it. A consumer that is no message group here may be one
+/// elsewhere.
+fn may_read(rights: &Rights<'_>, topic: &TopicName, partition: Option<u32>, group: Option<&str>) -> bool {
+    let Ok(topic) = rights.topic(topic, Action::Read) else {
+        return false;
+    };
+    let has_group = |group| {
+        let mut queues = rights.state.message_queues(topic.id, group);
+        queues.any(|queue| partition.is_none_or(|index| queue.partitions(topic).contains(&index)))
+            && rights.may_message_group(Action::Read, topic, group).is_ok()
+    };
+    partitions(topic, partition).is_ok() && group.is_none_or(has_group)
+}
+
+impl ScriptRun<'_> {
+    /// Runs a statement, behind a read barrier if it needs one.
+    pub(super) async fn confirmed_statement(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
+        let broker = &self.engine.broker;
+        let confirm = || broker.catalog().confirm().map(|view| view.map(drop)).boxed();
+        let consistency = self.consistency(&statement)?;
+        match (consistency, self.barrier) {
+            (Consistency::Confirmed, None | Some(Err(_))) => {
+                retry_without_leader(broker, || async { Ok(confirm().await?) }).await?;
+                self.barrier = Some(Ok(()));
+            }
+            (Consistency::Diagnostic, None) => self.barrier = Some(confirm().await),
+            _ => {}
+        }
+        let mut result = self.statement(statement).await;
+        if consistency == Consistency::Diagnostic && self.barrier != Some(Ok(())) {
+            match &mut result {
+                Ok(Outcome::Value(value)) => mark_unconfirmed(value),
+                Err(error) if is_final(error) => *error = Unconfirmed.into(),
+                _ => {}
+            }
+        }
+        result
+    }
+
+    fn consistency(&self, statement: &Statement) -> Result<Consistency, ErrorKind> {
+        let view = self.engine.broker.catalog().view();
+        let rights = Rights {
+            access: access_rights(&view, &self.caller.subject)?,
+            state: &view,
+            session: &self.session,
+            names: &self.engine.settings.kafka_names,
+            memory: &self.caller.answer,
+        };
+        Ok(consistency(statement, &rights))
+    }
+}
+
+fn is_final(error: &ErrorKind) -> bool {
+    matches!(error.code(), Code::Invalid | Code::Forbidden | Code::Conflict)
+}
+
+/// Marks an object, or each row of a list.
+fn mark_unconfirmed(value: &mut Value) {
+    match value {
+        Value::Object(fields) => drop(fields.insert("unconfirmed".to_owned(), Value::Bool(true))),
+        Value::Array(rows) => rows.iter_mut().for_each(mark_unconfirmed),
+        _ => {}
+    }
+}
+
+/// Lets the refusal of an append stand only if the topic still has the partitions and limits of `topic`.
+pub(super) async fn confirm_refusal(
+    broker: &Broker,
+    topic: &Arc<Topic>,
+    appended: Result<Outcome, ErrorKind>,
+) -> Result<Outcome, ErrorKind> {
+    if appended.as_ref().is_err_and(|error| error.code() == Code::Invalid)
+        && broker.catalog().confirm().boxed().await?.topic_by_id(topic.id) != Some(topic)
+    {
+        return Err(ErrorKind::Retry("the topic has changed".to_owned()));
+    }
+    appended
+}

@@ -1,0 +1,42 @@
+//! Keeps replies from resting on an outdated catalog. Redis clients retry no missing key or group.
+
+use crate::call::RespCall;
+use crate::decode::Command;
+use crate::errors::RespError;
+use crate::groups::knows_group;
+use crate::keys::Key;
+use crate::table::CommandKind;
+use crate::xread::XreadArguments;
+use auth::Action;
+use futures::FutureExt;
+
+/// Takes a read barrier on the catalog if the command needs one. The commands of producers and workers need it only if
+/// the local view would refuse them.
+pub(crate) async fn before(call: &RespCall<'_>, command: &Command) -> Result<(), RespError> {
+    use CommandKind::*;
+    let needs_barrier = match call.row.kind {
+        Exists | Type | Xgroup | Xinfo | Xlen | Xpending | Xrange | Xrevrange | Xtrim => true,
+        Xack | Xautoclaim | Xclaim => !knows_group(call, command.argument(1), command.argument(2)),
+        Xread | Xreadgroup => XreadArguments::parse(command).is_ok_and(|read| {
+            read.streams.iter().any(|(key, _)| match read.group {
+                Some((group, _)) => !knows_group(call, key, group),
+                None => !knows_stream(call, key),
+            })
+        }),
+        // `xadd` repeats its checks behind a barrier.
+        Xadd => false,
+        Auth | Client | Command | Discard | Echo | Evalsha | Exec | Hello | Info | Multi | Ping | Quit | Reset
+        | Script | Select | Set | Refused(_) => false,
+    };
+    if needs_barrier {
+        call.shared.broker.catalog().confirm().boxed().await?;
+    }
+    Ok(())
+}
+
+fn knows_stream(call: &RespCall<'_>, key: &[u8]) -> bool {
+    let Ok(Some(topic)) = call.topic(Action::Read, key) else {
+        return false;
+    };
+    Key::parse(key).is_ok_and(|key| key.stream_of(&topic).is_ok())
+}
