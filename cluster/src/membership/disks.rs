@@ -22,7 +22,8 @@ pub(super) fn successor(
     let ready = replicas.iter().filter(|(_, replica)| replica.voter && replica.ready());
     let may_lead = |node: &NodeId| state.member(*node).is_some_and(|member| member.coordinates());
     let candidates = ready.map(|(node, _)| *node).filter(may_lead);
-    let candidates: Vec<NodeId> = candidates.collect();
+    let (held_down, others): (Vec<NodeId>, _) = candidates.partition(|node| replicas[node].is_held_down);
+    let candidates = if others.is_empty() { held_down } else { others };
     // All ranges are handed over at once, so their ids spread them.
     let spread = || candidates.get(range.0 as usize % candidates.len().max(1)).copied();
     preferred.filter(|node| candidates.contains(node)).or_else(spread)

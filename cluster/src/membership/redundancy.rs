@@ -18,6 +18,8 @@ pub struct Replica {
     pub heard: bool,
     /// Whether it is stopping or half cut off, or its disk is full or slow. It then must not get leadership or a vote.
     pub declines: bool,
+    /// Whether it has lost a leadership recently. It then gets one only if the leader must go and no other voter is ready.
+    pub is_held_down: bool,
     /// Whether it is banned and silent. It will never vote again.
     pub gone: bool,
     /// Whether it knows of damaged records in this range.
@@ -123,6 +125,7 @@ pub fn replicas(
             near: report.is_caught_up() && !report.lacks_committed,
             heard: report.heard,
             declines: seen.stopping(node) || seen.disk(node) != DiskState::Sound,
+            is_held_down: false,
             gone: !report.heard && state.is_banned(node),
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),
             has_damaged_folder: own.is_some_and(|own| own.has_damaged_folder),

@@ -8,11 +8,11 @@ use super::connectivity::{are_connected, is_isolated};
 use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
 use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, StatusReport};
+use super::hold_down::HoldDowns;
 use super::identity::Identity;
 use super::in_sync::{NotInSync, SyncWatch};
 use super::listen::listen;
 use super::overview::{Overview, overview};
-use super::probation::Probation;
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
@@ -333,7 +333,7 @@ impl Membership {
             started,
             cadence: Cadence::new(),
             changes: Changes::default(),
-            probation: Probation::default(),
+            hold_downs: HoldDowns::default(),
             controller: None,
             proposals: JoinSet::new(),
         };
@@ -393,7 +393,9 @@ impl Membership {
         } else {
             work.controller = None;
         }
-        work.probation.observe(&seen, me);
+        let preferred = state.ranges().map(|row| (row.id, row.leader));
+        work.hold_downs
+            .observe(&seen, me, preferred.chain([(SYSTEM_RANGE, None)]));
         for range in store.host.running_ranges() {
             let (id, voters) = (range.id(), range.voters());
             range.set_isolated(is_isolated(&seen, me, &voters));
@@ -405,10 +407,19 @@ impl Membership {
             }
         }
         for (range, progress) in &led {
-            let replicas = replicas(me, *range, progress, &state, &seen);
+            let mut replicas = replicas(me, *range, progress, &state, &seen);
+            for (node, replica) in &mut replicas {
+                replica.is_held_down = work.hold_downs.applies_to(*node);
+            }
+            let mut start = |step: Step| {
+                if work.changes.consider(&store.host, *range, &step)
+                    && let Step::Transfer(to) = step
+                {
+                    work.hold_downs.expect(&seen, *range, to, progress.term + 1);
+                }
+            };
             if let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
-                work.changes.hurry(*range);
-                work.changes.consider(&store.host, *range, Step::Transfer(successor));
+                start(Step::Transfer(successor));
                 continue;
             }
             let goal = match *range {
@@ -417,10 +428,7 @@ impl Membership {
                     known.extend(progress.members.keys());
                     Some(system_goal(&state, &known, &seen))
                 }
-                range => range_goal(&state, range).map(|mut goal| {
-                    goal.leader.take_if(|preferred| work.probation.applies_to(*preferred));
-                    goal
-                }),
+                range => range_goal(&state, range),
             };
             let step = match &progress.joint {
                 // A leader was lost in the joint phase of a change. Until it completes, the range needs the previous
@@ -432,7 +440,7 @@ impl Membership {
                 |step: &Step| matches!(step, Step::AddLearner(_)) && *range != SYSTEM_RANGE && state.moves().is_paused;
             if let Some(step) = step.filter(|step| !is_paused(step)) {
                 work.cadence.note_change();
-                work.changes.consider(&store.host, *range, step);
+                start(step);
             }
         }
         if let Some(controller) = &mut work.controller {
@@ -457,7 +465,7 @@ struct LoopState {
     started: Instant,
     cadence: Cadence,
     changes: Changes,
-    probation: Probation,
+    hold_downs: HoldDowns,
     /// Set while this node leads the catalog.
     controller: Option<Controller>,
     proposals: JoinSet<()>,

@@ -47,6 +47,7 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     let voters: BTreeSet<NodeId> = members.iter().filter(|(_, m)| m.voter).map(|(node, _)| *node).collect();
     let heard = |node: &NodeId| members.get(node).is_some_and(|m| m.heard);
     let ready = |node: &NodeId| members.get(node).is_some_and(Replica::ready);
+    let is_held_down = |node: &&NodeId| members[node].is_held_down;
     // The other voters, if the range can do without this one.
     let without = |node: &NodeId| {
         let mut fewer = voters.clone();
@@ -76,14 +77,16 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
         if fewer.contains(&me) {
             return Some(Step::Voters(fewer));
         }
-        let mut successors = goal.leader.iter().chain(&goal.voters);
-        if let Some(to) = successors.find(|node| fewer.contains(node) && ready(node)) {
+        let successors = goal.leader.iter().chain(&goal.voters);
+        let successors = successors.filter(|node| fewer.contains(node) && ready(node));
+        if let Some(to) = successors.min_by_key(is_held_down) {
             return Some(Step::Transfer(*to));
         }
     }
     // A new leader may have completed the change that takes its own vote. It must not remove itself while it leads.
     if !voters.contains(&me) {
-        return voters.iter().find(|node| ready(node)).map(|to| Step::Transfer(*to));
+        let successors = voters.iter().filter(|node| ready(node));
+        return successors.min_by_key(is_held_down).map(|to| Step::Transfer(*to));
     }
     let idle =
         |(node, m): &(&NodeId, &Replica)| !m.voter && !goal.voters.contains(node) && !goal.learners.contains(node);
@@ -91,7 +94,7 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
         return Some(Step::RemoveLearner(*node));
     }
     let leader = goal.leader.filter(|leader| *leader != me && voters.contains(leader))?;
-    ready(&leader).then_some(Step::Transfer(leader))
+    (ready(&leader) && !members[&leader].is_held_down).then_some(Step::Transfer(leader))
 }
 
 #[cfg(test)]
@@ -176,6 +179,20 @@ mod tests {
             learners: BTreeSet::new(),
             leader: Some(NodeId(leader)),
         }
+    }
+
+    #[test]
+    fn a_member_that_is_held_down_leads_only_as_the_last_resort() {
+        let step = |held: &[u128], goal: Goal| {
+            let mut sim = Sim::of([1, 2, 3]);
+            for (node, member) in &mut sim.members {
+                member.is_held_down = held.contains(&node.0);
+            }
+            next_step(sim.me, &goal, &sim.members)
+        };
+        assert_eq!(step(&[2], goal([1, 2, 3], 2)), None);
+        assert_eq!(step(&[2], goal([2, 3], 2)), Some(Step::Transfer(NodeId(3))));
+        assert_eq!(step(&[2, 3], goal([2, 3], 2)), Some(Step::Transfer(NodeId(2))));
     }
 
     #[test]

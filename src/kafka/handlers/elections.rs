@@ -1,6 +1,6 @@
 //! ElectLeaders (43, KIP-183 and KIP-460): gives partitions to their preferred leaders now.
 //!
-//! Leaderships return by themselves, but not while the preferred member is on probation. All partitions of a range have
+//! Leaderships return by themselves, but not while the preferred member is held down. All partitions of a range have
 //! one leader, so those that were not named may move, too.
 
 use crate::access::Access;

@@ -77,11 +77,13 @@ fn links_that_drop_large_packets_count_as_broken() {
 
 #[test]
 #[ignore = "needs Python, Java, apt, nftables"]
-fn a_flapping_member_leads_again_only_after_its_probation() {
+fn a_flapping_member_leads_again_only_after_its_hold_down() {
     let mut network = Network::form();
     let mut clients = clients(BALANCER);
-    // Short outages first, so that the probation is far longer than the time for which the test looks.
+    // Short outages first, so that the hold-down is far longer than the time for which the test looks.
     for round in 0..3 {
+        network.restore();
+        clients.goes_on("the member leads");
         network.unplug_first();
         network
             .cluster
@@ -97,7 +99,7 @@ fn a_flapping_member_leads_again_only_after_its_probation() {
     clients.pass(Duration::from_secs(8));
     assert!(!network.leads(0));
     network.restore();
-    assert!(network.leads(0), "an operator can end the probation");
+    assert!(network.leads(0), "an operator can override the hold-down");
     finish("preferred election", &network, clients);
 }
 

@@ -22,6 +22,7 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
                 declines: bit(3),
                 has_damaged_records: bit(4),
                 has_damaged_folder: bit(5),
+                is_held_down: false,
                 gone: false,
             }
         });

@@ -19,7 +19,7 @@ pub const NAME: &str = "reachability";
 /// Milliseconds before the links break, in which a new store spreads its leaders.
 const CALM_MS: u64 = 8_000;
 const PROMISE_MS: u64 = 10_000;
-/// Milliseconds for which the leaders are then watched. Longer than the first probation.
+/// Milliseconds for which the leaders are then watched. Longer than the first hold-down.
 const WATCH_MS: u64 = 16_000;
 
 pub fn befall(world: &mut World, pattern: &LinkPattern, clients: &Clients) -> Result<(), Violation> {
