@@ -1,10 +1,13 @@
 //! The checker: finds violations in a history. It is a pure function, so each rule can be tested with a forged history.
 //!
 //! * Every acknowledged record is read once, in order, from any member, and no other records are.
+//! * Without idempotence a record may be read twice, but never behind its acknowledged copy.
 //! * An offset contains the same record for ever, whichever member returns it.
 //! * A partition has one leader per epoch, and a live member never reports an earlier epoch than before.
 //! * A group's committed offset never goes back, and an accepted commit is never lost.
 //! * After the last fault, everything works again.
+
+mod retries;
 
 use crate::history::{Event, Millis};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -31,6 +34,8 @@ pub enum HistoryViolation {
     Doubled { partition: i32, number: u64, offset: i64 },
     /// A record is read after a later one.
     Reordered { partition: i32, number: u64, after: u64 },
+    /// An attempt that a producer gave up was stored behind the acknowledged one.
+    StoredLate { partition: i32, number: u64, offset: i64 },
     /// A record is read that was never sent.
     NeverSent { partition: i32, number: u64, offset: i64 },
     /// A member does not return an offset below the end.
@@ -75,7 +80,7 @@ pub fn check(history: &[Event]) -> Vec<HistoryViolation> {
         return vec![HistoryViolation::NoBeginning];
     };
     let mut wrong = Vec::new();
-    for rule in [records, leaders, epochs, positions, liveness] {
+    for rule in [records, retries::order, leaders, epochs, positions, liveness] {
         wrong.extend(rule(history, &scene));
     }
     let mut counts = HashMap::new();
@@ -90,6 +95,7 @@ pub fn check(history: &[Event]) -> Vec<HistoryViolation> {
 struct Scene {
     members: Vec<u32>,
     partitions: i32,
+    without_idempotence: Vec<i32>,
     groups: Vec<String>,
 }
 
@@ -99,10 +105,12 @@ impl Scene {
             Event::Began {
                 members,
                 partitions,
+                without_idempotence,
                 groups,
             } => Some(Self {
                 members: members.clone(),
                 partitions: *partitions,
+                without_idempotence: without_idempotence.clone(),
                 groups: groups.clone(),
             }),
             _ => None,
@@ -211,8 +219,10 @@ fn whole(partition: i32, of: &Partition, scene: &Scene, wrong: &mut Vec<HistoryV
                 offset,
             });
         }
+        let is_copy = seen.insert(number, offset).is_some();
         match latest {
-            _ if seen.insert(number, offset).is_some() => wrong.push(HistoryViolation::Doubled {
+            _ if is_copy && scene.without_idempotence.contains(&partition) => {}
+            _ if is_copy => wrong.push(HistoryViolation::Doubled {
                 partition,
                 number,
                 offset,

@@ -20,6 +20,8 @@ pub enum Event {
     Began {
         members: Vec<u32>,
         partitions: i32,
+        /// The partitions whose producer is not idempotent.
+        without_idempotence: Vec<i32>,
         groups: Vec<String>,
     },
     /// A record was acknowledged. Each partition has its own producer, which numbers its records.
@@ -77,6 +79,8 @@ pub enum Event {
     Restarted { at: Millis, member: u32 },
     /// A fault begins or ends.
     Fault { at: Millis, text: String },
+    /// In this time, the link between the clients and a member was slow.
+    ClientsDelayed { from: Millis, to: Millis },
     /// The last fault has ended.
     Healed { at: Millis },
 }

@@ -6,13 +6,13 @@ use crate::history::{self, Event, Recorder};
 use crate::member::{self, Member, MemberSettings};
 use crate::net::Net;
 use crate::table::Table;
-use crate::work::{self, GROUP, Scene};
+use crate::work::{self, GROUP, Scene, WITHOUT_IDEMPOTENCE};
 use anyhow::{Context, ensure};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const PARTITIONS: i32 = 6;
+const PARTITIONS: i32 = 9;
 const CONSUMERS: u64 = 2;
 /// Deadline for starting the cluster, and for recovering after the last fault.
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -74,6 +74,7 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     recorder.add(&Event::Began {
         members: (0..plan.members as u32).collect(),
         partitions: PARTITIONS,
+        without_idempotence: WITHOUT_IDEMPOTENCE.into(),
         groups: vec![GROUP.into()],
     });
     let producers = work::producers(&scene)?;
@@ -83,6 +84,7 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     let end = Instant::now() + plan.length;
     let mut steps = 0;
     for step in Schedule::new(plan.seed, plan.members, plan.tools) {
+        let from = recorder.now();
         for fault in &step.faults {
             let at = recorder.now();
             eprintln!("{:>8} ms  {fault}", at);
@@ -101,6 +103,10 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
                 });
             }
             store.heal(*fault)?;
+            if let Fault::Slow { .. } = fault {
+                let to = recorder.now();
+                recorder.add(&Event::ClientsDelayed { from, to });
+            }
         }
         let at = recorder.now();
         recorder.add(&Event::Fault {

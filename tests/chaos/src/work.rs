@@ -1,8 +1,8 @@
-//! The clients of a run: idempotent producers, members of a consumer group that join and leave, and pollers of each
-//! member.
+//! The clients of a run: producers with and without idempotence, members of a consumer group that join and leave, and
+//! pollers of each member.
 
 use crate::client::MemberClient;
-use crate::history::{Event, Recorder};
+use crate::history::{Event, Millis, Recorder};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
@@ -21,6 +21,10 @@ use std::time::{Duration, Instant};
 pub const TOPIC: &str = "shop.orders.work";
 /// The consumer group.
 pub const GROUP: &str = "billing";
+/// The partitions whose producer is not idempotent.
+pub const WITHOUT_IDEMPOTENCE: [i32; 3] = [6, 7, 8];
+/// The request timeout of these producers. It is longer than the members' lease, and shorter than many faults.
+pub const RETRY_AFTER: Millis = 2500;
 /// Interval between records of a partition.
 const PACE: Duration = Duration::from_millis(20);
 const SIZE: usize = 300;
@@ -150,13 +154,17 @@ impl ProducerContext for Stored {
     }
 }
 
-/// Starts an idempotent producer for each partition.
+/// Starts a producer for each partition.
 pub fn producers(scene: &Scene) -> anyhow::Result<Workers> {
     let mut crew = Workers::new();
     for partition in 0..scene.partitions {
-        let producer: BaseProducer<Stored> = scene
-            .client()
-            .set("enable.idempotence", "true")
+        let is_idempotent = !WITHOUT_IDEMPOTENCE.contains(&partition);
+        let mut config = scene.client();
+        if !is_idempotent {
+            config.set("socket.timeout.ms", RETRY_AFTER.to_string());
+        }
+        let producer: BaseProducer<Stored> = config
+            .set("enable.idempotence", is_idempotent.to_string())
             .set("debug", "eos")
             .set("linger.ms", "5")
             .set("message.timeout.ms", DELIVERY.as_millis().to_string())
@@ -173,6 +181,10 @@ pub fn producers(scene: &Scene) -> anyhow::Result<Workers> {
                     Err((error, _)) => panic!("produce: {error}"),
                 }
                 producer.poll(PACE);
+                // `max.in.flight` counts for each connection, so it would not keep the order when the leader changes.
+                while !is_idempotent && producer.in_flight_count() > 0 {
+                    producer.poll(PACE);
+                }
             }
             // After this, undelivered records are reported as given up.
             let _ = producer.flush(DELIVERY);

@@ -10,6 +10,7 @@ fn good() -> Vec<Event> {
         Event::Began {
             members: vec![0, 1],
             partitions: 1,
+            without_idempotence: Vec::new(),
             groups: vec![group()],
         },
         acknowledged(10, 0, 0),
@@ -119,6 +120,47 @@ fn an_acknowledgement_without_an_offset_is_valid() {
         }
     }
     assert_eq!(check(&history), []);
+}
+
+/// A producer without idempotence has left these records. Record 0 was acknowledged at `at`, and both at `offsets`.
+fn retried(numbers: &[u64], at: u64, offsets: [i64; 2]) -> Vec<Event> {
+    let mut history = with_reads(numbers);
+    history.retain(|event| !matches!(event, Event::Acknowledged { .. }));
+    if let Event::Began {
+        without_idempotence, ..
+    } = &mut history[0]
+    {
+        without_idempotence.push(0);
+    }
+    history.extend([acknowledged(at, 0, offsets[0]), acknowledged(at + 1, 1, offsets[1])]);
+    history.push(position(80, numbers.len() as i64));
+    history
+}
+
+fn is_late(wrong: &HistoryViolation) -> bool {
+    matches!(wrong, HistoryViolation::StoredLate { number: 0, .. })
+}
+
+#[test]
+fn without_idempotence_a_copy_is_valid_only_before_the_acknowledged_one() {
+    assert_eq!(check(&retried(&[0, 0, 1], 5000, [1, 2])), []);
+    finds(&retried(&[0, 0, 1], 5000, [0, 2]), is_late);
+    finds(&retried(&[0, 1, 0], 5000, [0, 1]), is_late);
+    finds(&retried(&[0, 1, 0], 5000, [2, 1]), |wrong| {
+        matches!(wrong, HistoryViolation::Reordered { .. })
+    });
+}
+
+#[test]
+fn only_a_timeout_on_a_slow_link_excuses_a_late_copy() {
+    let delayed = |at, from| {
+        let mut history = retried(&[0, 1, 0], at, [0, 1]);
+        history.push(Event::ClientsDelayed { from, to: from + 100 });
+        history
+    };
+    assert_eq!(check(&delayed(5000, 0)), []);
+    finds(&delayed(5000, 6000), is_late);
+    finds(&delayed(100, 0), is_late);
 }
 
 #[test]
