@@ -204,6 +204,14 @@ impl Cluster {
         });
     }
 
+    /// Waits until no member's health names a problem but slow writes, which a busy machine has.
+    pub fn until_whole(&self) {
+        let all = Vec::from_iter(0..self.nodes.len());
+        self.wait_for("the store is whole", &all, "INFO FOR HEALTH", |health| {
+            health.matches("what: ").count() == health.matches("what: 'writes through").count()
+        });
+    }
+
     /// The statement that declares a node as the member `m<number>`.
     pub fn row(&self, number: usize) -> String {
         let row = format!(

@@ -44,6 +44,19 @@ impl Stream for Encrypted {
     }
 }
 
+/// Encodes a request with its length and header.
+pub fn request_frame(key: ApiKey, version: i16, correlation: i32, request: &impl Encodable) -> Result<Vec<u8>> {
+    let mut out = BytesMut::new();
+    RequestHeader::default()
+        .with_request_api_key(key as i16)
+        .with_request_api_version(version)
+        .with_correlation_id(correlation)
+        .with_client_id(Some(StrBytes::from_static_str("wire")))
+        .encode(&mut out, key.request_header_version(version))?;
+    request.encode(&mut out, version)?;
+    Ok([&(out.len() as u32).to_be_bytes(), &out[..]].concat())
+}
+
 impl Connection {
     /// Connects without TLS. `timeout` limits this, and each write.
     pub fn open(address: SocketAddr, timeout: Duration) -> Result<Self> {
@@ -57,11 +70,6 @@ impl Connection {
     /// Continues a connection with TLS.
     pub fn over(stream: Encrypted) -> Self {
         Self::new(Box::new(stream))
-    }
-
-    /// Closes the connection for requests. Answers still arrive.
-    pub fn stop_sending(&self) -> io::Result<()> {
-        self.stream.socket().shutdown(std::net::Shutdown::Write)
     }
 
     fn new(stream: Box<dyn Stream>) -> Self {
@@ -86,15 +94,7 @@ impl Connection {
     /// Sends a request, and returns its correlation id.
     pub fn send(&mut self, key: ApiKey, version: i16, request: &impl Encodable) -> Result<i32> {
         self.last_correlation += 1;
-        let mut out = BytesMut::new();
-        RequestHeader::default()
-            .with_request_api_key(key as i16)
-            .with_request_api_version(version)
-            .with_correlation_id(self.last_correlation)
-            .with_client_id(Some(StrBytes::from_static_str("wire")))
-            .encode(&mut out, key.request_header_version(version))?;
-        request.encode(&mut out, version)?;
-        self.send_frame(&out)?;
+        self.send_raw(&request_frame(key, version, self.last_correlation, request)?)?;
         Ok(self.last_correlation)
     }
 

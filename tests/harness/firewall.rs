@@ -43,6 +43,7 @@ impl Firewall {
         // Packets are dropped on arrival, so that their senders get no error.
         nft("add table ip test; \
              add chain ip test marks { type filter hook output priority 0; }; \
+             add chain ip test throttles { type filter hook output priority 1; }; \
              add chain ip test faults { type filter hook input priority 0; }");
         let mut firewall = Self { generation: 0 };
         firewall.begin_generation();
@@ -52,6 +53,14 @@ impl Firewall {
     /// The group id for member `number`, below 8. Clients may use the numbers that no member has.
     pub fn group(number: usize) -> u32 {
         (FIRST_GROUP + number) as u32
+    }
+
+    /// The script that starts a member with its group id, for [`Cluster::form_by`].
+    pub fn script(member: usize) -> String {
+        format!(
+            r#"exec setpriv --regid {} --keep-groups "$0" "$@""#,
+            Self::group(member)
+        )
     }
 
     fn begin_generation(&mut self) {
@@ -83,6 +92,32 @@ impl Firewall {
         self.drop_packets(&filters);
     }
 
+    /// Limits the traffic between a member and all others to `kilobits` per second in each direction. Excess packets wait
+    /// for up to 400 ms, and are then dropped. A test can call this once.
+    pub fn throttle(&self, cluster: &Cluster, member: usize, kilobits: u32) {
+        let tc = |arguments: &str| run(Command::new("tc").args(arguments.split(' ')));
+        // The queues must see packets of the size that a wire has.
+        run(Command::new("ip").args(["link", "set", "lo", "gso_max_segs", "1"]));
+        tc("qdisc add dev lo root handle 1: htb");
+        for (class, own_calls, other_calls) in [("1:1", "original", "sport"), ("1:2", "reply", "dport")] {
+            tc(&format!(
+                "class add dev lo parent 1: classid {class} htb rate {kilobits}kbit"
+            ));
+            tc(&format!(
+                "qdisc add dev lo parent {class} bfifo limit {}",
+                kilobits * 400 / 8
+            ));
+            for filter in [
+                format!("ct mark & 255 == {} ct direction {own_calls}", member + 1),
+                format!("tcp {other_calls} {}", cluster.peers[member]),
+            ] {
+                nft(&format!(
+                    "add rule ip test throttles {filter} meta priority set {class}"
+                ));
+            }
+        }
+    }
+
     /// Drops all packets to a port, or only those from the group with this number.
     pub fn close(&self, port: u16, from: Option<usize>) {
         let source = from.map_or_else(String::new, |from| format!("ct mark & 255 == {}", from + 1));
@@ -99,6 +134,6 @@ impl Firewall {
 
     /// Ends all faults.
     pub fn mend(&self) {
-        nft("flush chain ip test faults");
+        nft("flush chain ip test faults; flush chain ip test throttles");
     }
 }

@@ -24,11 +24,6 @@ impl Wire {
         Self(Connection::over(stream))
     }
 
-    /// See [`Connection::stop_sending`].
-    pub fn stop_sending(&self) {
-        self.0.stop_sending().expect("an open connection");
-    }
-
     /// Sends bytes as they are.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.0.send_raw(bytes).expect("the node takes bytes");

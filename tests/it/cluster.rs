@@ -1,12 +1,15 @@
 //! Stores of several members, which join, leave and fail.
 
 pub mod balancer;
+mod busy_host;
 mod chaos;
 mod coordinator_changes;
 mod failover;
 mod formation;
 mod forwarding;
 mod growth;
+#[cfg(target_os = "linux")]
+mod late;
 #[cfg(target_os = "linux")]
 mod links;
 mod lost_disk;

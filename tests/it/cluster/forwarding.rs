@@ -6,10 +6,9 @@ use bytes::Bytes;
 use harness::cluster::Cluster;
 use harness::install;
 use harness::program::try_piped;
-use harness::wait::{TIMEOUT, until};
+use harness::wait::TIMEOUT;
 use harness::wire::Wire;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use rdkafka::config::ClientConfig;
@@ -319,33 +318,4 @@ fn read_back(bootstrap: &str, topic: &str) {
             assert_eq!(message.offset(), i64::from(sequence));
         }
     }
-}
-
-/// Regression: such a commit arrived after a cut was mended, and undid those that the client had made since.
-#[test]
-#[ignore = "slow"]
-fn a_commit_whose_client_has_disconnected_is_not_forwarded() {
-    let cluster = Cluster::form(MEMBERS);
-    cluster.define_topic("late", 1);
-    let topic = OffsetCommitRequestTopic::default()
-        .with_name(StrBytes::from_string(name("late")).into())
-        .with_partitions(vec![OffsetCommitRequestPartition::default()]);
-    let request = OffsetCommitRequest::default()
-        .with_group_id(StrBytes::from("g").into())
-        .with_topics(vec![topic]);
-    let code = |answer: OffsetCommitResponse| answer.topics[0].partitions[0].error_code;
-    until("only the coordinator takes it", || {
-        let codes = cluster.nodes.iter().map(|node| {
-            let mut wire = Wire::connect(node.kafka);
-            until("the member takes other commits", || {
-                code(wire.call(ApiKey::OffsetCommit, 8, &request)) == 0
-            });
-            node.signal(libc::SIGSTOP);
-            let sent = wire.send(ApiKey::OffsetCommit, 8, &request);
-            wire.stop_sending();
-            node.signal(libc::SIGCONT);
-            code(wire.receive(ApiKey::OffsetCommit, 8, sent))
-        });
-        codes.filter(|code| *code == 0).count() == 1
-    });
 }

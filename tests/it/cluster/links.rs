@@ -2,6 +2,7 @@
 
 mod network;
 mod patterns;
+mod pauses;
 mod two_networks;
 
 use super::balancer::TOPIC;
@@ -22,7 +23,7 @@ use std::time::Duration;
 fn finish(what: &str, network: &Network, mut clients: Watch) {
     println!("{what}: {}", clients.longest_waits());
     network.firewall.mend();
-    network.until_whole();
+    network.cluster.until_whole();
     assert_eq!(clients.finish(), Ok(()));
 }
 
@@ -93,7 +94,7 @@ fn a_flapping_member_leads_again_only_after_its_hold_down() {
         clients.pass(Duration::from_secs(2));
         clients.goes_on("a member is unplugged");
         network.firewall.mend();
-        network.until_whole();
+        network.cluster.until_whole();
         println!("outage {round}: {}", clients.longest_waits());
     }
     clients.pass(Duration::from_secs(8));

@@ -4,6 +4,14 @@ use harness::wait::TIMEOUT;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+pub(crate) fn encode_command(arguments: &[&str]) -> String {
+    let mut out = format!("*{}\r\n", arguments.len());
+    for argument in arguments {
+        out += &format!("${}\r\n{argument}\r\n", argument.len());
+    }
+    out
+}
+
 pub(crate) struct Wire<S> {
     pub(super) stream: S,
 }
@@ -21,11 +29,7 @@ impl Wire<TcpStream> {
 impl<S: Read + Write> Wire<S> {
     /// Sends a command. An error means that the node closed the connection.
     pub(crate) fn send(&mut self, arguments: &[&str]) -> std::io::Result<()> {
-        let mut out = format!("*{}\r\n", arguments.len());
-        for argument in arguments {
-            out += &format!("${}\r\n{argument}\r\n", argument.len());
-        }
-        self.stream.write_all(out.as_bytes())?;
+        self.stream.write_all(encode_command(arguments).as_bytes())?;
         self.stream.flush()
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use differential::batch::Codec as Compression;
 use harness::process::Process;
-use harness::wait::TIMEOUT;
+use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -73,6 +73,18 @@ pub fn until_led(wire: &mut Wire, name: &str) {
         assert!(start.elapsed() < TIMEOUT, "{name} is never led: {topic:?}");
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Gives each partition to its preferred leader, even if that member is held down.
+pub fn elect_preferred_leaders(node: &Process) {
+    let request = ElectLeadersRequest::default().with_topic_partitions(None);
+    until("the preferred members lead", || {
+        let response = Wire::connect(node.kafka).ask(ApiKey::ElectLeaders, 2, &request);
+        response.is_some_and(|response: ElectLeadersResponse| {
+            let mut topics = response.replica_election_results.iter();
+            response.error_code == 0 && topics.all(|topic| topic.partition_result.is_empty())
+        })
+    });
 }
 
 pub fn batch_of(timestamps: &[i64], compression: Compression) -> Bytes {

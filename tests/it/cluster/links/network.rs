@@ -3,13 +3,12 @@
 use crate::cluster::balancer::PARTITIONS;
 use crate::cluster::balancer::haproxy::{self, Balancer, MemberPorts};
 use crate::cluster::balancer::watch::Watch;
+use crate::support::requests::elect_preferred_leaders;
 use harness::cluster::Cluster;
 use harness::firewall::{Firewall, Loss};
 use harness::install;
 use harness::process::Process;
 use harness::wait::until;
-use harness::wire::Wire;
-use kafka_protocol::messages::{ApiKey, ElectLeadersRequest, ElectLeadersResponse};
 
 pub const ALL: [usize; 3] = [0, 1, 2];
 /// The links of member 0, in both directions.
@@ -32,8 +31,8 @@ impl Network {
         let (haproxy, ..) = (haproxy::command(), install::python(), install::java());
         let firewall = Firewall::enter();
         let scripts = ALL.map(|member| {
-            let (group, port) = (Firewall::group(member), OUTSIDE_PORTS[member]);
-            format!(r#"exec setpriv --regid {group} --keep-groups "$0" "$@" --kafka outside=127.0.0.1:{port}"#)
+            let (script, port) = (Firewall::script(member), OUTSIDE_PORTS[member]);
+            format!("{script} --kafka outside=127.0.0.1:{port}")
         });
         let advertised = format!("outside={BALANCER}");
         let arguments = [
@@ -88,27 +87,11 @@ impl Network {
         }
     }
 
-    /// Waits until health names no problem but slow writes, which a busy machine has.
-    pub fn until_whole(&self) {
-        self.cluster
-            .wait_for("the store is whole", &ALL, "INFO FOR HEALTH", |health| {
-                health.matches("what: ").count() == health.matches("what: 'writes through").count()
-            });
-    }
-
     /// Ends all faults, and gives each member its leaderships back.
     pub fn restore(&self) {
         self.firewall.mend();
-        self.until_whole();
-        until("each member leads", || {
-            let request = ElectLeadersRequest::default().with_topic_partitions(None);
-            let answer: ElectLeadersResponse =
-                Wire::connect(self.cluster.nodes[0].kafka).call(ApiKey::ElectLeaders, 2, &request);
-            answer
-                .replica_election_results
-                .iter()
-                .all(|topic| topic.partition_result.is_empty())
-        });
+        self.cluster.until_whole();
+        elect_preferred_leaders(&self.cluster.nodes[0]);
     }
 }
 

@@ -108,5 +108,5 @@ fn open_connections_outlive_a_short_outage_while_new_ones_fail() {
         outages().iter().zip(before).all(|(now, before)| *now > before)
     });
     nodes[0].signal(libc::SIGCONT);
-    network.until_whole();
+    network.cluster.until_whole();
 }

@@ -40,7 +40,7 @@ fn a_group_spans_two_networks_and_a_rolling_restart() {
     for member in ALL {
         assert!(network.cluster.nodes[member].terminate().success());
         network.cluster.nodes[member].restart();
-        network.until_whole();
+        network.cluster.until_whole();
         // This fails for a record that is skipped or read twice, and for a partition that has moved.
         consumers
             .iter()

@@ -1,0 +1,56 @@
+//! The late produce with stock parts: haproxy closes the connections of a frozen member, and librdkafka retries.
+
+use super::client::{self, TOPIC, value};
+use super::store::other_than;
+use crate::cluster::balancer::haproxy::{self, Balancer, MemberPorts};
+use harness::cluster::Cluster;
+use harness::daemon::free_port;
+use harness::wait::{TIMEOUT, until};
+use rdkafka::ClientConfig;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+
+/// Each producer writes this number, and has one record in flight.
+fn write(producers: &[BaseProducer], number: u64) {
+    let value = value(number);
+    for producer in producers {
+        let record = BaseRecord::<(), str>::to(TOPIC).payload(&value);
+        producer.send(record).expect("room in the queue");
+    }
+    for producer in producers {
+        producer.flush(2 * TIMEOUT).expect("the record is delivered");
+    }
+}
+
+#[test]
+#[ignore = "needs apt"]
+fn librdkafka_without_idempotence_keeps_its_order_behind_haproxy() {
+    let (command, port) = (haproxy::command(), free_port());
+    let address = format!("127.0.0.1:{port}");
+    let arguments = ["--kafka-advertise", &address, "--proxy-protocol-from", haproxy::SOURCE];
+    let cluster = Cluster::form_with_arguments(3, &arguments);
+    cluster.define_topic("late", 1);
+    cluster.until_whole();
+    let ports = std::array::from_fn(|member| MemberPorts {
+        kafka: cluster.nodes[member].kafka,
+        http: cluster.nodes[member].http,
+    });
+    let _balancer = Balancer::start(command, ports, port);
+    let follower = &cluster.nodes[other_than(cluster.leading_members("late")[0])];
+    let mut producers = Vec::new();
+    until("a producer writes through the follower", || {
+        let producer = ClientConfig::new().set("bootstrap.servers", &address).create();
+        producers.push(producer.expect("a producer"));
+        write(&producers, 0);
+        let received = || follower.metric("tessaridb_kafka_received_bytes_total");
+        let before = received();
+        write(&producers, 0);
+        received() > before
+    });
+
+    follower.freeze();
+    write(&producers, 1);
+    write(&producers, 2);
+    follower.signal(libc::SIGCONT);
+    cluster.until_whole();
+    assert_eq!(client::append_and_read(follower, 3), [0, 1, 2, 3]);
+}
