@@ -1,4 +1,4 @@
-//! Measures how long clients wait for a silent or slow leader. docs/operate/networks.md has the results.
+//! Measures how long clients wait for a silent or slow leader.
 //!
 //! ```text
 //! cargo test --release --test it -- links::pauses --ignored --nocapture --test-threads 1
