@@ -10,6 +10,7 @@
 mod activity;
 mod answer_memory;
 mod limits;
+mod listen;
 mod memory;
 mod port;
 mod proxy;
@@ -21,6 +22,7 @@ mod response_memory;
 mod stream;
 
 pub use limits::PortLimits;
+pub use listen::{ListenSocket, SimulatedConnection};
 pub use memory::MemoryBudget;
 
 pub use activity::{ConnectionActivity, EvictionGuard, HeldRequest};

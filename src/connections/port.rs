@@ -2,6 +2,7 @@
 
 use super::activity::ConnectionActivity;
 use super::limits::PortLimits;
+use super::listen::{Accepted, ListenSocket};
 use super::proxy::{ProxyError, ProxyReader};
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
@@ -97,14 +98,14 @@ struct Listener<P> {
 impl Port {
     /// Serves the connections that `listener` accepts and `acceptor` opens. Needs a tokio runtime.
     pub fn open(listener: TcpListener, acceptor: Acceptor, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
-        Self::open_all(vec![(listener, acceptor)], protocol, limits)
+        Self::open_all(vec![(ListenSocket::Tcp(listener), acceptor)], protocol, limits)
     }
 
     /// The same for several listeners, which share the limits.
-    pub fn open_all(sockets: Vec<(TcpListener, Acceptor)>, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
+    pub fn open_all(sockets: Vec<(ListenSocket, Acceptor)>, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
         let registry = Arc::new(ConnectionRegistry::new(limits));
         let (connections, closing) = (TaskTracker::new(), CancellationToken::new());
-        let address = sockets.first().and_then(|(socket, _)| socket.local_addr().ok());
+        let address = sockets.first().and_then(|(socket, _)| socket.local_addr());
         let listeners = join_all(sockets.into_iter().enumerate().map(|(index, (socket, acceptor))| {
             let listener = Listener {
                 index,
@@ -187,7 +188,7 @@ impl Drop for Port {
 }
 
 impl<P: Protocol> Listener<P> {
-    async fn accept_all(self: Arc<Self>, listener: TcpListener) {
+    async fn accept_all(self: Arc<Self>, mut listener: ListenSocket) {
         let tenures = &self.registry.limits.tenures;
         let mut tenure = tenures.current();
         loop {
@@ -195,9 +196,9 @@ impl<P: Protocol> Listener<P> {
                 biased;
                 () = tenure.ended() => {
                     let next = tenures.current();
-                    self.accept_queued(&listener, &tenure).map(|()| tenure = next)
+                    self.accept_queued(&mut listener, &tenure).map(|()| tenure = next)
                 }
-                accepted = listener.accept() => accepted.map(|(stream, remote)| self.accept(stream, remote, &tenure)),
+                accepted = listener.accept() => accepted.map(|accepted| self.accept(accepted, &tenure)),
             };
             if let Err(error) = accepted {
                 // No file descriptor is left, or the client disconnected before the accept. Neither ends the port.
@@ -210,24 +211,30 @@ impl<P: Protocol> Listener<P> {
     }
 
     /// Empties the accept queue. The kernel fills it also while the process is frozen, so it belongs to the ended tenure.
-    fn accept_queued(self: &Arc<Self>, listener: &TcpListener, ended: &Tenure) -> io::Result<()> {
+    fn accept_queued(self: &Arc<Self>, listener: &mut ListenSocket, ended: &Tenure) -> io::Result<()> {
         for _ in 0..MAX_QUEUED {
-            let Some((stream, remote)) = try_accept(listener)? else {
+            let Some(accepted) = listener.try_accept()? else {
                 break;
             };
-            self.accept(stream, remote, ended);
+            self.accept(accepted, ended);
         }
         Ok(())
     }
 
-    fn accept(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr, tenure: &Tenure) {
+    fn accept(self: &Arc<Self>, accepted: Accepted, tenure: &Tenure) {
         let origin = Origin::client(tenure.clone());
+        let (stream, remote) = match accepted {
+            Accepted::Tcp(stream, remote) => (stream, remote),
+            Accepted::Simulated(new) => {
+                return self.admit(ClientStream::Simulated(new.stream), new.remote, new.local, origin);
+            }
+        };
         match configure_socket(&stream, self.registry.limits.send_buffer) {
             Ok(local) if self.proxy.is_proxy(remote) => {
                 self.connections
                     .spawn(self.clone().admit_proxied(stream, remote, local, origin));
             }
-            Ok(local) => self.admit(stream, remote, local, origin),
+            Ok(local) => self.admit(ClientStream::Plain(stream), remote, local, origin),
             Err(error) => tracing::debug!(%remote, %error, "{} broke right after the accept", P::CONNECTION),
         }
     }
@@ -244,8 +251,10 @@ impl<P: Protocol> Listener<P> {
             .stopping()
             .run_until_cancelled(self.proxy.read(&mut stream));
         match header.await {
-            Some(Ok(Some(client))) => self.admit(stream, client.source, client.destination, origin),
-            Some(Ok(None)) => self.admit(stream, remote, local, origin),
+            Some(Ok(Some(client))) => {
+                self.admit(ClientStream::Plain(stream), client.source, client.destination, origin)
+            }
+            Some(Ok(None)) => self.admit(ClientStream::Plain(stream), remote, local, origin),
             Some(Err(error @ ProxyError::Closed(_))) => self.log(remote, None, &error),
             Some(Err(error)) => self.log(remote, Some(CloseReason::ProxyHeader), &error),
             None => {}
@@ -253,7 +262,7 @@ impl<P: Protocol> Listener<P> {
     }
 
     /// Serves a connection in its own task, unless it exceeds a limit.
-    fn admit(self: &Arc<Self>, stream: TcpStream, remote: SocketAddr, local: SocketAddr, origin: Origin) {
+    fn admit(self: &Arc<Self>, stream: ClientStream, remote: SocketAddr, local: SocketAddr, origin: Origin) {
         let close = self.closing.child_token();
         let is_admitted = !self.acceptor.is_tls() && self.protocol.allows_anonymous();
         let activity = Arc::new(ConnectionActivity::new(is_admitted));
@@ -264,9 +273,11 @@ impl<P: Protocol> Listener<P> {
                 self.registry
                     .log
                     .log_limited(|more| tracing::warn!(%remote, more, ?why, "{} refused: too many", P::CONNECTION));
-                if !self.acceptor.is_tls() {
+                if !self.acceptor.is_tls()
+                    && let ClientStream::Plain(plain) = &stream
+                {
                     // The socket may take only a part of it.
-                    let _ = SockRef::from(&stream).send(P::FULL);
+                    let _ = SockRef::from(plain).send(P::FULL);
                 }
                 return;
             }
@@ -285,13 +296,18 @@ impl<P: Protocol> Listener<P> {
     /// Opens and serves a connection, until it ends or `close` is cancelled.
     async fn serve(
         &self,
-        stream: TcpStream,
+        stream: ClientStream,
         remote: SocketAddr,
         local: LocalEnd,
         activity: Arc<ConnectionActivity>,
         close: CancellationToken,
     ) {
-        let opening = self.protocol.stopping().run_until_cancelled(self.acceptor.open(stream));
+        let opening = self.protocol.stopping().run_until_cancelled(async {
+            match stream {
+                ClientStream::Plain(plain) => self.acceptor.open(plain).await,
+                open => Ok(open),
+            }
+        });
         let mut stream = match close.run_until_cancelled(opening).await.flatten() {
             Some(Ok(stream)) => stream,
             Some(Err(error)) => {
@@ -318,13 +334,13 @@ impl<P: Protocol> Listener<P> {
         if let Some(ended) = close.run_until_cancelled(Box::pin(served)).await {
             self.log(remote, P::reason(&ended), &ended);
         } else if activity.is_evicted()
-            && let (ClientStream::Left(plain), (_, 0)) = (&stream, activity.bytes())
+            && let (ClientStream::Plain(plain), (_, 0)) = (&stream, activity.bytes())
         {
             // No response has begun, so the client can learn the reason. It may be gone.
             let _ = SockRef::from(plain).send(P::FULL);
         }
         Origin::current().wait_for_fences().await;
-        if let ClientStream::Right(encrypted) = &mut stream {
+        if let ClientStream::Tls(encrypted) = &mut stream {
             tls::send_close_notify(encrypted);
         }
     }
@@ -339,17 +355,6 @@ impl<P: Protocol> Listener<P> {
             .log
             .log_limited(|more| tracing::warn!(%remote, more, "{} closed: {what}", P::CONNECTION));
     }
-}
-
-/// Takes a queued connection. It asks the kernel, because the runtime may not have noticed one yet.
-fn try_accept(listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr)>> {
-    let (socket, remote) = match SockRef::from(listener).accept() {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
-        accepted => accepted?,
-    };
-    socket.set_nonblocking(true)?;
-    let remote = remote.as_socket().ok_or(io::ErrorKind::InvalidData)?;
-    Ok(Some((TcpStream::from_std(socket.into())?, remote)))
 }
 
 /// Closes idle and stalled connections, for ever.

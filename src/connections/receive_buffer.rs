@@ -20,7 +20,8 @@ const LARGE_BYTES: usize = 4 << 20;
 /// The receive buffer of a client's socket.
 #[derive(Debug)]
 pub struct ReceiveBuffer<'a> {
-    socket: BorrowedFd<'a>,
+    /// `None` in a simulation.
+    socket: Option<BorrowedFd<'a>>,
     /// While the buffer is small: the bytes that were read since the last slow request.
     fast_bytes: Option<usize>,
 }
@@ -32,11 +33,12 @@ impl<'a> ReceiveBuffer<'a> {
     /// The stream's socket must stay open for `'a`.
     pub unsafe fn of(stream: &ClientStream) -> Self {
         let socket = match stream {
-            ClientStream::Left(plain) => plain,
-            ClientStream::Right(encrypted) => encrypted.get_ref().0,
+            ClientStream::Plain(plain) => Some(plain),
+            ClientStream::Tls(encrypted) => Some(encrypted.get_ref().0),
+            ClientStream::Simulated(_) => None,
         };
         // SAFETY: the caller keeps it open.
-        let socket = unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) };
+        let socket = socket.map(|socket| unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) });
         Self {
             socket,
             fast_bytes: None,
@@ -53,7 +55,8 @@ impl<'a> ReceiveBuffer<'a> {
         };
         let size = if was_small { LARGE_BYTES } else { SMALL_BYTES };
         if self.fast_bytes.is_some() != was_small
-            && let Err(error) = SockRef::from(&self.socket).set_recv_buffer_size(size)
+            && let Some(socket) = &self.socket
+            && let Err(error) = SockRef::from(socket).set_recv_buffer_size(size)
         {
             tracing::debug!(%error, size, "can't resize the receive buffer of a throttled client");
         }
@@ -70,7 +73,7 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.set_recv_buffer_size(1 << 20).unwrap();
         let mut buffer = ReceiveBuffer {
-            socket: socket.as_fd(),
+            socket: Some(socket.as_fd()),
             fast_bytes: None,
         };
         for pause in pauses {

@@ -157,7 +157,7 @@ impl Protocol for HttpPort {
         _local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> HttpEnd {
-        if let ClientStream::Left(plain) = stream {
+        if let ClientStream::Plain(plain) = stream {
             let first = timeout(HEAD_TIMEOUT, tls::speaks_tls(plain));
             match self.stopping.run_until_cancelled(first).await {
                 Some(Ok(Some(false))) => {}

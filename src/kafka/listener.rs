@@ -1,8 +1,8 @@
 //! The listeners of the Kafka port. Clients on different networks need different addresses of the same members, so each
 //! client gets those of the listener that it has connected to (KIP-103).
 
+use connections::ListenSocket;
 use tls::Acceptor;
-use tokio::net::TcpListener;
 
 /// What a listener tells its clients. The default is the unnamed listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct BoundListener {
     /// What it tells its clients.
     pub listener: Listener,
     /// Accepts its connections.
-    pub socket: TcpListener,
+    pub socket: ListenSocket,
     /// Opens them, with or without TLS.
     pub acceptor: Acceptor,
 }
@@ -42,10 +42,10 @@ pub struct BoundListener {
 #[cfg(test)]
 impl BoundListener {
     /// The unnamed listener alone, without TLS.
-    pub(crate) fn only(socket: TcpListener) -> Vec<Self> {
+    pub(crate) fn only(socket: tokio::net::TcpListener) -> Vec<Self> {
         vec![Self {
             listener: Listener::default(),
-            socket,
+            socket: ListenSocket::Tcp(socket),
             acceptor: Acceptor::plain(),
         }]
     }

@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
-use storage::tasks;
+use storage::{tasks, threads};
 use tls::ClientStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -60,7 +60,9 @@ impl KafkaServer {
             memory: limits.budget.memory.clone(),
             answers: limits.budget.answers.clone(),
             metrics: KafkaMetrics::default(),
-            validators: Semaphore::new(std::thread::available_parallelism().map_or(1, |n| n.get())),
+            validators: Semaphore::new(threads::parallelism(
+                std::thread::available_parallelism().map_or(1, usize::from),
+            )),
             large_validations: Semaphore::new(1),
             sessions: FetchSessions::new(config.fetch_sessions),
             share_room: Default::default(),
@@ -117,12 +119,12 @@ impl Protocol for KafkaContext {
         // SAFETY: the stream is borrowed for this whole call, which only reads and writes it.
         let buffer = unsafe { ReceiveBuffer::of(stream) };
         match stream {
-            ClientStream::Left(plain) => {
+            ClientStream::Plain(plain) => {
                 let (source, sink) = plain.split();
                 connection::serve(source, sink, buffer, self, peer, activity).await
             }
-            ClientStream::Right(encrypted) => {
-                let (source, sink) = tokio::io::split(&mut **encrypted);
+            ClientStream::Tls(_) | ClientStream::Simulated(_) => {
+                let (source, sink) = tokio::io::split(stream);
                 connection::serve(source, sink, buffer, self, peer, activity).await
             }
         }

@@ -6,11 +6,11 @@ use partition_log::Piece;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use storage::fs::File;
+use tls::ClientStream;
 #[cfg(target_os = "linux")]
 use tokio::io::Interest;
 use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpStream, tcp};
-use tokio_rustls::server::TlsStream;
 
 /// Maximum number of slices per vectored write.
 const MAX_SLICES: usize = 64;
@@ -42,7 +42,7 @@ impl ResponseSink for tcp::WriteHalf<'_> {
         if !file.is_cached(position, len as u64) {
             let file = file.clone();
             let warm = move || file.preload(position, len as u64);
-            tokio::task::spawn_blocking(warm).await.map_err(io::Error::other)?;
+            storage::threads::blocking(warm).await.map_err(io::Error::other)?;
         }
         let stream: &TcpStream = self.as_ref();
         let send = || Ok(rustix::fs::sendfile(stream, from, Some(&mut { position }), len)?);
@@ -51,7 +51,7 @@ impl ResponseSink for tcp::WriteHalf<'_> {
 }
 
 /// TLS must encrypt each byte in this process, so files are read in pieces of limited size.
-impl ResponseSink for WriteHalf<&mut TlsStream<TcpStream>> {}
+impl ResponseSink for WriteHalf<&mut ClientStream> {}
 
 /// Writes one buffer.
 pub(crate) async fn write_buffer<S: ResponseSink>(
@@ -152,7 +152,7 @@ async fn send<S: ResponseSink>(
                     let mut buffer = vec![0; want];
                     file.read_exact_at(&mut buffer, at).map(|()| buffer)
                 };
-                let buffer = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
+                let buffer = storage::threads::blocking(read).await.map_err(io::Error::other)??;
                 write_all(sink, &mut &buffer[..], activity).await?;
                 want
             }

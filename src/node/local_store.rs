@@ -203,7 +203,10 @@ impl LocalStore {
     }
 
     /// Waits until this node has the current catalog.
-    pub(super) async fn catch_up(&self, reason: &NotReadyReason) -> anyhow::Result<()> {
+    ///
+    /// # Errors
+    /// The node was dropped from its store, or no longer writes.
+    pub async fn catch_up(&self, reason: &NotReadyReason) -> anyhow::Result<()> {
         let Some(links) = &self.links else { return Ok(()) };
         tokio::select! {
             caught_up = while_writing(&self.host, catch_up(self.broker.catalog(), self.id, reason)) => caught_up,

@@ -3,7 +3,7 @@
 use super::folder::Folder;
 use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
-use super::{Node, advertise, descriptors, name_check, settings};
+use super::{LocalStore, Node, advertise, descriptors, name_check, settings};
 use crate::config::{Config, Credentials, Listen, PerListener};
 use crate::node::commands::check;
 use crate::node::folder::{adoption, ballast};
@@ -235,7 +235,7 @@ impl ClientPorts {
         let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
         all.for_each(|port| node.load.add_port(port.traffic()));
         if let Some(server) = self.http.take() {
-            let readiness = node.readiness(ready.subscribe());
+            let readiness = node.store.readiness(ready.subscribe());
             let named = vec![node.named_collector(config.metrics_partitions)];
             let console = settings::console(config)?;
             server.set_ready(engine.clone(), auth.clone(), console, readiness, collectors, named);
@@ -280,12 +280,14 @@ impl Node {
         }
         Ok(())
     }
+}
 
+impl LocalStore {
     /// The answer of `/ready`. `serving` is true while all ports are open. A node with a full disk is ready, unless
     /// the other members can do without it: consumers can continue, and so can requests that free space.
-    fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
-        let (broker, host) = (self.broker.clone(), self.store.host.clone());
-        let membership = self.store.links.as_ref().map(|links| links.membership.clone());
+    pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
+        let (broker, host) = (self.broker.clone(), self.host.clone());
+        let membership = self.links.as_ref().map(|links| links.membership.clone());
         Arc::new(move |wanted| {
             let members = broker.routes().members();
             let disk = match host.disk_state() {
@@ -329,7 +331,7 @@ fn kafka_listeners(
                 port: socket.local_addr()?.port(),
                 is_tls: tls.is_some(),
             },
-            socket: listen(socket)?,
+            socket: connections::ListenSocket::Tcp(listen(socket)?),
             acceptor: acceptor(tls, None)?,
         })
     };

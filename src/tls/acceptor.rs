@@ -1,16 +1,12 @@
 //! Opens the accepted connections of a port: plain, or with a TLS handshake.
 
+use crate::ClientStream;
 use futures::FutureExt;
 use std::io;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_util::either::Either;
-
-/// A connection that an [`Acceptor`] opened: left is plain, right is TLS. The TLS session may buffer written bytes
-/// until a flush.
-pub type ClientStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// First byte of a TLS record that begins a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
@@ -53,13 +49,13 @@ impl Acceptor {
     /// The connection is to be closed.
     pub async fn open(&self, stream: TcpStream) -> Result<ClientStream, AcceptError> {
         let Some(acceptor) = &self.0 else {
-            return Ok(ClientStream::Left(stream));
+            return Ok(ClientStream::Plain(stream));
         };
         // Read the first byte before anything is allocated: a silent connection costs a socket and a task only.
         match speaks_tls(&stream).await {
             None => Err(AcceptError::Closed),
             Some(true) => match Box::pin(acceptor.accept(stream)).await {
-                Ok(stream) => Ok(ClientStream::Right(Box::new(stream))),
+                Ok(stream) => Ok(ClientStream::Tls(Box::new(stream))),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(AcceptError::Closed),
                 Err(error) => Err(AcceptError::Handshake(error)),
             },

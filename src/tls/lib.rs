@@ -13,13 +13,15 @@ mod acceptor;
 mod certificates;
 mod expiry;
 pub mod issue;
+mod stream;
 
 #[cfg(test)]
 mod tests;
 
-pub use acceptor::{AcceptError, Acceptor, ClientStream, send_close_notify, speaks_tls};
+pub use acceptor::{AcceptError, Acceptor, send_close_notify, speaks_tls};
 pub use certificates::{CertificateError, CertificatePaths, MAX_FILE_BYTES};
 pub use expiry::Expiry;
+pub use stream::{ClientStream, SimulatedStream};
 
 use certificates::{Certificates, FromFiles, Reload};
 use cluster::peer::{PeerCredentials, Transport};

@@ -61,7 +61,7 @@ async fn shown(server_tls: &Acceptor, dir: &Path, name: &'static str) -> io::Res
     })
     .await;
     if shown.is_ok() {
-        assert!(matches!(served, Ok(ClientStream::Right(_))));
+        assert!(matches!(served, Ok(ClientStream::Tls(_))));
     }
     shown
 }
@@ -107,7 +107,7 @@ async fn plain_text_clients_are_recognised() {
     .await;
     assert!(matches!(served, Err(AcceptError::Handshake(_))));
     let (served, _) = meet(&Acceptor::plain(), |stream| async move { stream }).await;
-    assert!(matches!(served, Ok(ClientStream::Left(_))));
+    assert!(matches!(served, Ok(ClientStream::Plain(_))));
 }
 
 #[tokio::test]

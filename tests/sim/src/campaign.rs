@@ -31,6 +31,10 @@ pub struct Ran {
     pub said: String,
     /// What its events come to.
     pub trace: String,
+    /// The longest pause of a client, in milliseconds.
+    pub pause: u64,
+    /// All that the process has printed.
+    pub output: String,
 }
 
 impl Job {
@@ -100,6 +104,8 @@ impl Job {
             job: self.clone(),
             broke,
             said,
+            pause: field("pause=").and_then(|pause| pause.parse().ok()).unwrap_or(0),
+            output: out,
             trace: field("trace=").unwrap_or_default(),
         })
     }

@@ -1,4 +1,4 @@
-//! How clients reach nodes: any node, over a connection that ends with the node's life.
+//! How operators and the workers of queues reach nodes: they call the modules below the ports.
 
 use crate::history::History;
 use crate::node::Node;
@@ -64,6 +64,11 @@ impl Endpoints {
         self.random.lock().random_range(0..below)
     }
 
+    /// One of these.
+    pub fn pick<T: Clone>(&self, of: &[T]) -> T {
+        of[self.any(of.len() as u64) as usize].clone()
+    }
+
     /// Some node.
     pub fn some(&self) -> usize {
         self.any(self.count() as u64) as usize
@@ -88,18 +93,13 @@ impl Endpoints {
         let life = life.filter(serves).ok_or(Gone::Closed)?;
         let runtime = life.runtime.clone();
         let answer = runtime.spawn(async move { work(life).await });
-        let abort = answer.abort_handle();
         match timeout(TIMEOUT, answer).await {
             Ok(Ok(answer)) => {
                 self.pause(3).await;
                 Ok(answer)
             }
-            Ok(Err(_)) => Err(Gone::Unknown),
-            // The client closes its connection.
-            Err(_) => {
-                abort.abort();
-                Err(Gone::Unknown)
-            }
+            // The node goes on with the work.
+            Ok(Err(_)) | Err(_) => Err(Gone::Unknown),
         }
     }
 }

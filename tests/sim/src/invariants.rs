@@ -1,6 +1,6 @@
 //! What must hold, one file each. Each is shown to fail by a bug that is put in on purpose (`planted`).
 
-mod acknowledged;
+pub mod acknowledged;
 mod catalog;
 pub mod compaction;
 mod identity;
@@ -9,16 +9,19 @@ mod liveness;
 mod majority;
 mod offsets;
 mod owners;
+pub mod pauses;
 mod positions;
 mod promises;
 pub mod queues;
+pub mod registers;
 mod replicas;
 pub mod restores;
 pub mod scrubbed;
-mod watermarks;
+pub mod watermarks;
 
 pub use liveness::{FORMING, HEALING, NAME as LIVENESS};
 
+use crate::client::coverage::Coverage;
 use crate::history::Violation;
 
 /// All of them.
@@ -26,11 +29,13 @@ use crate::history::Violation;
 pub struct Invariants {
     pub acknowledged: acknowledged::Acknowledged,
     pub catalog: catalog::Catalogs,
+    pub coverage: Coverage,
     pub identity: identity::Identity,
     pub leaders: leaders::Leaders,
     pub majority: majority::Majority,
     pub offsets: offsets::Offsets,
     pub owners: owners::Owners,
+    pub pauses: pauses::Pauses,
     pub positions: positions::Positions,
     pub promises: promises::Promises,
     pub queues: queues::Queues,

@@ -4,7 +4,7 @@
 //!   seed --> plan: faults, clients, sizes
 //!        --> process: clock and randomness (`seeded`)          one process a seed, one thread
 //!
-//!   clients --(any node, any time)--> node   node   node       each the modules of the product: log, ranges, catalog,
+//!   clients --(direct or balanced)--> node   node   node       each the modules of the product: log, ranges, catalog,
 //!                                       \     |     /           forwarding, broker, partition logs, membership
 //!                                        network (`net`)       calls and pieces of them, held, late, lost, twice
 //!                                       /     |     \
@@ -14,7 +14,7 @@
 //!
 //! Each node is the product's `LocalStore`, with its start checks. Simulated are: the network
 //! (`Transport::Simulated` instead of gRPC over TLS), the disk (`MemoryFs`), threads (`storage::threads`, which become
-//! coroutines), the bucket, the clock, randomness, and the client ports (clients call the broker).
+//! coroutines), the bucket, the clock, randomness, and the sockets of the Kafka port.
 //!
 //! One seed gives one trace. All of a process runs on one thread; the clock and all randomness are taken from the
 //! simulation (`seeded`); each seed has a process of its own, as some counters of libraries live as long as the
@@ -26,14 +26,17 @@
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
+//!   cargo test --test sim -- --plant KeepsTenure [--only INVARIANT]     find a seed that notices it
 //!   cargo test --test sim -- --twice 17
 //! ```
 //!
 //! With `--trace` every event is printed, and with `RUST_LOG` what the nodes log; logging takes randomness, too, so a
 //! trace with it is another one than without.
 
+mod balancer;
 mod bucket;
 mod campaign;
+mod client;
 mod copies;
 mod damage;
 mod endpoints;
@@ -51,6 +54,8 @@ mod world;
 
 use anyhow::Context;
 use campaign::{Job, Ran};
+use client::coverage::Coverage;
+use parking_lot::Mutex;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::planted::{Bug, plant};
@@ -151,14 +156,20 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
             ..job(seed, nodes)
         };
         let jobs = (from..from + count).map(planted).collect();
-        return Ok(code(many(jobs)?));
+        let (well, coverage) = many(jobs)?;
+        coverage.print();
+        return Ok(code(well));
     }
     if let Some(seed) = requested.twice {
         return Ok(code(twice(&job(seed, nodes))?));
     }
+    if let Some(name) = &requested.plant {
+        return Ok(code(planted::is_noticed(bug_named(name)?, requested.only.as_deref())?));
+    }
     let mut well = true;
     if requested.wants("seeds") {
-        well &= many(vec![job(11, 5), job(1, 3), job(2, 3), job(3, 3)])?;
+        let (hold, coverage) = many(vec![job(11, 5), job(1, 3), job(2, 3), job(3, 3)])?;
+        well &= hold && coverage.is_complete();
     }
     if requested.wants("twice") {
         well &= twice(&job(21, 3))?;
@@ -168,7 +179,7 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
         // Node 0 is isolated; sends no large packets; can't be called. And a random pattern among five.
         let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5)]
             .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
-        well &= many([job(10, 5)].into_iter().chain(three).chain(links).collect())?;
+        well &= many([job(10, 5)].into_iter().chain(three).chain(links).collect())?.0;
     }
     if requested.wants("planted") {
         well &= planted::all()?;
@@ -185,6 +196,11 @@ fn job(seed: u64, nodes: usize) -> Job {
     }
 }
 
+fn bug_named(name: &str) -> anyhow::Result<Bug> {
+    let bug = Bug::VARIANTS.iter().copied().find(|bug| format!("{bug:?}") == name);
+    bug.with_context(|| format!("no bug {name}"))
+}
+
 fn code(well: bool) -> ExitCode {
     if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -192,8 +208,7 @@ fn code(well: bool) -> ExitCode {
 /// One seed, in this process.
 fn one(requested: &Options, seed: u64, nodes: usize) -> anyhow::Result<ExitCode> {
     if let Some(name) = &requested.plant {
-        let bug = Bug::VARIANTS.iter().copied().find(|bug| format!("{bug:?}") == *name);
-        plant(bug.with_context(|| format!("no bug {name}"))?);
+        plant(bug_named(name)?);
     }
     let trace = trace::Trace::default();
     if requested.trace {
@@ -210,9 +225,10 @@ fn one(requested: &Options, seed: u64, nodes: usize) -> anyhow::Result<ExitCode>
     let outcome = run::run(seed, nodes, trace, requested.only.clone());
     let (events, sum) = outcome.trace;
     let ran = format!(
-        "seed={seed} nodes={nodes} time={} records={} splits={} events={events} trace={sum:016x}",
-        outcome.time, outcome.records, outcome.splits
+        "seed={seed} nodes={nodes} time={} records={} splits={} pause={} events={events} trace={sum:016x}",
+        outcome.time, outcome.records, outcome.splits, outcome.pause
     );
+    println!("{}", outcome.coverage.line());
     Ok(match outcome.violation {
         None => {
             println!("{ran}");
@@ -225,12 +241,16 @@ fn one(requested: &Options, seed: u64, nodes: usize) -> anyhow::Result<ExitCode>
     })
 }
 
-/// Many seeds; whether all kept every invariant.
-fn many(jobs: Vec<Job>) -> anyhow::Result<bool> {
+/// Many seeds; whether all kept every invariant, and which responses their clients got.
+fn many(jobs: Vec<Job>) -> anyhow::Result<(bool, Coverage)> {
+    let (coverage, longest) = (Mutex::new(Coverage::default()), Mutex::new((0, 0)));
     let count = jobs.len();
     let (done, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     campaign::run(jobs, |ran: &Ran| {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+        coverage.lock().add_output(&ran.output);
+        let mut longest = longest.lock();
+        *longest = (ran.pause, ran.job.seed).max(*longest);
         if ran.broke.is_some() {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {} fails: {}\n    {}", ran.job.seed, ran.said, ran.job.again());
@@ -240,8 +260,9 @@ fn many(jobs: Vec<Job>) -> anyhow::Result<bool> {
         true
     })?;
     let failed = failed.into_inner();
-    println!("{count} seeds, {failed} fail");
-    Ok(failed == 0)
+    let (pause, seed) = longest.into_inner();
+    println!("{count} seeds, {failed} fail; the longest pause of a client is {pause} ms, in seed {seed}");
+    Ok((failed == 0, coverage.into_inner()))
 }
 
 /// A seed twice; whether the same happened.

@@ -9,11 +9,16 @@
 //! What a stream carries comes in order, as by TCP; calls overtake each other. A way that is held carries nothing until
 //! it is free again, or for five seconds: then what was on its way is lost with its connections, as when a keep-alive
 //! fails. So is a lost call, which is never answered: its connection breaks as late. Votes and hand-overs may come
-//! twice.
+//! twice. When a way is free again, some of its calls resume late, also those that their caller has given up.
+//!
+//! The connections of clients are in [`sockets`].
 
 mod body;
 mod calls;
+mod sockets;
 mod ways;
+
+pub use sockets::{Socket, Sockets};
 
 use crate::plan::Weather;
 use crate::trace::Trace;
@@ -40,6 +45,7 @@ use ways::Way;
 #[derive(Clone)]
 pub struct Net {
     inner: Arc<Mutex<Inner>>,
+    pub sockets: Sockets,
 }
 
 struct Inner {
@@ -53,6 +59,8 @@ struct Inner {
     ports: BTreeMap<NodeId, Port>,
     /// Nodes whose machine is gone with them: connections get no refusal, only silence.
     gone: BTreeSet<NodeId>,
+    /// How many faults keep each node unplugged.
+    unplugged: BTreeMap<NodeId, u32>,
     /// Which life of a node is the last one.
     lives: BTreeMap<NodeId, u64>,
     ways: BTreeMap<(NodeId, NodeId), Way>,
@@ -80,6 +88,7 @@ fn at(address: &str) -> Option<NodeId> {
 impl Net {
     pub fn new(seed: u64, trace: Trace) -> Self {
         Self {
+            sockets: Sockets::new(seed),
             inner: Arc::new(Mutex::new(Inner {
                 now: 0,
                 sent: 0,
@@ -89,6 +98,7 @@ impl Net {
                 queue: BTreeMap::new(),
                 ports: BTreeMap::new(),
                 gone: BTreeSet::new(),
+                unplugged: BTreeMap::new(),
                 lives: BTreeMap::new(),
                 ways: BTreeMap::new(),
                 calls: BTreeMap::new(),
@@ -99,6 +109,7 @@ impl Net {
 
     /// The next life of a node begins; what it calls by.
     pub fn begin(&self, node: NodeId) -> Line {
+        self.sockets.switch_on(node);
         let mut inner = self.inner.lock();
         let life = inner.lives.entry(node).or_default();
         *life += 1;
@@ -125,6 +136,7 @@ impl Net {
         inner.ports.remove(&node);
         if silent {
             inner.gone.insert(node);
+            self.sockets.switch_off(node);
         }
         inner.lose_calls(node, silent);
     }
@@ -151,7 +163,33 @@ impl Net {
         self.inner.lock().ways.entry((from, to)).or_default().drops_connections = true;
     }
 
-    /// All ways are free again.
+    /// The way carries so many bytes per millisecond, until it is freed.
+    pub fn narrow(&self, from: NodeId, to: NodeId, rate: u64) {
+        self.inner.lock().ways.entry((from, to)).or_default().rate = Some(rate);
+    }
+
+    /// Nothing goes to or from a node, until it is plugged in as often.
+    pub fn unplug(&self, node: NodeId) {
+        *self.inner.lock().unplugged.entry(node).or_default() += 1;
+        self.sockets.unplug(node);
+        let nodes: Vec<NodeId> = self.inner.lock().lives.keys().copied().collect();
+        for other in nodes.into_iter().filter(|other| *other != node) {
+            self.hold(node, other);
+            self.hold(other, node);
+        }
+    }
+
+    pub fn plug_in(&self, node: NodeId) {
+        let inner = &mut *self.inner.lock();
+        if let Some(faults @ 2..) = inner.unplugged.remove(&node) {
+            inner.unplugged.insert(node, faults - 1);
+        } else {
+            inner.free_all();
+            self.sockets.plug_in(node);
+        }
+    }
+
+    /// All ways are free again, except those of unplugged nodes.
     pub fn free_all(&self) {
         self.inner.lock().free_all();
     }
@@ -163,6 +201,7 @@ impl Net {
 
     /// Lets come what is due by `now`.
     pub fn deliver(&self, now: u64) {
+        self.sockets.deliver(now);
         let inner = &mut *self.inner.lock();
         inner.now = now;
         inner.break_held();

@@ -1,15 +1,19 @@
-//! One life of a node: the product's [`LocalStore`] over simulated files and peers, without client ports.
+//! One life of a node: the product's [`LocalStore`] and its Kafka port, over simulated files, peers and sockets.
 
 use crate::net::{Line, Net, address};
-use crate::plan::Plan;
+use crate::plan::{Access, Plan};
 use auth::{Auth, AuthConfig};
 use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, ScrubConfig};
 use cluster::catalog::ReportedAddresses;
+use cluster::lease::Tenures;
 use cluster::peer::{Serving, Transport};
 use cluster::raft::{HostConfig, RangeHost};
+use connections::ListenSocket;
 use consumer_groups::{Coordinator, GroupConfig};
 use dead_letters::DeadLetterWriter;
+use http_api::{Readiness, ReadinessCheck};
+use kafka::{BoundListener, KafkaConfig, KafkaServer, Listener};
 use partition_log::{LogConfig, Logs};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +23,7 @@ use storage::ids::NodeId;
 use storage::wal::WalConfig;
 use tessaridb::config::UnsafeRecover;
 use tessaridb::node::{Folder, LocalStore, PeerPort, StopReason, StoreSettings, recover_in};
+use tls::Acceptor;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -28,6 +33,9 @@ pub const HEADROOM: u64 = 64 << 10;
 
 /// The folder of each node.
 pub const DATA: &str = "/data";
+
+/// The host of the balancer.
+pub const BALANCER: &str = "balancer.example";
 
 /// A node that is open.
 pub struct Node {
@@ -40,6 +48,14 @@ pub struct Node {
     pub folder_damage: watch::Receiver<Option<String>>,
     /// Set when its process would end or restart. An error means that it was dropped from the store.
     pub stop_reason: Arc<OnceLock<anyhow::Result<StopReason>>>,
+    readiness: ReadinessCheck,
+}
+
+impl Node {
+    /// Whether `/ready` responds with success.
+    pub fn is_ready(&self) -> bool {
+        (self.readiness)(Readiness::Serving).is_ok()
+    }
 }
 
 /// How an operator starts a node.
@@ -61,6 +77,8 @@ pub enum Launch {
 pub struct Beginning {
     pub net: Net,
     pub line: Line,
+    /// As `--kafka-advertise`.
+    pub kafka: Option<(String, u16)>,
     /// As `--node-id`.
     pub id: Option<NodeId>,
     pub files: MemoryFs,
@@ -84,11 +102,15 @@ impl Beginning {
             files.remove(&dir.join("wal.anchor"))?;
         }
         let folder = Folder { files, dir, lock };
-        let port = (self.launch != Launch::WithoutClusterFlags).then(|| self.port());
+        let config = KafkaConfig::new("simulated".into());
+        let port = (self.launch != Launch::WithoutClusterFlags).then(|| self.port(config.port.tenures.clone()));
         let store = LocalStore::open(&folder, &self.settings(), port.as_ref(), &Default::default()).await?;
+        let auth = Arc::new(Auth::new(store.broker.catalog().clone(), AuthConfig::default()));
+        let groups = Coordinator::new(store.broker.clone(), GroupConfig::default());
+        let serving = watch::Sender::new(false);
         let dead_letters = DeadLetterWriter {
             broker: store.broker.clone(),
-            auth: Arc::new(Auth::new(store.broker.catalog().clone(), AuthConfig::default())),
+            auth: auth.clone(),
             names: Default::default(),
             max_message_bytes: 200,
         };
@@ -96,7 +118,8 @@ impl Beginning {
         let stop_reason = Arc::new(OnceLock::new());
         let node = Node {
             id: store.id,
-            groups: Coordinator::new(store.broker.clone(), GroupConfig::default()),
+            groups: groups.clone(),
+            readiness: store.readiness(serving.subscribe()),
             broker: store.broker.clone(),
             backup: store.backup.clone(),
             host: store.host.clone(),
@@ -105,7 +128,20 @@ impl Beginning {
             stop_reason: stop_reason.clone(),
         };
         tokio::spawn(async move {
-            drop(stop_reason.set(store.stop_reason().await));
+            let serve = async {
+                store.catch_up(&Default::default()).await?;
+                let _server = KafkaServer::start(
+                    vec![self.listener()],
+                    config,
+                    store.id,
+                    store.broker.clone(),
+                    groups,
+                    auth,
+                );
+                serving.send_replace(true);
+                store.stop_reason().await
+            };
+            drop(stop_reason.set(serve.await));
             // The store runs until the simulation ends the process.
             std::future::pending::<()>().await;
         });
@@ -124,7 +160,18 @@ impl Beginning {
         recover_in(self.files.for_process(), &request, host_config(&self.plan)).await
     }
 
-    fn port(&self) -> PeerPort {
+    fn listener(&self) -> BoundListener {
+        BoundListener {
+            listener: Listener {
+                advertise: self.kafka.clone(),
+                ..Listener::default()
+            },
+            socket: ListenSocket::Simulated(self.net.sockets.listen(self.line.node)),
+            acceptor: Acceptor::plain(),
+        }
+    }
+
+    fn port(&self, tenures: Tenures) -> PeerPort {
         let net = self.net.clone();
         let line = self.line.clone();
         let seeds = if self.launch == Launch::First {
@@ -139,9 +186,12 @@ impl Beginning {
             }),
             transport: Transport::Simulated(Arc::new(self.line.clone())),
             seeds: (0..seeds).map(address_of).collect(),
-            announcement: ReportedAddresses::default(),
+            announcement: ReportedAddresses {
+                kafka: self.kafka.clone(),
+                ..ReportedAddresses::default()
+            },
             claimed: (self.launch == Launch::New).then(Uuid::nil),
-            tenures: Default::default(),
+            tenures,
         }
     }
 
@@ -164,8 +214,7 @@ impl Beginning {
     }
 }
 
-/// Small, so that all that happens once a log is long happens soon; and of half the haste, as much of what a simulation
-/// costs is heartbeats.
+/// Small, so that all that happens once a log is long happens soon.
 fn host_config(plan: &Plan) -> HostConfig {
     HostConfig {
         wal: WalConfig {
@@ -199,6 +248,20 @@ fn log_config() -> LogConfig {
 /// Where the members of a store are.
 pub fn address_of(node: usize) -> String {
     address(id_of(node))
+}
+
+/// The host at which clients reach a node directly.
+pub fn host_of(node: usize) -> String {
+    format!("10.0.0.{}", id_of(node).0)
+}
+
+/// The address that a node announces for Kafka clients.
+pub fn kafka_address(plan: &Plan, node: usize) -> Option<(String, u16)> {
+    match plan.access {
+        Access::Hidden(hidden) if hidden == node => None,
+        Access::Direct | Access::Hidden(_) => Some((host_of(node), 9092)),
+        Access::Balanced => Some((BALANCER.into(), 9092)),
+    }
 }
 
 /// The id of a node, numbered from 0.

@@ -2,6 +2,7 @@
 //!
 //! Depends on nothing but the seed and the number of nodes. Times are milliseconds of the simulation.
 
+mod absence;
 pub mod links;
 pub mod pairs;
 
@@ -63,6 +64,23 @@ pub enum Fault {
     Pause {
         /// The node.
         node: usize,
+    },
+    /// A node stands still, and so does its monotonic clock, as in a suspended virtual machine.
+    Stall {
+        /// The node.
+        node: usize,
+    },
+    /// A node reaches neither its peers nor its clients.
+    Unplug {
+        /// The node.
+        node: usize,
+    },
+    /// The links between a node and its peers have little bandwidth.
+    Narrow {
+        /// The node.
+        node: usize,
+        /// Bytes per millisecond.
+        rate: u64,
     },
     /// A sync of a node's disk fails. The node stops by itself, and starts again at the end.
     DiskError {
@@ -200,6 +218,17 @@ pub struct Episode {
     pub fault: Fault,
 }
 
+/// How clients reach the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Each member has an address of its own.
+    Direct,
+    /// All members have the address of a balancer.
+    Balanced,
+    /// This member has no address, so the others forward to it.
+    Hidden(usize),
+}
+
 /// A simulation.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -234,6 +263,12 @@ pub struct Plan {
     pub awaits_removals: bool,
     /// Whether it has exactly two faults of the fault model, at the same time.
     pub is_pair: bool,
+    /// The member whose absence is the only fault.
+    pub absent: Option<usize>,
+    /// How clients reach the members.
+    pub access: Access,
+    /// How long a client waits for a response.
+    pub request_timeout: u64,
     /// Broken links, in place of all other faults.
     pub links: Option<links::LinkPattern>,
     /// It does not count as a fault of a pair: clients must not notice it.
@@ -266,6 +301,13 @@ impl Plan {
             awaits_removals: seed.is_multiple_of(8),
             is_pair: seed % 5 >= 3,
             links: links::LinkPattern::of(seed, nodes, r),
+            absent: None,
+            access: match r.random_range(0..3) {
+                0 => Access::Direct,
+                1 => Access::Balanced,
+                _ => Access::Hidden(r.random_range(0..nodes)),
+            },
+            request_timeout: *pick(r, &[2_000, 2_000, 3_500]),
             episodes: Vec::new(),
         };
         if plan.links.is_some() {
@@ -277,6 +319,9 @@ impl Plan {
                 is_pair: false,
                 ..plan
             };
+        }
+        if seed % 5 == 2 {
+            return absence::draw(r, plan);
         }
         if plan.is_pair {
             plan.grows = false;
@@ -303,10 +348,12 @@ impl Plan {
                     node: wrong_clock,
                     ahead,
                 },
+                Fault::Unplug { node } if at + UNPLUGGED > length => Fault::Pause { node },
                 fault => fault,
             };
             let lasts = match fault {
                 Fault::HandOver { .. } => 1,
+                Fault::Unplug { .. } => r.random_range(UNPLUGGED..7_000),
                 Fault::Kill { .. } | Fault::Blackout | Fault::DiskError { .. } => r.random_range(50..4_000),
                 _ => r.random_range(100..7_000),
             };
@@ -375,6 +422,16 @@ impl Plan {
             || self.has(|fault| matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }))
     }
 
+    /// The longest time that a client may wait for a final response. `None` if the faults may take the majority away.
+    pub fn longest_pause(&self) -> Option<u64> {
+        self.absent.map(|_| self.request_timeout + 4_000)
+    }
+
+    /// Pause of an administrator between its requests, at most.
+    pub fn admin_pause(&self) -> u64 {
+        if self.absent.is_some() { 500 } else { 1_500 }
+    }
+
     /// Stretches a time limit for a large store.
     pub fn limit(&self, ms: u64) -> u64 {
         ms * (1 + self.nodes as u64 / 5)
@@ -384,6 +441,10 @@ impl Plan {
 /// The members of a growing store when the faults begin. Each has a copy of everything.
 pub const FIRST_MEMBERS: usize = 3;
 
+/// The shortest time for which a node is unplugged. It exceeds the lease: a member that never loses its lease is healthy,
+/// and nothing is promised about a delay between such a member and its client.
+const UNPLUGGED: u64 = 2_000;
+
 /// In seconds.
 const MONTH: i64 = 30 * 24 * 60 * 60;
 
@@ -392,7 +453,7 @@ fn pick<'a, T>(random: &mut StdRng, of: &'a [T]) -> &'a T {
 }
 
 /// How many kinds of faults [`fault`] knows.
-const KINDS: u32 = 10;
+const KINDS: u32 = 12;
 
 fn fault(r: &mut StdRng, kind: u32, nodes: usize) -> Fault {
     let node = r.random_range(0..nodes);
@@ -423,6 +484,7 @@ fn fault(r: &mut StdRng, kind: u32, nodes: usize) -> Fault {
             node,
             after: r.random_range(0..30),
         },
+        6 if r.random_bool(0.3) => Fault::Stall { node },
         6 => Fault::Pause { node },
         7 => Fault::Full {
             node,
@@ -431,6 +493,11 @@ fn fault(r: &mut StdRng, kind: u32, nodes: usize) -> Fault {
         8 => Fault::Clock {
             node,
             ahead: *pick(r, &[-MONTH, -90, 90, MONTH]),
+        },
+        9 => Fault::Unplug { node },
+        10 => Fault::Narrow {
+            node,
+            rate: *pick(r, &[30, 125]),
         },
         _ => Fault::HandOver {
             range: r.random_range(0..8),

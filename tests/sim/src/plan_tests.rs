@@ -28,6 +28,9 @@ fn every_kind_of_fault_comes_about() {
     assert!(has(|f| matches!(f, Fault::Kill { power: false, .. })));
     assert!(has(|f| matches!(f, Fault::Blackout)));
     assert!(has(|f| matches!(f, Fault::Pause { .. })));
+    assert!(has(|f| matches!(f, Fault::Stall { .. })));
+    assert!(has(|f| matches!(f, Fault::Unplug { .. })));
+    assert!(has(|f| matches!(f, Fault::Narrow { .. })));
     assert!(has(|f| matches!(f, Fault::DiskError { .. })));
     assert!(has(|f| matches!(f, Fault::HandOver { .. })));
     assert!(has(|f| matches!(f, Fault::Wipe { .. })));

@@ -25,7 +25,8 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::UnevenStamp => "offsets",
         Bug::ReadWithoutLead | Bug::UnconfirmedOffsets => "watermarks",
         Bug::UnsavedPositions => "positions",
-        Bug::SkippedDeclaration | Bug::UnconfirmedCatalog => "catalog",
+        Bug::SkippedDeclaration => "catalog",
+        Bug::UnconfirmedCatalog => "registers",
         Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyFolder => "identity",
@@ -35,8 +36,8 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::SkipsFence => "fence",
         Bug::ReadsPositionsLast => "restores",
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
-        Bug::KeepsTenure | Bug::IgnoresTickets => "offsets",
-        Bug::WaitsForSilentLeader => "liveness",
+        Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
+        Bug::WaitsForSilentLeader => "pauses",
         Bug::SkipsExpired | Bug::SplitForgetsWindows => "queues",
     }
 }
@@ -47,6 +48,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
         plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.suffix == suffix && ways.contains(&damage.how)))
     };
     let slips = |wanted| plan.has(|fault| matches!(fault, Fault::Slip { slip, .. } if *slip == wanted));
+    let is_absent = |how: fn(&Fault) -> bool| plan.absent.is_some() && plan.has(how);
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
@@ -61,7 +63,11 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             ),
             _ => false,
         },
-        _ if plan.is_pair => false,
+        Bug::KeepsTenure => is_absent(|fault| matches!(fault, Fault::Pause { .. } | Fault::Unplug { .. })),
+        Bug::IgnoresTickets | Bug::UnconfirmedCatalog => is_absent(|fault| matches!(fault, Fault::Cut { .. })),
+        Bug::UnconfirmedOffsets => is_absent(|fault| matches!(fault, Fault::Stall { .. })),
+        Bug::WaitsForSilentLeader => plan.absent.is_some(),
+        _ if plan.is_pair || plan.absent.is_some() => false,
         Bug::TrustsDisk | Bug::RepairsWithoutCopy => damages(".log", &[How::Flipped]),
         Bug::IdleScrubber => damages(".index", &[How::Flipped, How::Cut, How::Removed]),
         Bug::ForgetsQuietly => damages(".wal", &[How::Zeroed]) && stops_for_damage && !plan.moves_ranges(),
@@ -89,13 +95,14 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
 pub fn all() -> anyhow::Result<bool> {
     let mut well = true;
     for bug in Bug::VARIANTS.iter().copied().filter(|bug| !RARE.contains(bug)) {
-        well &= is_noticed(bug)?;
+        well &= is_noticed(bug, None)?;
     }
     Ok(well)
 }
 
-fn is_noticed(bug: Bug) -> anyhow::Result<bool> {
-    let wanted = noticed_by(bug);
+/// Tries the seeds that may show a bug. `only`: the invariant that must notice it, instead of the usual one.
+pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
+    let wanted = only.unwrap_or_else(|| noticed_by(bug));
     let job = |seed| Job {
         seed,
         nodes: 3,

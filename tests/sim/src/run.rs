@@ -1,7 +1,10 @@
 //! A simulation from its beginning to its end.
 
+mod absence;
 pub mod links;
 
+use crate::balancer::Balancer;
+use crate::client::coverage::Coverage;
 use crate::copies;
 use crate::history::{History, Violation};
 use crate::invariants::{FORMING, HEALING, LIVENESS, compaction, scrubbed};
@@ -10,7 +13,7 @@ use crate::plan::{Fault, Plan, Weather};
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::{Clients, Shared, Stage, Working, back_up, change_roles, declare, pause_moves, scratch, split};
-use crate::world::World;
+use crate::world::{Motion, World};
 use cluster::catalog::Topic;
 use partition_log::{PartitionLog, Slice};
 use std::cell::RefCell;
@@ -33,6 +36,9 @@ pub struct Outcome {
     pub time: u64,
     /// Records acknowledged.
     pub records: usize,
+    /// The longest time that a client has waited, in milliseconds.
+    pub pause: u64,
+    pub coverage: Coverage,
     /// Ranges that were split off.
     pub splits: usize,
     /// Number of events, and what they come to.
@@ -51,11 +57,16 @@ pub fn run(seed: u64, nodes: usize, trace: Trace, only: Option<String>) -> Outco
     if let Err(violation) = ended {
         world.history.violate(violation);
     }
-    let records = world.history.report(|i| Ok(i.acknowledged.count())).unwrap_or(0);
+    let totals = world
+        .history
+        .report(|i| Ok((i.acknowledged.count(), i.pauses.longest, i.coverage.clone())));
+    let (records, pause, coverage) = totals.unwrap_or_default();
     let outcome = Outcome {
         violation: world.history.violation(),
         time: world.now,
         records,
+        pause,
+        coverage,
         splits: copies::splits(&world),
         trace: trace.sum(),
     };
@@ -82,13 +93,16 @@ fn panic_is_violation(history: History, may_damage: bool) {
 }
 
 fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
-    let [topic, table] = form(world, plan)?;
+    let [topic, table, administered] = form(world, plan)?;
     let (stage, stages) = watch::channel(Stage::Faults);
     let clients = Clients {
         endpoints: world.endpoints.clone(),
         plan: plan.clone(),
         topic: topic.clone(),
         table: table.clone(),
+        administered,
+        sockets: world.net.sockets.clone(),
+        balancer: Balancer::new(world.endpoints.clone(), world.net.sockets.clone()),
         stage: stages,
         shared: Arc::new(Shared::default()),
     };
@@ -99,9 +113,11 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     world.bucket.state().is_faulty = true;
     let bucket = world.bucket.clone();
     world.operate(|_| back_up(clients.clone(), bucket));
-    match &plan.links {
-        Some(pattern) => links::befall(world, pattern, &clients)?,
-        None => befall(world, plan, &topic)?,
+    world.history.note(format_args!("{:?}", plan.access));
+    match (&plan.links, plan.absent) {
+        (Some(pattern), _) => links::befall(world, pattern, &clients)?,
+        (None, Some(node)) => absence::befall(world, node, &clients)?,
+        (None, None) => befall(world, plan, &topic)?,
     }
     heal(world, plan);
     stage.send_replace(Stage::Healed);
@@ -167,8 +183,16 @@ fn step(world: &mut World, topic: &Topic) -> Result<(), Violation> {
     }
 }
 
+fn pass(world: &mut World, clients: &Clients, ms: u64) -> Result<(), Violation> {
+    let end = world.now + ms;
+    while world.now < end {
+        step(world, &clients.topic)?;
+    }
+    Ok(())
+}
+
 /// Nodes become members of a store that has topics.
-fn form(world: &mut World, plan: &Arc<Plan>) -> Result<[Arc<Topic>; 2], Violation> {
+fn form(world: &mut World, plan: &Arc<Plan>) -> Result<[Arc<Topic>; 3], Violation> {
     for node in 0..plan.nodes {
         world.start(node);
     }
@@ -215,6 +239,12 @@ fn befall(world: &mut World, plan: &Plan, topic: &Topic) -> Result<(), Violation
         }
         step(world, topic)?;
     }
+    for episode in under_way
+        .iter()
+        .filter(|episode| matches!(episode.fault, Fault::Unplug { .. }))
+    {
+        ends_fault(world, &episode.fault);
+    }
     Ok(())
 }
 
@@ -249,7 +279,15 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Full { node, left } => world.limit_space(*node, Some(*left)),
         Fault::Clock { node, ahead } => world.set_clock(*node, *ahead),
         Fault::Blackout => (0..plan.nodes).for_each(|node| world.kill(node, true, true)),
-        Fault::Pause { node } => world.pause(*node, true),
+        Fault::Pause { node } => world.set_motion(*node, Motion::Paused),
+        Fault::Stall { node } => world.set_motion(*node, Motion::Stalled),
+        Fault::Unplug { node } => world.net.unplug(id_of(*node)),
+        Fault::Narrow { node, rate } => {
+            for other in (0..plan.nodes).map(id_of) {
+                world.net.narrow(id_of(*node), other, *rate);
+                world.net.narrow(other, id_of(*node), *rate);
+            }
+        }
         Fault::DiskError { node, after } => world.fail_sync(*node, *after),
         Fault::HandOver { range, to } => hand_over(world, plan, *range, *to),
     }
@@ -257,11 +295,12 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
 
 fn ends_fault(world: &mut World, fault: &Fault) {
     match fault {
-        Fault::Cut { .. } => world.net.free_all(),
+        Fault::Cut { .. } | Fault::Narrow { .. } => world.net.free_all(),
+        Fault::Unplug { node } => world.net.plug_in(id_of(*node)),
         Fault::Storm(_) => world.net.weather(Weather::CALM),
         Fault::Kill { node, .. } | Fault::DiskError { node, .. } | Fault::Wipe { node } => world.start(*node),
         Fault::Blackout => (0..world.endpoints.count()).for_each(|node| world.start(node)),
-        Fault::Pause { node } => world.pause(*node, false),
+        Fault::Pause { node } | Fault::Stall { node } => world.set_motion(*node, Motion::Runs),
         Fault::Full { node, .. } => world.limit_space(*node, None),
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
         Fault::Damage { node, damage } => world.damage(*node, *damage),
@@ -305,7 +344,7 @@ fn heal(world: &mut World, plan: &Plan) {
     world.net.free_all();
     world.net.weather(Weather::CALM);
     for node in 0..plan.nodes {
-        world.pause(node, false);
+        world.set_motion(node, Motion::Runs);
         world.limit_space(node, None);
         world.set_clock(node, 0);
     }
@@ -429,6 +468,7 @@ fn end(world: &World, plan: &Plan, topic: &Topic, clients: &Clients) -> Result<(
     }
     let sent = clients.shared.sent.lock().clone();
     world.history.report(|i| i.acknowledged.end(&sent));
+    world.history.report(|i| i.acknowledged.check_attempts());
     match world.history.violation() {
         Some(violation) => Err(violation),
         None => Ok(()),

@@ -17,6 +17,8 @@ static ON: AtomicBool = AtomicBool::new(false);
 static NOW: AtomicU64 = AtomicU64::new(0);
 /// Seconds that the wall clock is ahead.
 static AHEAD: AtomicI64 = AtomicI64::new(0);
+/// Milliseconds that the monotonic clocks are behind.
+static STALLED: AtomicU64 = AtomicU64::new(0);
 static STATE: Mutex<u64> = Mutex::new(0);
 
 /// From now on all randomness of this process comes from `seed`, and its clock stands still but for [`pass`].
@@ -34,6 +36,11 @@ pub fn pass(time: Duration) {
 /// not.
 pub fn set_ahead(seconds: i64) {
     AHEAD.store(seconds, Ordering::SeqCst);
+}
+
+/// From now on the clocks that only measure time lack so many milliseconds.
+pub fn set_stalled(ms: u64) {
+    STALLED.store(ms, Ordering::SeqCst);
 }
 
 /// SplitMix64.
@@ -61,9 +68,9 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as libc::c_int };
     }
     let now = Duration::from_nanos(NOW.load(Ordering::SeqCst)) + Duration::from_secs(BEGIN);
-    let ahead = match clock {
-        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => AHEAD.load(Ordering::SeqCst),
-        _ => 0,
+    let (now, ahead) = match clock {
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => (now, AHEAD.load(Ordering::SeqCst)),
+        _ => (now - Duration::from_millis(STALLED.load(Ordering::SeqCst)), 0),
     };
     // SAFETY: the caller's to write.
     unsafe {

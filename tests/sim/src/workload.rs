@@ -1,6 +1,7 @@
-//! What clients do: they declare a topic, produce, read, join groups, work off queues and delete records, each through any
-//! node, and try again as Kafka's clients do.
+//! What clients and operators do. Producers, readers, the members of groups and administrators are
+//! [Kafka clients](crate::client). Operators and the workers of queues [call the nodes](crate::endpoints).
 
+mod admin;
 mod backups;
 mod declare;
 mod dropped_databases;
@@ -12,25 +13,30 @@ mod ranges;
 mod reader;
 mod replace;
 mod roles;
+mod share_member;
 mod table;
 mod trimmer;
 
+use crate::balancer::Balancer;
 use crate::endpoints::Endpoints;
 use crate::history::Violation;
 use crate::invariants::restores::Restored;
-use crate::plan::Plan;
+use crate::net::Sockets;
+use crate::plan::{Access, Plan};
 use cluster::catalog::Topic;
-use cluster::raft::ProposeError;
 use consumer_groups::GroupType;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use strum::VariantArray;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use backups::back_up;
 pub use declare::declare;
+pub use producer::probe;
 pub use ranges::{scratch, split};
+pub use reader::ask_twice;
 pub use replace::replace;
 pub use roles::{change_roles, pause_moves};
 
@@ -50,10 +56,14 @@ pub enum Stage {
 #[derive(Clone)]
 pub struct Clients {
     pub endpoints: Endpoints,
+    pub sockets: Sockets,
+    pub balancer: Balancer,
     pub plan: Arc<Plan>,
     pub topic: Arc<Topic>,
     /// A compacted topic with one partition.
     pub table: Arc<Topic>,
+    /// A topic that administrators alter. They purge its first partition, and reset a share group in the second.
+    pub administered: Arc<Topic>,
     pub stage: watch::Receiver<Stage>,
     pub shared: Arc<Shared>,
 }
@@ -86,6 +96,19 @@ impl Clients {
             producers: Vec::new(),
             readers: Vec::new(),
         };
+        if self.plan.access == Access::Balanced {
+            for node in 0..self.plan.nodes {
+                tokio::spawn(self.balancer.clone().watch(node));
+            }
+        }
+        for partition in 0..self.plan.partitions.min(3) {
+            working
+                .producers
+                .push(tokio::spawn(producer::run_plain(self.clone(), partition)));
+        }
+        for object in admin::Object::VARIANTS {
+            working.producers.push(tokio::spawn(admin::run(self.clone(), *object)));
+        }
         for producer in 0..self.plan.producers {
             working
                 .producers
@@ -109,6 +132,7 @@ impl Clients {
             .push(tokio::spawn(dropped_databases::run(self.clone())));
         working.readers.push(tokio::spawn(queues::run(self.clone())));
         working.producers.push(tokio::spawn(trimmer::run(self.clone())));
+        working.producers.push(tokio::spawn(trimmer::purge(self.clone())));
         working.producers.push(tokio::spawn(table::run(self.clone())));
         working
     }
@@ -121,7 +145,7 @@ impl Clients {
 
     /// Has these partitions take a batch through one node. Each round has a producer of its own.
     pub fn probe_through(&self, node: usize, round: u32, partitions: Vec<u32>) -> JoinHandle<()> {
-        tokio::spawn(producer::probe(self.clone(), node, round, partitions))
+        tokio::spawn(producer::probe(self.clone(), Some(node), round, partitions))
     }
 
     fn is_over(&self) -> bool {
@@ -129,7 +153,7 @@ impl Clients {
     }
 
     /// An answer that no client may get.
-    fn wrong(&self, client: &str, what: String) {
+    pub fn wrong(&self, client: &str, what: String) {
         self.endpoints.history.violate(Violation {
             invariant: "answers",
             what: format!("{client}: {what}"),
@@ -144,18 +168,5 @@ impl Working {
 
     pub fn have_read(&self) -> bool {
         self.readers.iter().all(JoinHandle::is_finished)
-    }
-}
-
-/// Whether a client may try again; all that nodes answer while others fail.
-fn is_retriable(error: &ProposeError) -> bool {
-    match error {
-        ProposeError::NotLeader { .. }
-        | ProposeError::NoSpace
-        | ProposeError::Stalled(_)
-        | ProposeError::Late
-        | ProposeError::Unknown(_)
-        | ProposeError::Fatal(_) => true,
-        ProposeError::TooLarge(_) => false,
     }
 }

@@ -12,7 +12,7 @@ use crate::damage::{Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
 use crate::history::History;
 use crate::net::Net;
-use crate::node::{Beginning, DATA, Launch, Node, id_of};
+use crate::node::{Beginning, DATA, Launch, Node, id_of, kafka_address};
 use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
@@ -61,13 +61,25 @@ struct Machine {
     /// The longest sync of its log, in milliseconds.
     slow_sync: u64,
     life: Option<Alive>,
-    stands: bool,
+    motion: Motion,
+    /// Milliseconds that it stood still together with its clock.
+    stalled: u64,
     /// Milliseconds that it stood still, of which its clock does not know yet.
     behind: u64,
     /// Seconds that its wall clock is ahead.
     ahead: i64,
     /// Its folder was damaged, or replaced by an old copy.
     may_be_damaged: bool,
+}
+
+/// Whether a node is stepped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Motion {
+    Runs,
+    /// Its clock jumps when it goes on.
+    Paused,
+    /// Its clock stands still, too.
+    Stalled,
 }
 
 struct Alive {
@@ -103,7 +115,8 @@ impl World {
             files: MemoryFs::new(seed.wrapping_mul(1000) + node as u64),
             slow_sync: plan.slow_sync,
             life: None,
-            stands: false,
+            motion: Motion::Runs,
+            stalled: 0,
             behind: 0,
             ahead: 0,
             may_be_damaged: false,
@@ -133,8 +146,12 @@ impl World {
         for machine in &mut self.machines {
             let Some(alive) = &machine.life else { continue };
             seeded::set_ahead(machine.ahead);
-            if machine.stands {
-                machine.behind += STEP;
+            match machine.motion {
+                Motion::Runs => seeded::set_stalled(machine.stalled),
+                Motion::Paused => machine.behind += STEP,
+                Motion::Stalled => machine.stalled += STEP,
+            }
+            if machine.motion != Motion::Runs {
                 continue;
             }
             if machine.behind > 0 {
@@ -144,6 +161,7 @@ impl World {
             step(&alive.runtime, STEP);
         }
         seeded::set_ahead(0);
+        seeded::set_stalled(0);
         step(&self.clients, STEP);
         self.look();
         let has_left = |(_, left): &mut (usize, Arc<AtomicBool>)| left.load(Ordering::Relaxed);
@@ -176,6 +194,7 @@ impl World {
         let beginning = Beginning {
             net: self.net.clone(),
             line,
+            kafka: kafka_address(&self.plan, node),
             id: machine.configured_id,
             files: machine.files.clone(),
             bucket: self.bucket.for_node(node),
@@ -204,7 +223,8 @@ impl World {
             failed,
             is_checked: AtomicBool::new(false),
         });
-        machine.stands = false;
+        machine.motion = Motion::Runs;
+        machine.stalled = 0;
         machine.behind = 0;
     }
 
@@ -223,7 +243,6 @@ impl World {
         } else {
             machine.files.kill();
         }
-        machine.stands = false;
         let Alive { runtime, node, .. } = alive;
         drop(runtime);
         drop(node);
@@ -320,8 +339,8 @@ impl World {
         self.machines[node].id
     }
 
-    pub fn pause(&mut self, node: usize, stands: bool) {
-        self.machines[node].stands = stands;
+    pub fn set_motion(&mut self, node: usize, motion: Motion) {
+        self.machines[node].motion = motion;
     }
 
     /// A sync of a node's disk fails, after so many that go well.

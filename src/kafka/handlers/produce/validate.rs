@@ -67,7 +67,7 @@ fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
 }
 
 async fn off_reactor<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    match storage::threads::blocking(work).await {
         Ok(done) => done,
         // The runtime is stopping, or the validation panicked: the connection ends with it.
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

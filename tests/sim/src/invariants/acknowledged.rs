@@ -1,18 +1,30 @@
-//! What was acknowledged is read, once, in order; what a producer sent is read whole, as it tries until it is
-//! acknowledged.
+//! What was acknowledged is read, once, in order. An idempotent producer tries until it is acknowledged, so all its
+//! records are read. Of another producer, no refused record is read, and one with an unknown outcome is stored before the
+//! next acknowledged one, or never.
 
 use super::{Checked, check};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "acknowledged";
+/// Name of the invariant for producers without idempotence.
+const ATTEMPTS: &str = "attempts";
 
 /// A record of a producer: its partition, the producer, its number.
 pub type Record = (u32, u32, u64);
+
+/// What a producer without idempotence knows about a record, unless it is acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Attempt {
+    Unknown,
+    Refused,
+}
 
 #[derive(Default)]
 pub struct Acknowledged {
     /// Offsets that were acknowledged.
     acknowledged: BTreeMap<Record, i64>,
+    /// The records of producers without idempotence.
+    attempts: BTreeMap<Record, Attempt>,
     /// Records of each partition, in the order they were read.
     read: BTreeMap<u32, Vec<(i64, u32, u64)>>,
     /// The next number of each producer in each partition.
@@ -20,6 +32,38 @@ pub struct Acknowledged {
 }
 
 impl Acknowledged {
+    pub fn attempt(&mut self, record: Record, attempt: Attempt) {
+        self.attempts.insert(record, attempt);
+    }
+
+    /// Checks the records of producers without idempotence, once all is read.
+    pub fn check_attempts(&self) -> Checked {
+        let (mut seen, mut last_acknowledged) = (BTreeSet::new(), BTreeMap::new());
+        for (partition, read) in &self.read {
+            for (offset, producer, number) in read {
+                let record = (*partition, *producer, *number);
+                let Some(attempt) = self.attempts.get(&record) else {
+                    continue;
+                };
+                let what = |fault: &str| {
+                    format!("partition {partition} offset {offset}: record {number} of producer {producer} {fault}")
+                };
+                check(ATTEMPTS, *attempt != Attempt::Refused, || what("was refused"))?;
+                check(ATTEMPTS, seen.insert(record), || {
+                    what("was sent once, and is stored twice")
+                })?;
+                let last = last_acknowledged.entry((partition, producer)).or_insert(0);
+                check(ATTEMPTS, *last <= *number, || {
+                    what(&format!("follows the acknowledged record {last}"))
+                })?;
+                if self.acknowledged.contains_key(&record) {
+                    *last = *number;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// A producer got the offset of a stored record.
     pub fn acknowledge(&mut self, record: Record, offset: i64) -> Checked {
         let before = self.acknowledged.insert(record, offset);
@@ -36,6 +80,9 @@ impl Acknowledged {
             format!("partition {partition}: {offset} was read after {}", expected - 1)
         })?;
         read.push((offset, producer, number));
+        if self.attempts.contains_key(&(partition, producer, number)) {
+            return Ok(());
+        }
         let next = self.next.entry((partition, producer)).or_default();
         let wanted = *next;
         *next = number + 1;

@@ -8,7 +8,7 @@ const NAME: &str = "offsets";
 #[derive(Default)]
 pub struct Offsets {
     /// What the batch that begins at an offset comes to.
-    batches: BTreeMap<(u32, i64), (u64, u128)>,
+    batches: BTreeMap<(u32, i64), u64>,
     /// The leader epoch of each batch.
     epochs: BTreeMap<(u32, i64), i32>,
 }
@@ -23,11 +23,11 @@ impl Offsets {
         })
     }
 
-    /// A batch was read through a node.
-    pub fn read(&mut self, partition: u32, base: i64, sum: u64, node: u128) -> Checked {
-        let (known, by) = *self.batches.entry((partition, base)).or_insert((sum, node));
+    /// A batch was read.
+    pub fn read(&mut self, partition: u32, base: i64, sum: u64) -> Checked {
+        let known = *self.batches.entry((partition, base)).or_insert(sum);
         check(NAME, known == sum, || {
-            format!("partition {partition}: the batch at {base} is another through node {node} than through node {by}")
+            format!("partition {partition}: the batch at {base} differs between two reads")
         })
     }
 }

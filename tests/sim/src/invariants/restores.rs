@@ -76,9 +76,7 @@ impl Restored {
             };
             let mut hasher = DefaultHasher::new();
             hasher.write(&batch);
-            invariants
-                .offsets
-                .read(index, header.base_offset.0, hasher.finish(), 0)?;
+            invariants.offsets.read(index, header.base_offset.0, hasher.finish())?;
             let times = [Some(log), original].map(|log| log.and_then(|log| log.append_ms(at)).unwrap_or(UNKNOWN_TIME));
             check(NAME, times[0] == times[1] || times.contains(&UNKNOWN_TIME), || {
                 format!("offset {at} of partition {index} has the append times {times:?}")

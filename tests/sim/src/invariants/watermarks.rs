@@ -1,7 +1,8 @@
-//! High watermarks and log starts never go back: not for who looks again, nor behind what was acknowledged before.
+//! The start and the end of a partition are linearizable: ListOffsets names at least what any client was shown or
+//! acknowledged before. No offset between them is out of range.
 //!
-//! A leader that was replaced and does not know it yet may show what it knew; it shows its epoch with it, and what
-//! later leaders show is at least that.
+//! The offsets in a fetch response are no claim about the present. They never go back within a leader epoch, nor from one
+//! epoch to a later one.
 //!
 //! A log begins no later than where a client had it cut off: all records are younger than what the topic keeps,
 //! whatever time a node's clock shows.
@@ -11,10 +12,18 @@ use std::collections::BTreeMap;
 
 const NAME: &str = "watermarks";
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Bound {
+    Start,
+    End,
+}
+
 #[derive(Default)]
 pub struct Watermarks {
     /// By partition and epoch: the largest high watermark and log start shown.
     shown: BTreeMap<(u32, i32), (i64, i64)>,
+    /// The largest offsets that ListOffsets has named.
+    listed: BTreeMap<(u32, Bound), i64>,
     /// The end of what was acknowledged, by partition.
     acknowledged: BTreeMap<u32, i64>,
     /// Requested log starts.
@@ -24,6 +33,34 @@ pub struct Watermarks {
 }
 
 impl Watermarks {
+    /// The least offset that a query may find if it begins now.
+    pub fn least(&self, partition: u32, bound: Bound) -> i64 {
+        let acknowledged = (self.acknowledged(partition), self.starts(partition)[0]);
+        let known = self.before(partition).into_values().chain([acknowledged]);
+        let known = known.map(|(end, start)| if bound == Bound::End { end } else { start });
+        known.fold(self.listed.get(&(partition, bound)).copied().unwrap_or(0), i64::max)
+    }
+
+    /// ListOffsets has named an offset.
+    pub fn list(&mut self, partition: u32, bound: Bound, least: i64, offset: i64) -> Checked {
+        let listed = self.listed.entry((partition, bound)).or_default();
+        *listed = offset.max(*listed);
+        let [_, requested] = self.starts(partition);
+        check(
+            NAME,
+            offset >= least && (bound == Bound::End || offset <= requested),
+            || format!("partition {partition}: {bound:?} is listed as {offset}, after {least} was known"),
+        )
+    }
+
+    /// A fetch at or below the reader's position is out of range.
+    pub fn out_of_range(&self, partition: u32, offset: i64) -> Checked {
+        let [_, requested] = self.starts(partition);
+        check(NAME, offset < requested, || {
+            format!("partition {partition}: {offset} is out of range, but was never deleted")
+        })
+    }
+
     /// What a look must find that begins now: by epoch.
     pub fn before(&self, partition: u32) -> BTreeMap<i32, (i64, i64)> {
         let shown = self.shown.range((partition, i32::MIN)..=(partition, i32::MAX));

@@ -35,6 +35,14 @@ pub struct Call {
     last: [u64; 2],
     /// It will never be answered.
     pub lost: bool,
+    /// The events that wait for its [`Event::Resume`].
+    pub stuck: Option<Vec<Event>>,
+}
+
+impl Call {
+    pub fn is_cancelled(&self) -> bool {
+        self.answer.is_none()
+    }
 }
 
 /// The head of a request, which can be copied.
@@ -104,6 +112,10 @@ pub enum Event {
     Break {
         call: u64,
     },
+    /// A stuck call goes on.
+    Resume {
+        call: u64,
+    },
     /// A request comes once more.
     Twice {
         to: NodeId,
@@ -119,24 +131,25 @@ impl Event {
             | Self::Head { call, .. }
             | Self::Answer { call, .. }
             | Self::Cancel { call }
+            | Self::Resume { call }
             | Self::Break { call } => Some(*call),
             Self::Twice { .. } => None,
         }
     }
 
-    fn is_large(&self) -> bool {
+    fn bytes(&self) -> usize {
         match self {
             Self::Ask { piece: Some(piece), .. } | Self::Answer { piece: Some(piece), .. } => {
-                piece.data_ref().is_some_and(|data| data.len() > PACKET_BYTES)
+                piece.data_ref().map_or(0, Bytes::len)
             }
-            _ => false,
+            _ => 0,
         }
     }
 
     /// 0: to who is called, 1: to the caller.
     fn direction(&self) -> usize {
         match self {
-            Self::Open { .. } | Self::Ask { .. } | Self::Cancel { .. } | Self::Twice { .. } => 0,
+            Self::Open { .. } | Self::Ask { .. } | Self::Cancel { .. } | Self::Resume { .. } | Self::Twice { .. } => 0,
             Self::Head { .. } | Self::Answer { .. } | Self::Break { .. } => 1,
         }
     }
@@ -194,6 +207,7 @@ impl Inner {
             pump: None,
             last: [0; 2],
             lost,
+            stuck: None,
         };
         self.calls.insert(call, begun);
         self.send(Event::Open { call });
@@ -228,7 +242,7 @@ impl Inner {
             return;
         }
         let way = [(call.from, call.to), (call.to, call.from)][direction];
-        let is_dropped = self.ways.get(&way).is_some_and(|way| way.drops_large) && event.is_large()
+        let is_dropped = self.ways.get(&way).is_some_and(|way| way.drops_large) && event.bytes() > PACKET_BYTES
             || self
                 .ways
                 .get(&(call.from, call.to))
@@ -256,7 +270,11 @@ impl Inner {
                 }
             }
         }
-        let at = (self.now + delay).max(call.last[direction]);
+        let left = self
+            .ways
+            .get_mut(&way)
+            .map_or(self.now, |way| way.transmit(self.now, event.bytes()));
+        let at = (left + delay).max(call.last[direction]);
         call.last[direction] = at;
         self.sent += 1;
         self.queue.insert((at, self.sent), event);
@@ -273,9 +291,15 @@ impl Inner {
                 }
                 return;
             }
+            Event::Resume { call } => return self.resume(call, net),
             ref event => event.call().unwrap_or_default(),
         };
         let Some(call) = self.calls.get_mut(&id) else { return };
+        if let Some(stuck) = &mut call.stuck
+            && !matches!(event, Event::Break { .. })
+        {
+            return stuck.push(event);
+        }
         let way = match event.direction() {
             0 => (call.from, call.to),
             _ => (call.to, call.from),
@@ -312,7 +336,22 @@ impl Inner {
             }
             Event::Cancel { .. } => self.over(id),
             Event::Break { .. } => self.break_call(id),
-            Event::Twice { .. } => {}
+            Event::Twice { .. } | Event::Resume { .. } => {}
+        }
+    }
+
+    fn resume(&mut self, id: u64, net: &Net) {
+        for event in self
+            .calls
+            .get_mut(&id)
+            .and_then(|call| call.stuck.take())
+            .unwrap_or_default()
+        {
+            match event {
+                // It is in a later packet, so the request runs first.
+                Event::Cancel { .. } => self.send(event),
+                _ => self.come(event, net),
+            }
         }
     }
 

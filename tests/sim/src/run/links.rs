@@ -4,7 +4,7 @@
 //! * no other member serves these partitions, and each knows that it must send its clients away;
 //! * the leaders of these partitions have settled.
 
-use super::step;
+use super::pass;
 use crate::history::Violation;
 use crate::node::id_of;
 use crate::plan::links::{LinkPattern, Loss};
@@ -72,14 +72,6 @@ pub fn befall(world: &mut World, pattern: &LinkPattern, clients: &Clients) -> Re
         leaders.push(majority.first().map(|node| terms(world, *node, &ranges)));
     }
     check(leaders[0] == leaders[1], format!("leaders move: {leaders:?}"))
-}
-
-fn pass(world: &mut World, clients: &Clients, ms: u64) -> Result<(), Violation> {
-    let end = world.now + ms;
-    while world.now < end {
-        step(world, &clients.topic)?;
-    }
-    Ok(())
 }
 
 /// The ranges that have most of their voters among these nodes.

@@ -13,12 +13,12 @@ use cluster::raft::ProposeError;
 use consumer_groups::GroupType;
 use uuid::Uuid;
 
-/// Declares the members, a plain and a compacted topic, and waits until all members know them.
-pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 2] {
+/// Declares the members and the topics, and waits until all members know them.
+pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 3] {
     declare_members(&endpoints, &plan, if plan.grows { 1 } else { plan.nodes }).await;
     let topics = declare_topics(&endpoints, &plan).await;
     declare_members(&endpoints, &plan, plan.nodes).await;
-    let (id, copies) = (topics[1].id, FIRST_MEMBERS);
+    let (id, copies) = (topics[2].id, FIRST_MEMBERS);
     let is_ready = move |life: Life| async move {
         let (view, routes) = (life.node().broker.catalog().view(), life.node().broker.routes().table());
         let is_whole = |row: &Arc<RangeRow>| {
@@ -64,7 +64,7 @@ async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
     }
 }
 
-async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 2] {
+async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
     let namespace = CatalogCommand::DefineNamespace {
         name: "shop".into(),
         if_not_exists: true,
@@ -112,6 +112,15 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 2] {
     [
         declare_topic(endpoints, "placed", plain).await,
         declare_topic(endpoints, "table", compacted).await,
+        declare_topic(
+            endpoints,
+            "administered",
+            TopicSpec {
+                partitions: 2,
+                ..TopicSpec::default()
+            },
+        )
+        .await,
     ]
 }
 

@@ -1,83 +1,70 @@
-//! A group that commits offsets, each only over the one before, so that a commit that comes late changes nothing; and
-//! looks at them through other nodes.
+//! A consumer that assigns its partition itself. It commits rising offsets, and reads them back. No generation fences its
+//! commits, so a late one would set the offset back.
 
-use super::{Clients, is_retriable};
-use broker::{Position, PositionError, ReaderChange};
-use partition_log::Offset;
-use storage::ids::PartitionId;
+use super::Clients;
+use crate::client::{Client, Route, group_id, topic_name};
+use cluster::catalog::Topic;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
 
 /// Commits until the faults are over.
-pub async fn run(clients: Clients, group: u32) {
-    let endpoints = clients.endpoints.clone();
-    let name = format!("kafka:group{group}");
-    let partition = PartitionId {
-        topic: clients.topic.id,
-        index: group % clients.plan.partitions,
-    };
-    let database = clients.topic.database;
-    // What is committed, as far as is known.
-    let mut seen = None;
-    loop {
-        let over = clients.is_over();
-        if !over {
-            let next = seen.unwrap_or(0) + 1;
-            endpoints.history.record(|i| i.positions.tried(group, next));
-            let written = endpoints
-                .history
-                .report(|i| Ok(i.watermarks.acknowledged(partition.index)));
-            let position = Position {
-                offset: next,
-                leader_epoch: -1,
-                // Like a pipeline, it commits after records were written. A restore with this position must have them.
-                metadata: written.unwrap_or(0).to_string(),
-                // It never expires.
-                commit_ms: i64::MAX,
-                has_short_name: None,
-            };
-            let change = ReaderChange::SetIf(partition, seen.map(Offset), position);
-            let reader = name.clone();
-            let committed = endpoints.ask(endpoints.some(), move |life| async move {
-                let broker = life.node().broker.clone();
-                broker.positions.change(database, &reader, vec![change]).await
-            });
-            match committed.await {
-                Ok(Ok(())) => {
-                    endpoints.history.note(format_args!("group {group} at {next}"));
-                    endpoints.history.record(|i| i.positions.acknowledge(group, next));
-                    seen = Some(next);
-                    endpoints.pause(2 * clients.plan.pause).await;
-                    if endpoints.any(4) > 0 {
-                        continue;
-                    }
-                }
-                // It was, unless by one of before.
-                Ok(Err(PositionError::Moved)) | Err(_) => {}
-                Ok(Err(PositionError::Propose(error))) if is_retriable(&error) => {}
-                Ok(Err(error)) => return clients.wrong("group", format!("{group}: {error}")),
-            }
-        }
-        let before = endpoints
-            .history
-            .report(|i| Ok(i.positions.acknowledged(group)))
+pub async fn run(clients: Clients, number: u32) {
+    let Clients {
+        endpoints, plan, topic, ..
+    } = &clients;
+    let mut client = Client::new(&clients, format!("group{number}"));
+    let (group, partition, history) = (group_id(&client.name), number % plan.partitions, &endpoints.history);
+    for offset in (1..).take_while(|_| !clients.is_over()) {
+        let mut request = commit(&group, topic, partition, offset);
+        // Like a pipeline, it commits after records were written. A restore with this position must have them.
+        let written = history
+            .report(|i| Ok(i.watermarks.acknowledged(partition)))
             .unwrap_or(0);
-        let reader = name.clone();
-        let read = endpoints.ask(endpoints.some(), move |life| async move {
-            let broker = life.node().broker.clone();
-            broker.positions.of_reader(database, &reader).await
-        });
-        if let Ok(Ok(rows)) = read.await {
-            let row = rows.iter().find(|(id, _)| *id == partition);
-            seen = row.map(|(_, position)| position.offset);
-            let now = seen.unwrap_or(0);
-            if endpoints
-                .history
-                .report(|i| i.positions.read(group, before, now))
-                .is_none()
-                || over
-            {
-                return;
-            }
+        request.topics[0].partitions[0].committed_metadata = Some(written.to_string().into());
+        history.record(|i| i.positions.tried(number, offset));
+        client.complete(&Route::Coordinator(group.clone()), &request).await;
+        history.record(|i| i.positions.acknowledge(number, offset));
+        client.may_restart(30);
+        endpoints.pause(2 * plan.pause.max(100)).await;
+        if clients.is_over() || endpoints.any(2) == 0 {
+            while check_offset(&mut client, &group, partition, number).await.is_none() {}
         }
-        endpoints.pause(200).await;
     }
+}
+
+/// A commit without a member.
+pub fn commit(group: &GroupId, topic: &Topic, partition: u32, offset: i64) -> OffsetCommitRequest {
+    let partition = OffsetCommitRequestPartition::default()
+        .with_partition_index(partition as i32)
+        .with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic_name(topic))
+        .with_partitions(vec![partition]);
+    OffsetCommitRequest::default()
+        .with_group_id(group.clone())
+        .with_topics(vec![topic])
+}
+
+pub fn fetch(group: &GroupId, topic: &Topic, partition: u32) -> OffsetFetchRequest {
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(topic_name(topic))
+        .with_partition_indexes(vec![partition as i32]);
+    OffsetFetchRequest::default()
+        .with_group_id(group.clone())
+        .with_topics(Some(vec![topic]))
+}
+
+/// Asks once for a committed offset, which has this `key` in the invariant of positions. 0 stands for no offset.
+pub async fn check_offset(client: &mut Client, group: &GroupId, partition: u32, key: u32) -> Option<i64> {
+    let history = client.clients.endpoints.history.clone();
+    let before = history.report(|i| Ok(i.positions.acknowledged(key)))?;
+    let request = fetch(group, &client.clients.topic, partition);
+    let response = client
+        .send(&Route::Coordinator(group.clone()), &request, &[])
+        .await
+        .ok()?;
+    let offset = response.topics[0].partitions[0].committed_offset.max(0);
+    history.report(|i| i.positions.read(key, before, offset));
+    Some(offset)
 }

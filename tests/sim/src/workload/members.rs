@@ -1,16 +1,19 @@
-//! The members of two consumer groups, one of each type. They join, commit what they own, and now and then leave or
-//! crash. Each stays with a coordinator until a request fails, and then tries any node.
+//! The members of two consumer groups, one of each type. They join, commit what they own, and now and then leave or crash.
 
-use super::Clients;
-use bytes::Bytes;
-use consumer_groups::{
-    AssignmentProtocol, Client, ConsumerHeartbeat, Coordinator, GroupAddress, GroupError, GroupType, JoinRequest,
-    LeavingMember, MemberClaim, PartitionCommit, SyncRequest,
+use super::{Clients, groups};
+use crate::client::{Client, Failure, ModelRequest, Outcome, Route, group_id, topic_name};
+use bytes::{Bytes, BytesMut};
+use consumer_groups::GroupType;
+use kafka_protocol::ResponseError::{
+    self, FencedMemberEpoch, GroupIdNotFound, IllegalGeneration, RebalanceInProgress, StaleMemberEpoch, UnknownMemberId,
 };
-use partition_log::Offset;
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::*;
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use storage::ids::PartitionId;
 use uuid::Uuid;
 
 /// The members of each group.
@@ -21,64 +24,65 @@ pub const SESSION_TIMEOUT: u32 = 6_000;
 /// answer for another second.
 const LEASE: u64 = SESSION_TIMEOUT as u64 - 1_100;
 /// Longer than a simulation.
-const REBALANCE_TIMEOUT: u32 = 3_600_000;
+const REBALANCE_TIMEOUT: i32 = 3_600_000;
+/// The errors after which a member joins again.
+const REJOIN: &[ResponseError] = &[
+    UnknownMemberId,
+    IllegalGeneration,
+    FencedMemberEpoch,
+    RebalanceInProgress,
+];
 
 struct Member {
-    clients: Clients,
+    client: Client,
     group_type: GroupType,
+    group: GroupId,
     number: u32,
-    /// The node that it takes for the coordinator.
-    node: usize,
-    claim: MemberClaim,
+    id: StrBytes,
+    generation: i32,
     /// `None`: it must join.
     owned: Option<BTreeSet<u32>>,
 }
 
 /// Takes part until the faults are over and a coordinator has answered. Then checks the group's offsets.
 pub async fn run(clients: Clients, group_type: GroupType, number: u32) {
-    let endpoints = clients.endpoints.clone();
+    let endpoints = &clients.endpoints;
     let mut member = Member {
-        clients,
+        client: Client::new(&clients, format!("{}{number}", group_type.name())),
         group_type,
+        group: group_id(group_type.name()),
         number,
-        node: 0,
-        claim: new_claim(group_type),
+        id: StrBytes::default(),
+        generation: 0,
         owned: None,
     };
+    member.restart();
     loop {
-        let is_over = member.clients.is_over();
+        let is_over = clients.is_over();
         match member.heartbeat().await {
             Ok(()) if is_over => break,
             Ok(()) => member.work().await,
-            Err(GroupError::UnknownMember | GroupError::IllegalGeneration | GroupError::FencedEpoch) => {
+            Err(Failure::Error(RebalanceInProgress)) => member.release(),
+            Err(Failure::Error(error)) if REJOIN.contains(&error) => {
                 let (who, now) = (member.who(), endpoints.history.now());
                 endpoints.history.report(|i| i.owners.lose(who, now));
                 member.restart();
             }
-            Err(GroupError::RebalanceInProgress) => member.release(),
-            Err(GroupError::NotCoordinator | GroupError::CoordinatorLoading | GroupError::CoordinatorNotAvailable) => {}
-            Err(error) => return member.clients.wrong("member", format!("{:?}: {error}", member.who())),
+            Err(_) => {}
         }
         endpoints.pause(300).await;
     }
     member.leave().await;
-    for index in 0..member.clients.plan.partitions {
-        while member.offset(index).await.is_none() {
-            endpoints.pause(200).await;
-        }
+    for index in 0..clients.plan.partitions {
+        while member.offset(index).await.is_none() {}
     }
 }
 
-fn new_claim(group_type: GroupType) -> MemberClaim {
-    let member_id = match group_type {
-        GroupType::Classic => String::new(),
-        GroupType::Consumer | GroupType::Share => Uuid::new_v4().to_string(),
-    };
-    MemberClaim {
-        member_id: member_id.into(),
-        instance: None,
-        generation: 0,
-    }
+/// A subscription or an assignment, behind its version 0.
+fn embed(message: &impl Encodable) -> Bytes {
+    let mut bytes = BytesMut::zeroed(2);
+    message.encode(&mut bytes, 0).expect("a valid message");
+    bytes.freeze()
 }
 
 impl Member {
@@ -86,46 +90,30 @@ impl Member {
         (self.group_type.name(), self.number)
     }
 
-    /// Sends a request to the coordinator.
-    async fn ask<T, F>(
-        &mut self,
-        request: impl FnOnce(Arc<Coordinator>, GroupAddress) -> F + Send + 'static,
-    ) -> Result<T, GroupError>
-    where
-        F: Future<Output = Result<T, GroupError>> + Send + 'static,
-        T: Send + 'static,
-    {
-        let address = GroupAddress {
-            group: self.group_type.name().into(),
-            topic_database: Some(self.clients.topic.database),
-            ..GroupAddress::default()
-        };
-        let endpoints = &self.clients.endpoints;
-        let answer = endpoints.ask(self.node, |life| request(life.node().groups.clone(), address));
-        let answer = answer.await.unwrap_or(Err(GroupError::NotCoordinator));
-        if let Err(GroupError::NotCoordinator | GroupError::CoordinatorLoading | GroupError::CoordinatorNotAvailable) =
-            answer
-        {
-            self.node = endpoints.some();
-        }
-        answer
+    async fn send<R: ModelRequest>(&mut self, request: R) -> Outcome<R> {
+        self.client
+            .send(&Route::Coordinator(self.group.clone()), &request, REJOIN)
+            .await
     }
 
     /// Joins if it must, and renews its lease.
-    async fn heartbeat(&mut self) -> Result<(), GroupError> {
-        let (sent, claim) = (self.clients.endpoints.history.now(), self.claim.clone());
+    async fn heartbeat(&mut self) -> Result<(), Failure> {
+        let history = self.client.clients.endpoints.history.clone();
+        let sent = history.now();
         let owned = match (self.group_type, self.owned.clone()) {
             (GroupType::Consumer | GroupType::Share, owned) => {
                 self.consumer_heartbeat(owned.unwrap_or_default()).await?
             }
             (GroupType::Classic, None) => self.join().await?,
             (GroupType::Classic, Some(owned)) => {
-                self.ask(async move |groups, at| groups.heartbeat(&at, &claim).await)
-                    .await?;
+                let request = HeartbeatRequest::default()
+                    .with_group_id(self.group.clone())
+                    .with_member_id(self.id.clone())
+                    .with_generation_id(self.generation);
+                self.send(request).await?;
                 owned
             }
         };
-        let history = &self.clients.endpoints.history;
         if self.owned.replace(owned.clone()).as_ref() != Some(&owned) {
             history.note(format_args!("{:?} owns {owned:?}", self.who()));
         }
@@ -133,70 +121,86 @@ impl Member {
         Ok(())
     }
 
-    async fn consumer_heartbeat(&mut self, owned: BTreeSet<u32>) -> Result<BTreeSet<u32>, GroupError> {
-        let topic = &self.clients.topic;
-        let request = ConsumerHeartbeat {
-            member_id: self.claim.member_id.clone(),
-            epoch: self.claim.generation,
-            rebalance_timeout: Some(REBALANCE_TIMEOUT),
-            topics: Some([topic.full_name()].into()),
-            owned: Some(owned.iter().map(|index| PartitionId::new(topic.id.0, *index)).collect()),
-            ..ConsumerHeartbeat::default()
+    async fn consumer_heartbeat(&mut self, owned: BTreeSet<u32>) -> Result<BTreeSet<u32>, Failure> {
+        let topic = &self.client.clients.topic;
+        let partitions = TopicPartitions::default()
+            .with_topic_id(topic.uuid)
+            .with_partitions(owned.iter().map(|index| *index as i32).collect());
+        let request = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(self.id.clone())
+            .with_member_epoch(self.generation)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT)
+            .with_subscribed_topic_names(Some(vec![topic_name(topic)]))
+            .with_topic_partitions(Some(if owned.is_empty() { Vec::new() } else { vec![partitions] }));
+        let response = self.send(request).await?;
+        self.generation = response.member_epoch;
+        let Some(assignment) = response.assignment else {
+            return Ok(owned);
         };
-        let answer = self
-            .ask(async move |groups, at| groups.consumer_heartbeat(&at, &request).await)
-            .await?;
-        self.claim.generation = answer.epoch;
-        Ok(answer
-            .assignment
-            .map_or(owned, |all| all.iter().map(|id| id.index).collect()))
+        let partitions = assignment
+            .topic_partitions
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
+        Ok(partitions.map(|index| index as u32).collect())
     }
 
-    /// JoinGroup and SyncGroup. An assignment has a byte for each partition.
-    async fn join(&mut self) -> Result<BTreeSet<u32>, GroupError> {
-        let join = JoinRequest {
-            member_id: self.claim.member_id.clone(),
-            fresh_id: Uuid::new_v4().to_string().into(),
-            instance: None,
-            client: Client::default(),
-            session_timeout: SESSION_TIMEOUT,
-            rebalance_timeout: REBALANCE_TIMEOUT,
-            protocol_type: "bytes".into(),
-            protocols: vec![AssignmentProtocol::new("rotating", Bytes::new())],
-            requires_known_id: false,
-            can_skip_assignment: false,
-        };
-        let joined = self.ask(async move |groups, at| {
-            let answer = groups.join(&at, join).await;
-            answer.error.map_or(Ok(answer), Err)
+    /// JoinGroup and SyncGroup.
+    async fn join(&mut self) -> Result<BTreeSet<u32>, Failure> {
+        let topic = topic_name(&self.client.clients.topic);
+        let subscription = ConsumerProtocolSubscription::default().with_topics(vec![topic.0.clone()]);
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name("rotating".into())
+            .with_metadata(embed(&subscription));
+        let join = JoinGroupRequest::default()
+            .with_group_id(self.group.clone())
+            .with_session_timeout_ms(SESSION_TIMEOUT as i32)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT)
+            .with_protocol_type("consumer".into())
+            .with_protocols(vec![protocol]);
+        if self.id.is_empty() {
+            self.id = self.send(join.clone()).await?.member_id;
+        }
+        let joined = self.send(join.with_member_id(self.id.clone())).await?;
+        self.generation = joined.generation_id;
+        let (members, partitions) = (
+            joined.members.len() as i32,
+            0..self.client.clients.plan.partitions as i32,
+        );
+        let shares = joined.members.into_iter().zip(0..).map(|(member, at)| {
+            let own = partitions
+                .clone()
+                .filter(|index| (index + joined.generation_id) % members == at);
+            let own = TopicPartition::default()
+                .with_topic(topic.clone())
+                .with_partitions(own.collect());
+            SyncGroupRequestAssignment::default()
+                .with_member_id(member.member_id)
+                .with_assignment(embed(
+                    &ConsumerProtocolAssignment::default().with_assigned_partitions(vec![own]),
+                ))
         });
-        let joined = joined.await?;
-        (self.claim.member_id, self.claim.generation) = (joined.member_id, joined.generation);
-        let (members, partitions) = (joined.members.len(), 0..self.clients.plan.partitions as u8);
-        let shares = joined.members.into_iter().enumerate().map(|(at, member)| {
-            let is_own = |index: &u8| (*index as usize + joined.generation as usize) % members == at;
-            (member.id, partitions.clone().filter(is_own).collect())
-        });
-        let sync = SyncRequest {
-            claim: self.claim.clone(),
-            protocol_type: None,
-            protocol: None,
-            assignments: shares.collect(),
-        };
-        let synced = self.ask(async move |groups, at| {
-            let answer = groups.sync(&at, sync).await;
-            answer.error.map_or(Ok(answer.assignment), Err)
-        });
-        Ok(synced.await?.into_iter().map(u32::from).collect())
+        let sync = SyncGroupRequest::default()
+            .with_group_id(self.group.clone())
+            .with_member_id(self.id.clone())
+            .with_generation_id(self.generation)
+            .with_assignments(shares.collect());
+        let mut assignment = self.send(sync).await?.assignment.slice(2..);
+        let assignment = ConsumerProtocolAssignment::decode(&mut assignment, 0).expect("the leader's assignment");
+        Ok(assignment.assigned_partitions[0]
+            .partitions
+            .iter()
+            .map(|index| *index as u32)
+            .collect())
     }
 
     async fn work(&mut self) {
         let owned: Vec<u32> = self.owned.iter().flatten().copied().collect();
-        let endpoints = self.clients.endpoints.clone();
+        let endpoints = self.client.clients.endpoints.clone();
         match endpoints.any(60) {
             0 => self.restart(),
             1..5 => self.leave().await,
-            5..25 if !owned.is_empty() => self.commit(owned[endpoints.any(owned.len() as u64) as usize]).await,
+            5..25 if !owned.is_empty() => self.commit(endpoints.pick(&owned)).await,
             _ => {}
         }
     }
@@ -208,30 +212,23 @@ impl Member {
 
     /// The committed offset, if the coordinator answers.
     async fn offset(&mut self, index: u32) -> Option<i64> {
-        let (history, key) = (self.clients.endpoints.history.clone(), self.position(index));
-        let before = history.report(|i| Ok(i.positions.acknowledged(key)))?;
-        let offsets = self.ask(async |groups, at| groups.offsets(&at).await).await.ok()?;
-        let position = offsets.get(&PartitionId::new(self.clients.topic.id.0, index));
-        let offset = position.map_or(0, |position| position.offset);
-        history.report(|i| i.positions.read(key, before, offset));
-        Some(offset)
+        let key = self.position(index);
+        groups::check_offset(&mut self.client, &self.group, index, key).await
     }
 
     /// Raises a partition's offset by one.
     async fn commit(&mut self, index: u32) {
         let Some(offset) = self.offset(index).await else { return };
-        let (history, key) = (self.clients.endpoints.history.clone(), self.position(index));
-        let commit = PartitionCommit {
-            partition: PartitionId::new(self.clients.topic.id.0, index),
-            offset: Offset(offset + 1),
-            leader_epoch: -1,
-            metadata: String::new(),
-            has_short_name: false,
-        };
+        let (history, key) = (self.client.clients.endpoints.history.clone(), self.position(index));
+        let request = groups::commit(&self.group, &self.client.clients.topic, index, offset + 1)
+            .with_member_id(self.id.clone())
+            .with_generation_id_or_member_epoch(self.generation);
         history.record(|i| i.positions.tried(key, offset + 1));
-        let claim = self.claim.clone();
+        // The next heartbeat shows whether the member was removed too early.
+        let fenced = [REJOIN, &[StaleMemberEpoch, GroupIdNotFound]].concat();
         if self
-            .ask(async move |groups, at| groups.commit(&at, &claim, vec![commit]).await)
+            .client
+            .send(&Route::Coordinator(self.group.clone()), &request, &fenced)
             .await
             .is_ok()
         {
@@ -239,26 +236,38 @@ impl Member {
         }
     }
 
+    /// If the request fails, the member's session ends.
     async fn leave(&mut self) {
-        let leaving = [LeavingMember {
-            member_id: self.claim.member_id.clone(),
-            instance: None,
-        }];
+        let (group, id) = (self.group.clone(), self.id.clone());
         self.restart();
-        // If this fails, its session ends.
-        let _ = self
-            .ask(async move |groups, at| groups.leave(&at, &leaving).await)
-            .await;
+        if self.group_type == GroupType::Classic {
+            let _ = self
+                .send(LeaveGroupRequest::default().with_group_id(group).with_member_id(id))
+                .await;
+        } else {
+            let request = ConsumerGroupHeartbeatRequest::default()
+                .with_group_id(group)
+                .with_member_id(id);
+            let _ = self.send(request.with_member_epoch(-1)).await;
+        }
     }
 
     fn release(&mut self) {
         self.owned = None;
-        self.clients.endpoints.history.record(|i| i.owners.release(self.who()));
+        self.client
+            .clients
+            .endpoints
+            .history
+            .record(|i| i.owners.release(self.who()));
     }
 
     /// Goes on as a new member.
     fn restart(&mut self) {
         self.release();
-        self.claim = new_claim(self.group_type);
+        self.generation = 0;
+        self.id = match self.group_type {
+            GroupType::Classic => StrBytes::default(),
+            GroupType::Consumer | GroupType::Share => Uuid::new_v4().to_string().into(),
+        };
     }
 }

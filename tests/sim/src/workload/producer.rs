@@ -1,211 +1,187 @@
-//! An idempotent producer: batches in order, several on their way, sent again until they are acknowledged.
+//! Producers. An idempotent one has several batches in flight, and resends them until they are acknowledged. A plain one
+//! has one in flight, and each of its attempts has a record of its own, so that the log shows which attempts were stored.
 
-use super::{Clients, is_retriable};
-use crate::endpoints::Gone;
-use broker::{AppendBatch, AppendError, Appended};
+use super::Clients;
+use crate::client::{Client, Route, topic_name};
+use crate::invariants::acknowledged::Attempt;
 use bytes::Bytes;
 use cluster::catalog::Topic;
-use record::{BatchBuilder, BatchHeader, NewRecord};
-use std::collections::VecDeque;
-use storage::ids::PartitionId;
+use futures::future::join_all;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
+use record::{BatchBuilder, NewRecord};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
-/// A batch that is not acknowledged.
-#[derive(Clone)]
-struct Batch {
-    /// Number of its first record, which is its sequence.
-    first: u64,
-    count: u64,
-    bytes: Bytes,
+/// The numbers of the first plain producer and of the first prober.
+const PLAIN: u32 = 50;
+const PROBER: u32 = 100;
+/// Records in a prober's batches, which exceed a packet.
+const PROBE_RECORDS: u64 = 8;
+
+pub async fn producer_id(client: &mut Client) -> i64 {
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    client.complete(&Route::Any, &request).await.producer_id.0
 }
 
-/// Asks the node that `node` returns until it gets an id.
-pub async fn producer_id(clients: &Clients, node: impl Fn() -> usize) -> i64 {
-    loop {
-        let got = clients.endpoints.ask(
-            node(),
-            |life| async move { life.node().broker.producer_ids.issue().await },
-        );
-        match got.await {
-            Ok(Ok(id)) => return id,
-            _ => clients.endpoints.pause(100).await,
-        }
-    }
+pub fn request(client: &Client, topic: &Topic, partition: u32, batch: Bytes) -> ProduceRequest {
+    let partition = PartitionProduceData::default()
+        .with_index(partition as i32)
+        .with_records(Some(batch));
+    let topic = TopicProduceData::default()
+        .with_name(topic_name(topic))
+        .with_partition_data(vec![partition]);
+    ProduceRequest::default()
+        .with_acks(-1)
+        .with_timeout_ms(client.broker_timeout_ms())
+        .with_topic_data(vec![topic])
 }
 
-pub fn append_batch(topic: &Topic, index: u32, bytes: &Bytes) -> AppendBatch {
-    AppendBatch {
-        partition: PartitionId { topic: topic.id, index },
-        range: topic.partitions[index as usize],
-        header: BatchHeader::parse(bytes).expect("a header"),
-        bytes: bytes.clone(),
-        log_append_time: false,
-        resumes: false,
+pub fn base_offset(response: &ProduceResponse) -> i64 {
+    response.responses[0].partition_responses[0].base_offset
+}
+
+/// A batch with these records of a producer.
+pub fn batch(mut builder: BatchBuilder, producer: u32, numbers: Range<u64>) -> Bytes {
+    for number in numbers {
+        let value = format!("{producer} {number}");
+        let record = NewRecord {
+            timestamp: storage::clock::own_ms(),
+            // Batches of several records become extents.
+            key: Some(&[b'k'; 200]),
+            value: Some(value.as_bytes()),
+            ..NewRecord::default()
+        };
+        builder.push(record).expect("a small record");
     }
+    builder.build().expect("a small batch")
 }
 
 /// Sends to two partitions until the faults are over and all is acknowledged.
-pub async fn run(clients: Clients, producer: u32) {
-    let id = producer_id(&clients, || clients.endpoints.some()).await;
-    let partitions = clients.plan.partitions;
-    let both: std::collections::BTreeSet<u32> = [2 * producer % partitions, (2 * producer + 1) % partitions].into();
-    futures::future::join_all(both.into_iter().map(|partition| {
-        let sends = Sends {
-            clients: clients.clone(),
-            producer,
-            id,
-            partition,
-        };
-        sends.run()
+pub async fn run(clients: Clients, number: u32) {
+    let Clients { endpoints, plan, .. } = &clients;
+    let id = producer_id(&mut Client::new(&clients, format!("producer{number}"))).await;
+    let both: BTreeSet<u32> = [2 * number % plan.partitions, (2 * number + 1) % plan.partitions].into();
+    let producers = both
+        .into_iter()
+        .map(|partition| Producer::new(&clients, number, partition));
+    let clients = &clients;
+    join_all(producers.map(|mut producer| async move {
+        let mut id = id;
+        while !clients.is_over() {
+            if producer.client.may_restart(200) {
+                (id, producer.first) = (producer_id(&mut producer.client).await, producer.next);
+            }
+            let counts: Vec<u64> = (0..=endpoints.any(4)).map(|_| 1 + endpoints.any(3)).collect();
+            producer.send(id, &counts).await;
+            endpoints.pause(plan.pause).await;
+        }
     }))
     .await;
 }
 
-/// Number of a node's prober among the producers.
-const PROBER: u32 = 100;
-/// Records in its batches, which exceed a packet.
-const PROBE_RECORDS: u64 = 8;
-
-/// Has these partitions take a batch through one node.
-pub async fn probe(clients: Clients, node: usize, round: u32, partitions: Vec<u32>) {
-    let producer = PROBER * (1 + round) + node as u32;
-    let id = producer_id(&clients, || node).await;
-    for partition in partitions {
-        let sends = Sends {
-            clients: clients.clone(),
-            producer,
-            id,
-            partition,
-        };
-        let mut window = VecDeque::from([sends.batch(0, PROBE_RECORDS)]);
-        clients.shared.sent.lock().insert((partition, producer), PROBE_RECORDS);
-        while !sends.send(node, &mut window).await {
-            clients.endpoints.pause(100).await;
+/// Sends without idempotence until the faults are over and the last record is acknowledged.
+pub async fn run_plain(clients: Clients, partition: u32) {
+    let mut producer = Producer::new(&clients, PLAIN + partition, partition);
+    let (route, history) = (Route::leader(&clients.topic, partition), &clients.endpoints.history);
+    for number in 0.. {
+        let record = (partition, producer.number, number);
+        let request = producer.request(BatchBuilder::new(), number..number + 1);
+        history.record(|i| i.acknowledged.attempt(record, Attempt::Unknown));
+        match producer.client.send(&route, &request, &[]).await {
+            Ok(response) => {
+                producer.acknowledge(number..number + 1, &response);
+                if clients.is_over() {
+                    return;
+                }
+                producer.client.may_restart(30);
+                clients.endpoints.pause(clients.plan.pause.max(300)).await;
+            }
+            Err(failure) if failure.is_unknown() => {}
+            Err(_) => history.record(|i| i.acknowledged.attempt(record, Attempt::Refused)),
         }
     }
 }
 
-struct Sends {
-    clients: Clients,
-    producer: u32,
-    id: i64,
+/// A new producer sends a batch to each of these partitions: through one node, or else to their leaders.
+pub async fn probe(clients: Clients, node: Option<usize>, round: u32, partitions: Vec<u32>) {
+    let number = PROBER * (1 + round) + node.unwrap_or(clients.plan.nodes) as u32;
+    let mut client = Client::new(&clients, format!("producer{number}"));
+    client.pinned = node;
+    let id = producer_id(&mut client).await;
+    let producers = partitions
+        .into_iter()
+        .map(|partition| Producer::new(&clients, number, partition));
+    join_all(producers.map(|mut producer| async move {
+        producer.client.pinned = node;
+        producer.send(id, &[PROBE_RECORDS]).await;
+    }))
+    .await;
+}
+
+/// A producer's work on one partition.
+struct Producer {
+    client: Client,
+    number: u32,
     partition: u32,
+    /// The numbers of the record with sequence 0, and of the next record.
+    first: u64,
+    next: u64,
 }
 
-impl Sends {
-    async fn run(self) {
-        let endpoints = self.clients.endpoints.clone();
-        let mut next = 0;
-        while !self.clients.is_over() {
-            let mut window = VecDeque::new();
-            for _ in 0..=endpoints.any(4) {
-                let count = 1 + endpoints.any(3);
-                window.push_back(self.batch(next, count));
-                next += count;
-            }
-            self.clients
-                .shared
-                .sent
-                .lock()
-                .insert((self.partition, self.producer), next);
-            let mut node = endpoints.some();
-            while !window.is_empty() {
-                if !self.send(node, &mut window).await {
-                    endpoints.pause(200).await;
-                    node = endpoints.some();
-                }
-            }
-            endpoints.pause(self.clients.plan.pause).await;
+impl Producer {
+    fn new(clients: &Clients, number: u32, partition: u32) -> Self {
+        Self {
+            client: Client::new(clients, format!("producer{number}-{partition}")),
+            number,
+            partition,
+            first: 0,
+            next: 0,
         }
     }
 
-    fn batch(&self, first: u64, count: u64) -> Batch {
-        let mut builder = BatchBuilder::new().producer(self.id, 0, first as i32);
-        let now = storage::clock::own_ms();
-        for number in first..first + count {
-            let value = format!("{} {number}", self.producer);
-            let record = NewRecord {
-                timestamp: now,
-                // Batches of several records become extents.
-                key: Some(&[b'k'; 200]),
-                value: Some(value.as_bytes()),
-                ..NewRecord::default()
-            };
-            builder.push(record).expect("a small record");
+    fn request(&self, builder: BatchBuilder, numbers: Range<u64>) -> ProduceRequest {
+        request(
+            &self.client,
+            &self.client.clients.topic,
+            self.partition,
+            batch(builder, self.number, numbers),
+        )
+    }
+
+    /// Sends batches with so many records, until all are acknowledged.
+    async fn send(&mut self, id: i64, counts: &[u64]) {
+        let mut window = Vec::new();
+        for count in counts {
+            let builder = BatchBuilder::new().producer(id, 0, (self.next - self.first) as i32);
+            let numbers = self.next..self.next + count;
+            window.push((numbers.clone(), self.request(builder, numbers)));
+            self.next += count;
         }
-        Batch {
-            first,
-            count,
-            bytes: builder.build().expect("a small batch"),
+        let Clients { shared, topic, .. } = &self.client.clients;
+        shared.sent.lock().insert((self.partition, self.number), self.next);
+        let route = Route::leader(topic, self.partition);
+        while !window.is_empty() {
+            let requests: Vec<_> = window.iter().map(|(_, request)| request.clone()).collect();
+            let outcomes = self.client.pipeline(&route, &requests, &[]).await;
+            for ((numbers, request), outcome) in std::mem::take(&mut window).into_iter().zip(outcomes) {
+                match outcome {
+                    Ok(response) => self.acknowledge(numbers, &response),
+                    Err(_) => window.push((numbers, request)),
+                }
+            }
         }
     }
 
-    /// Sends what is not acknowledged, each batch as soon as the order of the one before is fixed. Whether all were.
-    async fn send(&self, node: usize, window: &mut VecDeque<Batch>) -> bool {
-        let endpoints = &self.clients.endpoints;
-        let topic = &self.clients.topic;
-        let batches: Vec<AppendBatch> = window
-            .iter()
-            .map(|batch| append_batch(topic, self.partition, &batch.bytes))
-            .collect();
-        let answers = endpoints.ask(node, |life| async move {
-            let broker = life.node().broker.clone();
-            let mut answers = Vec::new();
-            for batch in batches {
-                answers.push(broker.appender.append(vec![batch]).await);
-            }
-            futures::future::join_all(answers).await
-        });
-        let answers = match answers.await {
-            Ok(answers) => answers,
-            Err(gone) => {
-                if gone == Gone::Unknown {
-                    endpoints
-                        .history
-                        .note(format_args!("producer {} unknown", self.producer));
-                }
-                return false;
-            }
-        };
-        let mut left = VecDeque::new();
-        for (batch, answer) in window.drain(..).zip(answers.into_iter().flatten()) {
-            if !self.is_acknowledged(&batch, answer) {
-                left.push_back(batch);
-            }
-        }
-        *window = left;
-        window.is_empty()
-    }
-
-    fn is_acknowledged(&self, batch: &Batch, answer: Result<Appended, AppendError>) -> bool {
-        let history = &self.clients.endpoints.history;
-        match answer {
-            Ok(Appended { base_offset, .. }) => {
-                history.note(format_args!(
-                    "producer {} partition {}: {} +{} at {base_offset}",
-                    self.producer, self.partition, batch.first, batch.count
-                ));
-                for n in 0..batch.count {
-                    let record = (self.partition, self.producer, batch.first + n);
-                    history.report(|i| i.acknowledged.acknowledge(record, (base_offset + n as i64).0));
-                }
-                let end = base_offset + batch.count as i64;
-                history.report(|i| {
-                    i.watermarks.acknowledge(self.partition, end.0);
-                    Ok(())
-                });
-                true
-            }
-            Err(AppendError::Propose(error)) if is_retriable(&error) => false,
-            // One before it is not stored yet, and comes first when they are sent again.
-            Err(AppendError::OutOfOrderSequence { expected, got }) if expected < got => false,
-            Err(error) => {
-                let what = format!(
-                    "partition {}: batch {} +{}: {error}",
-                    self.partition, batch.first, batch.count
-                );
-                self.clients.wrong(&format!("producer {}", self.producer), what);
-                true
-            }
+    fn acknowledge(&self, numbers: Range<u64>, response: &ProduceResponse) {
+        let (history, base) = (&self.client.clients.endpoints.history, base_offset(response));
+        history.note(format_args!("{}: {numbers:?} at {base}", self.client.name));
+        for (number, offset) in numbers.zip(base..) {
+            history.report(|i| {
+                i.acknowledged
+                    .acknowledge((self.partition, self.number, number), offset)
+            });
+            history.record(|i| i.watermarks.acknowledge(self.partition, offset + 1));
         }
     }
 }

@@ -2,7 +2,7 @@
 //! release, reject, renew and abandon records, each through any node.
 
 use super::declare::propose;
-use super::{Clients, Stage};
+use super::{Clients, Stage, share_member};
 use crate::invariants::compaction;
 use crate::invariants::queues::RecordId;
 use broker::Broker;
@@ -63,7 +63,7 @@ pub async fn run(clients: Clients) {
     let workers = [shared.work("a"), shared.work("b"), table.work("c")];
     tokio::select! {
         _ = futures::future::join_all(workers) => {}
-        _ = futures::future::join(shared.watch(), table.watch()).boxed() => {}
+        _ = futures::future::join3(shared.watch(), table.watch(), share_member::run(&clients, GROUP)).boxed() => {}
     }
     let topic = clients.topic.id;
     let letters = ask(&clients, move |broker| read_letters(broker, topic)).await;

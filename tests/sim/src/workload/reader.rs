@@ -1,143 +1,226 @@
-//! The reader of a partition: reads all of it, from the beginning on, each time through another node.
+//! The reader of a partition. It reads all of it, and now and then asks for its start and its end.
 
 use super::{Clients, Stage};
-use broker::{AccessError, BatchRun};
-use partition_log::Offset;
-use partition_log::ReadError;
-use record::{BatchHeader, RecordReader};
+use crate::client::{Client, Failure, Route, topic_name};
+use crate::invariants::watermarks::Bound;
+use anyhow::Context;
+use bytes::Bytes;
+use cluster::catalog::Topic;
+use kafka_protocol::ResponseError::{KafkaStorageError, OffsetOutOfRange};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use record::{RecordReader, split_batches};
 use std::hash::{DefaultHasher, Hasher};
+use std::time::Duration;
 
 /// Most bytes of one read.
-const BYTES: usize = 4 << 10;
+const BYTES: i32 = 8 << 10;
 
-/// Reads until all is produced and read.
+struct Reader {
+    client: Client,
+    partition: u32,
+    route: Route,
+    position: i64,
+    /// The leader epoch of the last record that was read.
+    read_epoch: Option<i32>,
+    /// The leader epoch in which the position was validated.
+    valid_epoch: i32,
+}
+
+/// Reads until all is produced, and then to the end that the broker names.
 pub async fn run(clients: Clients, partition: u32) {
-    let endpoints = clients.endpoints.clone();
-    let mut position = 0;
-    loop {
-        let last = *clients.stage.borrow() == Stage::Produced;
-        let node = endpoints.some();
-        let topic = clients.topic.clone();
-        let before = endpoints
-            .history
+    let endpoints = &clients.endpoints;
+    let mut reader = Reader {
+        client: Client::new(&clients, format!("reader{partition}")),
+        partition,
+        route: Route::leader(&clients.topic, partition),
+        position: 0,
+        read_epoch: None,
+        valid_epoch: -1,
+    };
+    let mut end = None;
+    while end.is_none_or(|end| reader.position < end) {
+        if end.is_none() && *clients.stage.borrow() == Stage::Produced {
+            end = check_bound(&mut reader.client, partition, Bound::End).await;
+        } else if endpoints.any(5) == 0 {
+            check_bound(
+                &mut reader.client,
+                partition,
+                endpoints.pick(&[Bound::Start, Bound::End, Bound::End]),
+            )
+            .await;
+        } else {
+            reader.poll().await;
+        }
+        reader.client.may_restart(30);
+        endpoints.pause(150).await;
+    }
+}
+
+/// Asks a node for the end of a partition. After `idle` milliseconds, it asks again on the same connection, or fetches from
+/// the end that other clients know by then.
+pub async fn ask_twice(clients: Clients, node: usize, partition: u32, idle: u64) {
+    let mut client = Client::new(&clients, format!("idler{partition}"));
+    client.pinned = Some(node);
+    tokio::join!(
+        check_bound(&mut client, partition, Bound::End),
+        tokio::time::sleep(Duration::from_millis(idle))
+    );
+    if clients.endpoints.any(3) > 0 {
+        check_bound(&mut client, partition, Bound::End).await;
+    } else if let Some(end) = clients
+        .endpoints
+        .history
+        .report(|i| Ok(i.watermarks.acknowledged(partition)))
+    {
+        let (route, request) = (
+            Route::leader(&clients.topic, partition),
+            fetch_request(&clients.topic, partition, -1, end),
+        );
+        if let Err(Failure::Error(OffsetOutOfRange)) = client.send(&route, &request, &[OffsetOutOfRange]).await {
+            clients
+                .endpoints
+                .history
+                .report(|i| i.watermarks.out_of_range(partition, end));
+        }
+    }
+}
+
+fn fetch_request(topic: &Topic, partition: u32, epoch: i32, from: i64) -> FetchRequest {
+    let wanted = FetchPartition::default()
+        .with_partition(partition as i32)
+        .with_current_leader_epoch(epoch)
+        .with_fetch_offset(from)
+        .with_partition_max_bytes(BYTES);
+    let wanted = FetchTopic::default()
+        .with_topic(topic_name(topic))
+        .with_partitions(vec![wanted]);
+    FetchRequest::default()
+        .with_max_wait_ms(200)
+        .with_min_bytes(1)
+        .with_topics(vec![wanted])
+}
+
+/// Asks once for the start or the end of a partition. Like an admin client, it names no leader epoch.
+pub async fn list_offset(client: &mut Client, topic: &Topic, partition: u32, bound: Bound) -> Option<i64> {
+    let query = ListOffsetsPartition::default()
+        .with_partition_index(partition as i32)
+        .with_timestamp(if bound == Bound::End { -1 } else { -2 });
+    let query = ListOffsetsTopic::default()
+        .with_name(topic_name(topic))
+        .with_partitions(vec![query]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(vec![query]);
+    let response = client
+        .send(&Route::leader(topic, partition), &request, &[])
+        .await
+        .ok()?;
+    Some(response.topics[0].partitions[0].offset)
+}
+
+async fn check_bound(client: &mut Client, partition: u32, bound: Bound) -> Option<i64> {
+    let (history, topic) = (client.clients.endpoints.history.clone(), client.clients.topic.clone());
+    let least = history.report(|i| Ok(i.watermarks.least(partition, bound)))?;
+    let offset = list_offset(client, &topic, partition, bound).await?;
+    history.report(|i| i.watermarks.list(partition, bound, least, offset));
+    Some(offset)
+}
+
+impl Reader {
+    async fn poll(&mut self) {
+        let Some(epoch) = self.client.epoch(&self.route).await else {
+            return;
+        };
+        match self.read_epoch {
+            Some(read_epoch) if epoch != self.valid_epoch => self.validate(read_epoch, epoch).await,
+            _ => self.fetch(epoch).await,
+        }
+    }
+
+    /// Asks a new leader whether the log was truncated (KIP-320). A consumer would go back then.
+    async fn validate(&mut self, read_epoch: i32, epoch: i32) {
+        let query = OffsetForLeaderPartition::default()
+            .with_partition(self.partition as i32)
+            .with_current_leader_epoch(epoch)
+            .with_leader_epoch(read_epoch);
+        let query = OffsetForLeaderTopic::default()
+            .with_topic(topic_name(&self.client.clients.topic))
+            .with_partitions(vec![query]);
+        let request = OffsetForLeaderEpochRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_topics(vec![query]);
+        if let Ok(response) = self.client.send(&self.route, &request, &[]).await {
+            let end = response.topics[0].partitions[0].end_offset;
+            // Metadata that is older than the last record validates nothing.
+            if end < self.position && read_epoch <= epoch {
+                self.client.wrong(format!(
+                    "epoch {read_epoch} ends at {end}, but was read up to {}",
+                    self.position
+                ));
+            }
+            self.valid_epoch = epoch;
+        }
+    }
+
+    async fn fetch(&mut self, epoch: i32) {
+        let Clients {
+            endpoints,
+            topic,
+            plan,
+            shared,
+            ..
+        } = self.client.clients.clone();
+        let (history, partition) = (&endpoints.history, self.partition);
+        let before = history
             .report(|i| Ok(i.watermarks.before(partition)))
             .unwrap_or_default();
-        // Some look at what they have read already.
-        let from = match endpoints.any(4) {
-            0 => (position - 10).max(0),
-            _ => position,
-        };
-        let run = endpoints.ask(node, move |life| async move {
-            let broker = life.node().broker.clone();
-            broker
-                .queries
-                .read_batches(&topic, partition, Offset(from), BYTES)
-                .await
-        });
-        match run.await {
-            Ok(Ok(run)) => {
-                let offsets = run.offsets;
-                endpoints.history.report(|i| {
-                    let (high, start) = (offsets.high_watermark, offsets.log_start);
+        // Some fetches repeat what was read already.
+        let from = (self.position - endpoints.pick(&[0, 0, 0, 10])).max(0);
+        let request = fetch_request(&topic, partition, epoch, from);
+        match self.client.send(&self.route, &request, &[OffsetOutOfRange]).await {
+            Ok(response) => {
+                let found = &response.responses[0].partitions[0];
+                history.report(|i| {
                     i.watermarks
-                        .show(partition, &before, offsets.leader_epoch, high.0, start.0)
+                        .show(partition, &before, epoch, found.high_watermark, found.log_start_offset)
                 });
-                let to = take(&clients, partition, node, &run, position);
-                if to > position {
-                    endpoints
-                        .history
-                        .note(format_args!("partition {partition} read to {to} through {node}"));
+                if let Err(error) = self.take(found.records.clone().unwrap_or_default()) {
+                    self.client.wrong(format!("from {from}: {error:#}"));
                 }
-                position = to;
-                clients.shared.read.lock().insert(partition, position);
-                if last && position >= offsets.high_watermark.0 && ends(&clients, partition, position) {
-                    return;
-                }
+                shared.read.lock().insert(partition, self.position);
             }
-            Ok(Err(AccessError::Read(ReadError::Storage {
-                file,
-                position: at,
-                why,
-            }))) if !clients.plan.damages() => {
-                clients.wrong(
-                    "reader",
-                    format!("partition {partition} from {from}: {file} at {at}: {why}"),
-                );
+            Err(Failure::Error(OffsetOutOfRange)) => {
+                history.report(|i| i.watermarks.out_of_range(partition, from));
             }
-            // Not led there; or a leader that was replaced and does not know it has not all that was read.
-            Ok(Err(_)) | Err(_) => {}
+            Err(Failure::Error(KafkaStorageError)) if !plan.damages() => {
+                self.client.wrong(format!("an intact disk can't be read from {from}"));
+            }
+            Err(_) => {}
         }
-        endpoints.pause(100).await;
     }
-}
 
-/// Whether all that was acknowledged was read: the end may be that of a leader that was replaced and does not know it.
-fn ends(clients: &Clients, partition: u32, position: i64) -> bool {
-    let history = &clients.endpoints.history;
-    let end = history.report(|i| Ok(i.watermarks.acknowledged(partition)));
-    end.is_some_and(|end| position >= end)
-}
-
-/// Takes in what was read; how far it goes.
-fn take(clients: &Clients, partition: u32, node: usize, run: &BatchRun, mut position: i64) -> i64 {
-    let history = &clients.endpoints.history;
-    for (_, batch) in &run.batches {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(batch);
-        let sum = hasher.finish();
-        let base = match BatchHeader::parse(batch) {
-            Ok(header) => {
-                history.report(|i| i.offsets.stamp(partition, header.base_offset.0, header.leader_epoch));
-                header.base_offset
-            }
-            Err(error) => {
-                clients.wrong("reader", format!("partition {partition}: {error}"));
-                return position;
-            }
-        };
-        history.report(|i| i.offsets.read(partition, base.0, sum, node as u128 + 1));
-        let Ok(mut records) = RecordReader::new(batch, 1 << 20) else {
-            clients.wrong(
-                "reader",
-                format!("partition {partition}: the batch at {base} can't be read"),
-            );
-            return position;
-        };
-        loop {
-            match records.next() {
-                Ok(Some(record)) => {
-                    if record.offset < Offset(position) {
-                        continue;
-                    }
-                    let text = String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned();
-                    let Some((producer, number)) = parse(&text) else {
-                        clients.wrong(
-                            "reader",
-                            format!("partition {partition}: {text:?} at {}", record.offset),
-                        );
-                        return position;
-                    };
-                    let offset = record.offset;
-                    if history
-                        .report(|i| i.acknowledged.read(partition, offset.0, producer, number))
-                        .is_none()
-                    {
-                        return position;
-                    }
-                    position = (offset + 1).0;
-                }
-                Ok(None) => break,
-                Err(error) => {
-                    clients.wrong("reader", format!("partition {partition}: {error}"));
-                    return position;
+    fn take(&mut self, batches: Bytes) -> anyhow::Result<()> {
+        let (history, partition) = (&self.client.clients.endpoints.history, self.partition);
+        for batch in split_batches(batches) {
+            let (header, batch) = batch?;
+            let mut hasher = DefaultHasher::new();
+            hasher.write(&batch);
+            history.report(|i| i.offsets.stamp(partition, header.base_offset.0, header.leader_epoch));
+            history.report(|i| i.offsets.read(partition, header.base_offset.0, hasher.finish()));
+            let mut records = RecordReader::new(&batch, 1 << 20)?;
+            while let Some(record) = records.next()? {
+                if record.offset.0 >= self.position {
+                    let text = str::from_utf8(record.value.unwrap_or_default())?;
+                    let (producer, number) = text.split_once(' ').context("a record of no producer")?;
+                    let (producer, number) = (producer.parse()?, number.parse()?);
+                    history.report(|i| i.acknowledged.read(partition, record.offset.0, producer, number));
+                    (self.position, self.read_epoch) = (record.offset.0 + 1, Some(header.leader_epoch));
                 }
             }
         }
+        Ok(())
     }
-    position
-}
-
-fn parse(text: &str) -> Option<(u32, u64)> {
-    let (producer, number) = text.split_once(' ')?;
-    Some((producer.parse().ok()?, number.parse().ok()?))
 }

@@ -2,28 +2,28 @@
 //! compaction off on its way.
 
 use super::Clients;
-use super::declare::propose;
-use super::producer::{append_batch, producer_id};
+use super::admin::set_config;
+use super::producer::{base_offset, producer_id, request};
+use crate::client::{Client, Route, topic_name};
 use crate::invariants::compaction::record;
-use broker::AppendError;
-use cluster::catalog::{CatalogCommand, CleanupChange, CleanupPolicy, TopicChange};
-use partition_log::Offset;
 use record::{BatchBuilder, NewRecord};
 
 /// Sends until the faults are over.
 pub async fn run(clients: Clients) {
     let endpoints = &clients.endpoints;
-    let (id, mut next) = (producer_id(&clients, || endpoints.some()).await, 0);
+    let mut client = Client::new(&clients, "table");
+    let (id, mut next) = (producer_id(&mut client).await, 0);
     while !clients.is_over() {
         if clients.plan.compacted_records.is_some_and(|records| next >= records)
             && clients.shared.kept_from.lock().is_none()
         {
-            let changes = vec![TopicChange::Cleanup(CleanupChange::Policy(CleanupPolicy::Delete))];
-            let alter = CatalogCommand::AlterTopic {
-                topic: clients.table.id,
-                changes,
-            };
-            propose(endpoints, endpoints.some(), alter).await;
+            set_config(
+                &mut client,
+                topic_name(&clients.table),
+                "cleanup.policy",
+                "delete".into(),
+            )
+            .await;
             *clients.shared.kept_from.lock() = Some(next);
         }
         let end = next + 1 + endpoints.any(6) as i64;
@@ -36,20 +36,13 @@ pub async fn run(clients: Clients) {
             };
             builder.push(record).expect("a small record");
         }
-        let batch = append_batch(&clients.table, 0, &builder.build().expect("a small batch"));
-        while next < end {
-            let batch = batch.clone();
-            let answer = endpoints.ask(endpoints.some(), |life| async move {
-                let broker = life.node().broker.clone();
-                broker.appender.append(vec![batch]).await.await.remove(0)
-            });
-            match answer.await {
-                Ok(Ok(stored)) if stored.base_offset == Offset(next) => next = end,
-                Ok(Err(AppendError::Propose(_))) | Err(_) => {}
-                Ok(answer) => return clients.wrong("table", format!("the batch at {next}: {answer:?}")),
-            }
-            *clients.shared.table_end.lock() = next;
-            endpoints.pause(100).await;
+        let request = request(&client, &clients.table, 0, builder.build().expect("a small batch"));
+        let stored = base_offset(&client.complete(&Route::leader(&clients.table, 0), &request).await);
+        if stored != next {
+            return client.wrong(format!("the batch for offset {next} is stored at {stored}"));
         }
+        next = end;
+        *clients.shared.table_end.lock() = next;
+        endpoints.pause(100).await;
     }
 }

@@ -1,11 +1,22 @@
-//! Deletes records that were read.
+//! Clients that delete records.
 
-use super::Clients;
-use partition_log::Offset;
+use super::reader::list_offset;
+use super::{Clients, producer};
+use crate::client::{Client, Route, topic_name};
+use crate::invariants::registers;
+use crate::invariants::watermarks::Bound;
+use cluster::catalog::Topic;
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use record::BatchBuilder;
 
-/// Now and then, until the faults are over.
+/// Stands for the end of the partition.
+const END: i64 = -1;
+
+/// Now and then deletes records that were read, until the faults are over.
 pub async fn run(clients: Clients) {
-    let endpoints = clients.endpoints.clone();
+    let endpoints = &clients.endpoints;
+    let mut client = Client::new(&clients, "trimmer");
     while !clients.is_over() {
         endpoints.pause(3_000).await;
         let partition = endpoints.any(clients.plan.partitions.into()) as u32;
@@ -14,29 +25,43 @@ pub async fn run(clients: Clients) {
         if to <= 0 {
             continue;
         }
-        endpoints.history.report(|i| {
-            i.watermarks.ask(partition, to);
-            Ok(())
-        });
-        let topic = clients.topic.clone();
-        let deleted = endpoints.ask(endpoints.some(), move |life| async move {
-            let broker = life.node().broker.clone();
-            broker.deleter.delete_records(&topic, partition, Some(Offset(to))).await
-        });
-        if let Ok(Ok(start)) = deleted.await {
+        endpoints.history.record(|i| i.watermarks.ask(partition, to));
+        let start = delete(&mut client, &clients.topic, partition, to).await;
+        if start < to {
+            client.wrong(format!("partition {partition} begins at {start} after a trim to {to}"));
+        }
+        endpoints.history.record(|i| i.watermarks.trim(partition, start));
+    }
+}
+
+/// Empties a partition again and again. The record that it writes after each purge must stay until the next one.
+pub async fn purge(clients: Clients) {
+    let (endpoints, topic) = (&clients.endpoints, &clients.administered);
+    let mut client = Client::new(&clients, "purger");
+    while !clients.is_over() {
+        let start = delete(&mut client, topic, 0, END).await;
+        let request = producer::request(&client, topic, 0, producer::batch(BatchBuilder::new(), 0, 0..1));
+        client.complete(&Route::leader(topic, 0), &request).await;
+        endpoints.pause(800).await;
+        if let Some(found) = list_offset(&mut client, topic, 0, Bound::Start).await {
             endpoints
                 .history
-                .note(format_args!("partition {partition} begins at {start}"));
-            if start < Offset(to) {
-                clients.wrong(
-                    "trimmer",
-                    format!("partition {partition}: begins at {start} after a trim to {to}"),
-                );
-            }
-            endpoints.history.report(|i| {
-                i.watermarks.trim(partition, start.0);
-                Ok(())
-            });
+                .report(|_| registers::read("the start of the purged partition", Some(start), Some(found)));
         }
+        endpoints.pause(800).await;
     }
+}
+
+/// Returns the new start of the partition.
+async fn delete(client: &mut Client, topic: &Topic, partition: u32, to: i64) -> i64 {
+    let trim = DeleteRecordsPartition::default()
+        .with_partition_index(partition as i32)
+        .with_offset(to);
+    let trim = DeleteRecordsTopic::default()
+        .with_name(topic_name(topic))
+        .with_partitions(vec![trim]);
+    let request = DeleteRecordsRequest::default()
+        .with_timeout_ms(client.broker_timeout_ms())
+        .with_topics(vec![trim]);
+    client.complete(&Route::leader(topic, partition), &request).await.topics[0].partitions[0].low_watermark
 }

@@ -1,0 +1,42 @@
+//! One member is away, and nothing else is wrong. The clients must go on meanwhile, and the member must return without
+//! running or reporting anything from before.
+
+use super::{begins, ends_fault, pass};
+use crate::history::Violation;
+use crate::invariants::pauses;
+use crate::plan::Episode;
+use crate::workload::{Clients, ask_twice, probe};
+use crate::world::World;
+
+/// Milliseconds in which a new producer at another member has written to all partitions.
+const FAILOVER_MS: u64 = 1_700;
+/// Milliseconds before the absence and before its end, at which idle clients send a request.
+const LEAD_MS: u64 = 200;
+
+pub fn befall(world: &mut World, absent: usize, clients: &Clients) -> Result<(), Violation> {
+    let plan = &clients.plan;
+    let Episode { at, until, fault } = &plan.episodes[0];
+    let runtime = world.clients.handle().clone();
+    pass(world, clients, at - LEAD_MS)?;
+    for partition in 0..plan.partitions {
+        runtime.spawn(ask_twice(clients.clone(), absent, partition, until - at));
+    }
+    pass(world, clients, LEAD_MS)?;
+    world.history.note(format_args!("{fault:?}"));
+    begins(world, plan, fault);
+    let other = (absent + 1) % plan.nodes;
+    let newcomer = |node| probe(clients.clone(), node, 1, (0..plan.partitions).collect());
+    world.operate(|_| newcomer(None));
+    let pinned = runtime.spawn(newcomer(Some(other)));
+    pass(world, clients, FAILOVER_MS)?;
+    if !pinned.is_finished() {
+        world.history.violate(Violation {
+            invariant: pauses::NAME,
+            what: format!("a client of node {other} waits for more than {FAILOVER_MS} ms after {fault:?}"),
+        });
+    }
+    pass(world, clients, until - at - FAILOVER_MS)?;
+    world.history.note(format_args!("node {absent} returns"));
+    ends_fault(world, fault);
+    pass(world, clients, plan.length - until)
+}
