@@ -106,6 +106,10 @@ impl Coordinator {
         }
         if let Some(database) = database {
             self.define_queues(address, database, topics).await?;
+            // Until it had queues, the group was unused, so a sweep may have removed the record of its home.
+            if self.placement.record(address, database).await?.database() != Some(database) {
+                return Err(GroupError::NotCoordinator);
+            }
         }
         Ok(database)
     }
