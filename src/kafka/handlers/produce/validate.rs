@@ -8,7 +8,6 @@ use broker::AppendBatch;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFault, TimestampType, restamp_time};
-use storage::clock::own_ms;
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
@@ -27,11 +26,13 @@ pub(super) async fn validate(
     items: Vec<ReceivedBatch>,
 ) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
     let (version, walk) = (call.version, call.shared.config.walk_records);
+    // One member with a wrong clock must not refuse the records that it forwards.
+    let now_ms = call.broker().now_ms();
     let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
         items
             .into_iter()
             .map(|item| {
-                let outcome = check(&item, version, walk, cap);
+                let outcome = check(&item, version, walk, now_ms, cap);
                 (item, outcome)
             })
             .collect()
@@ -47,7 +48,7 @@ pub(super) async fn validate(
         outcomes = off_reactor(move || {
             for (item, outcome) in &mut outcomes {
                 if exceeds_cap(outcome) {
-                    *outcome = check(item, version, walk, MAX_DECOMPRESSED);
+                    *outcome = check(item, version, walk, now_ms, MAX_DECOMPRESSED);
                 }
             }
             outcomes
@@ -90,7 +91,7 @@ fn is_light(items: &[ReceivedBatch]) -> bool {
 }
 
 /// `cap` is the maximum decompressed size.
-fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<AppendBatch, BatchError> {
+fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
     let limits = BatchLimits {
         max_batch_bytes: item.limit,
         max_decompressed_bytes: cap,
@@ -118,17 +119,17 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, cap: u64) -> Result<App
         max_timestamp = record::validate(&bytes, &limits)?.max_timestamp;
     }
     let max_ahead_ms = topic.max_ahead_ms.unwrap_or(MAX_AHEAD_MS);
-    if !topic.log_append_time && max_timestamp > own_ms().saturating_add_unsigned(max_ahead_ms) {
+    if !topic.log_append_time && max_timestamp > now_ms.saturating_add_unsigned(max_ahead_ms) {
         let why = format!(
-            "a timestamp more than {max_ahead_ms} ms ahead of this node's clock (message.timestamp.after.max.ms)"
+            "a timestamp more than {max_ahead_ms} ms ahead of the store's clock (message.timestamp.after.max.ms)"
         );
         return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
     }
     if let Some(max_behind_ms) = topic.max_behind_ms.filter(|_| !topic.log_append_time)
-        && valid.min_timestamp < own_ms().saturating_sub_unsigned(max_behind_ms)
+        && valid.min_timestamp < now_ms.saturating_sub_unsigned(max_behind_ms)
     {
         let why = format!(
-            "a timestamp more than {max_behind_ms} ms behind this node's clock (message.timestamp.before.max.ms)"
+            "a timestamp more than {max_behind_ms} ms behind the store's clock (message.timestamp.before.max.ms)"
         );
         return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
     }
