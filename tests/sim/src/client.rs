@@ -189,7 +189,9 @@ impl Client {
     }
 
     async fn host(&mut self, route: &Route) -> Option<String> {
-        if let Some(host) = self.hosts.get(route) {
+        if let Some(host) = self.hosts.get(route)
+            && self.pinned.is_none()
+        {
             return Some(host.clone());
         }
         let host = match route {

@@ -4,7 +4,8 @@
 use super::{begins, ends_fault, pass};
 use crate::history::Violation;
 use crate::invariants::pauses;
-use crate::plan::Episode;
+use crate::node::id_of;
+use crate::plan::{Episode, Fault};
 use crate::workload::{Clients, ask_twice, probe};
 use crate::world::World;
 
@@ -12,6 +13,8 @@ use crate::world::World;
 const FAILOVER_MS: u64 = 1_700;
 /// Milliseconds before the absence and before its end, at which idle clients send a request.
 const LEAD_MS: u64 = 200;
+/// Milliseconds for which a member hears only its clients after a stall.
+const PEERS_LATE_MS: u64 = 50;
 
 pub fn befall(world: &mut World, absent: usize, clients: &Clients) -> Result<(), Violation> {
     let plan = &clients.plan;
@@ -24,6 +27,10 @@ pub fn befall(world: &mut World, absent: usize, clients: &Clients) -> Result<(),
     pass(world, clients, LEAD_MS)?;
     world.history.note(format_args!("{fault:?}"));
     begins(world, plan, fault);
+    // A suspended machine receives nothing. Here, its clients retransmit before its peers do.
+    if let Fault::Stall { .. } = fault {
+        (0..plan.nodes).for_each(|peer| world.net.hold(id_of(peer), id_of(absent)));
+    }
     let other = (absent + 1) % plan.nodes;
     let newcomer = |node| probe(clients.clone(), node, 1, (0..plan.partitions).collect());
     world.operate(|_| newcomer(None));
@@ -38,5 +45,7 @@ pub fn befall(world: &mut World, absent: usize, clients: &Clients) -> Result<(),
     pass(world, clients, until - at - FAILOVER_MS)?;
     world.history.note(format_args!("node {absent} returns"));
     ends_fault(world, fault);
+    pass(world, clients, PEERS_LATE_MS)?;
+    world.net.free_all();
     pass(world, clients, plan.length - until)
 }

@@ -180,7 +180,12 @@ impl Reader {
         // Some fetches repeat what was read already.
         let from = (self.position - endpoints.pick(&[0, 0, 0, 10])).max(0);
         let request = fetch_request(&topic, partition, epoch, from);
-        match self.client.send(&self.route, &request, &[OffsetOutOfRange]).await {
+        // Any member must serve a fetch. Where pauses are bounded, the reader follows the metadata.
+        let strays = plan.longest_pause().is_none() && endpoints.any(2) == 0;
+        self.client.pinned = strays.then(|| endpoints.some());
+        let outcome = self.client.send(&self.route, &request, &[OffsetOutOfRange]).await;
+        self.client.pinned = None;
+        match outcome {
             Ok(response) => {
                 let found = &response.responses[0].partitions[0];
                 history.report(|i| {
