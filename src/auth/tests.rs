@@ -319,12 +319,12 @@ async fn failures_are_counted_without_the_catalog() {
     let store = Store::with_ada().await;
     store.host.shutdown().await;
     for _ in 0..3 {
-        assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
+        assert_eq!(store.guess("ada").await, Err(SignInError::Unconfirmed));
     }
     assert_eq!(store.try_as("ada", "right").await, throttled(1));
     store.pass(Duration::from_secs(1));
     store.try_as("ada", "right").await.unwrap();
-    assert_eq!(store.guess("ada").await, Err(SignInError::Refused));
+    assert_eq!(store.guess("ada").await, Err(SignInError::Unconfirmed));
 }
 
 #[tokio::test]
