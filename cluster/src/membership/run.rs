@@ -402,7 +402,9 @@ impl Membership {
             range.set_shortage(
                 disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
             );
-            if seen.disk(me) == DiskState::Slow && range.leadership().borrow().leader != Some(me) {
+            // A former leader learns the outcomes of its last commands only when its copy catches up.
+            let is_behind = seen.replica(id, me).is_some_and(|own| own.lacks_committed);
+            if (is_behind || seen.disk(me) == DiskState::Slow) && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();
             }
         }

@@ -483,7 +483,7 @@ async fn wait(
     let answer = tokio::select! {
         biased;
         answer = answer => answer,
-        () = abandoned => return Err(ProposeError::Unknown("this node is cut off, or its disk is too slow")),
+        () = abandoned => return Err(ProposeError::Unknown("this node is cut off, or its disk or link is too slow")),
     };
     match answer {
         Ok(Ok(response)) => Ok(Applied {
