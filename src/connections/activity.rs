@@ -5,8 +5,9 @@ use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
 use super::memory::MemoryPressure;
 use cluster::lease::Origin;
 use metrics::CloseReason;
-use std::sync::Arc;
+use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,6 +17,8 @@ const EVICTED: usize = usize::MAX;
 /// Times are milliseconds since the connection was accepted, plus one; 0 means that nothing is pending.
 pub struct ConnectionActivity {
     accepted: Instant,
+    /// Only the connection's own task uses it, so it is open then.
+    pub(super) socket: OnceLock<RawFd>,
     admitted: AtomicBool,
     frame: AtomicU64,
     /// Start of the incomplete frame, without the time it waited for memory, and the bytes received since.
@@ -67,6 +70,7 @@ impl ConnectionActivity {
     pub fn new(admitted: bool) -> Self {
         Self {
             accepted: Instant::now(),
+            socket: OnceLock::new(),
             admitted: AtomicBool::new(admitted),
             frame: AtomicU64::new(0),
             arriving: AtomicU64::new(0),

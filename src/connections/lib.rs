@@ -9,6 +9,7 @@
 
 mod activity;
 mod answer_memory;
+mod disconnect;
 mod limits;
 mod listen;
 mod memory;

@@ -1,6 +1,7 @@
 //! The listener of all client ports: accepts, limits, monitors and stops connections. A [`Protocol`] serves them.
 
 use super::activity::ConnectionActivity;
+use super::disconnect::socket_of;
 use super::limits::PortLimits;
 use super::listen::{Accepted, ListenSocket};
 use super::proxy::{ProxyError, ProxyReader};
@@ -266,6 +267,9 @@ impl<P: Protocol> Listener<P> {
         let close = self.closing.child_token();
         let is_admitted = !self.acceptor.is_tls() && self.protocol.allows_anonymous();
         let activity = Arc::new(ConnectionActivity::new(is_admitted));
+        if let Some(socket) = socket_of(&stream) {
+            activity.socket.get_or_init(|| socket);
+        }
         let address = remote.ip().to_canonical();
         let slot = match self.registry.enter(address, activity.clone(), close.clone()) {
             Ok(slot) => slot,

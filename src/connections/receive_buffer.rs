@@ -3,8 +3,9 @@
 //! librdkafka does not pause for a quota: it sends until the sockets are full. A request times out after 60 s in them,
 //! and is then sent and stored again. Linux lets a receive buffer grow to many megabytes.
 
+use super::disconnect::socket_of;
 use socket2::SockRef;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 use tls::ClientStream;
 
@@ -32,13 +33,8 @@ impl<'a> ReceiveBuffer<'a> {
     /// # Safety
     /// The stream's socket must stay open for `'a`.
     pub unsafe fn of(stream: &ClientStream) -> Self {
-        let socket = match stream {
-            ClientStream::Plain(plain) => Some(plain),
-            ClientStream::Tls(encrypted) => Some(encrypted.get_ref().0),
-            ClientStream::Simulated(_) => None,
-        };
         // SAFETY: the caller keeps it open.
-        let socket = socket.map(|socket| unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) });
+        let socket = socket_of(stream).map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
         Self {
             socket,
             fast_bytes: None,

@@ -174,7 +174,10 @@ async fn read<R: AsyncRead + Unpin>(
             timed: None,
             counted: None,
             answer: None,
-            _ahead: ahead.clone().acquire_many_owned(size).await.ok(),
+            _ahead: activity
+                .watching_disconnect(ahead.clone().acquire_many_owned(size))
+                .await
+                .ok(),
         };
         let mut throttle = Duration::ZERO;
         let opened = decode_header(frame.bytes, hold, shared, peer).and_then(|mut arrival| {
@@ -206,7 +209,7 @@ async fn read<R: AsyncRead + Unpin>(
             }
             _ => None,
         };
-        if queue.send(arrival).await.is_err() || last {
+        if activity.watching_disconnect(queue.send(arrival)).await.is_err() || last {
             // The answering half closes the connection. Nothing after a refused request is read.
             std::future::pending::<()>().await;
         }

@@ -156,6 +156,7 @@ impl RespConnection<'_> {
             }
             let stopping = &self.shared.stopping;
             let mut pending = std::mem::take(&mut self.pending);
+            let activity = self.activity.clone();
             let may_read = pending.len() < max_pending;
             // Wait for both: input may arrive before the next response is ready.
             let mut got = Ok(1);
@@ -163,7 +164,7 @@ impl RespConnection<'_> {
                 biased;
                 () = stopping.cancelled() => None,
                 () = &mut tenure_ended => None,
-                reply = front(&mut pending) => Some(reply),
+                reply = activity.watching_disconnect(front(&mut pending)) => Some(reply),
                 read = self.read(), if may_read => {
                     got = read;
                     None
@@ -378,6 +379,9 @@ impl RespConnection<'_> {
         let (stream, buffer, peer) = (&mut self.stream, &mut self.buffer, self.peer);
         let running = pin!(dispatch::execute(peer, &mut self.session, request, &mut self.answer));
         let mut running = running.map(|reply| reply.unwrap_or_else(Reply::Refused));
+        if duration == CommandDuration::Short {
+            return Ok(Some(self.activity.watching_disconnect(running).await));
+        }
         let (origin, may_block) = (Origin::current(), duration == CommandDuration::MayBlock);
         tokio::select! {
             biased;
@@ -385,28 +389,23 @@ impl RespConnection<'_> {
             () = origin.tenure_ended(), if may_block => return Ok(None),
             () = until_input_ends(stream, buffer, &self.activity) => {}
         }
-        match duration {
-            CommandDuration::MayBlock => return Ok(None),
-            CommandDuration::Short => {}
-            CommandDuration::Long => peer.has_ended.store(true, Relaxed),
+        if may_block {
+            return Ok(None);
         }
+        peer.has_ended.store(true, Relaxed);
         // The client may only have closed its sending side and still wait for the response.
         Ok(Some(running.await))
     }
 
     /// Awaits `doing` and keeps answering pending XADDs: `doing` may wait for the memory that they hold.
     async fn while_answering<F: Future>(&mut self, doing: F) -> io::Result<F::Output> {
-        let mut doing = pin!(doing);
-        let mut is_open = true;
+        let (activity, doing) = (self.activity.clone(), pin!(doing));
+        let mut doing = pin!(activity.watching_disconnect(doing));
         loop {
             let reply = tokio::select! {
                 biased;
                 output = &mut doing => return Ok(output),
                 reply = front(&mut self.pending), if !self.pending.is_empty() => reply,
-                () = until_input_ends(&mut self.stream, &mut self.buffer, &self.activity), if is_open => {
-                    is_open = false;
-                    continue;
-                }
             };
             self.answered(reply);
             self.flush().await?;
@@ -428,7 +427,7 @@ impl RespConnection<'_> {
     /// Waits until nothing is pending.
     async fn answer_all(&mut self) -> io::Result<()> {
         while !self.pending.is_empty() {
-            let reply = front(&mut self.pending).await;
+            let reply = self.activity.watching_disconnect(front(&mut self.pending)).await;
             self.answered(reply);
             if self.out.len() >= WRITE_BATCH_BYTES {
                 self.flush().await?;
@@ -464,7 +463,7 @@ impl RespConnection<'_> {
     }
 }
 
-/// Reads ahead while a command runs, and resolves if the input ends or fails. A full buffer hides that. Cancel safe.
+/// Reads ahead while a command runs, and resolves if the input ends or fails. With a full buffer it never resolves.
 async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut, activity: &ConnectionActivity) {
     while buffer.len() < READ_AHEAD_BYTES {
         let left = READ_AHEAD_BYTES - buffer.len();
@@ -473,7 +472,7 @@ async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut By
             return activity.input_ended();
         }
     }
-    std::future::pending().await
+    activity.watching_disconnect(std::future::pending()).await
 }
 
 /// Makes room for a read of up to `bytes` if the buffer is nearly full. A buffer shrinks as commands are taken off its

@@ -246,6 +246,7 @@ impl Forward {
         tokio::spawn(async move {
             let answering = origin.scope(async {
                 let answered = handler(request, answer).await;
+                Origin::current().wait_for_fences().await;
                 answered.map_err(|HandlerError(why)| Status::aborted(why))
             });
             tokio::select! {

@@ -1,0 +1,74 @@
+//! Notices that a client has disconnected, also while its connection reads nothing.
+//!
+//! A stuck leader fills a connection's pipeline. The end of the input then waits behind unread requests, and those in the
+//! pipeline would be executed after the client has continued elsewhere.
+
+use super::ConnectionActivity;
+use std::os::fd::{AsRawFd, RawFd};
+use std::pin::pin;
+use std::time::Duration;
+use tls::ClientStream;
+use tokio::time::timeout;
+
+/// The runtime has no event for a disconnect behind unread bytes, so the socket is polled at this interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl ConnectionActivity {
+    /// Awaits work during which the connection does not read. A disconnect counts as in [`Self::input_ended`].
+    pub async fn watching_disconnect<F: Future>(&self, work: F) -> F::Output {
+        let mut work = pin!(work);
+        while let Some(&socket) = self.socket.get() {
+            if let Ok(output) = timeout(POLL_INTERVAL, &mut work).await {
+                return output;
+            }
+            if has_disconnected(socket) {
+                self.input_ended();
+                break;
+            }
+        }
+        work.await
+    }
+}
+
+/// `None` in a simulation.
+pub(super) fn socket_of(stream: &ClientStream) -> Option<RawFd> {
+    match stream {
+        ClientStream::Plain(plain) => Some(plain.as_raw_fd()),
+        ClientStream::Tls(encrypted) => Some(encrypted.get_ref().0.as_raw_fd()),
+        ClientStream::Simulated(_) => None,
+    }
+}
+
+fn has_disconnected(fd: RawFd) -> bool {
+    #[cfg(target_os = "linux")]
+    let events = libc::POLLRDHUP;
+    #[cfg(not(target_os = "linux"))]
+    let events = libc::POLLHUP;
+    let mut polled = libc::pollfd { fd, events, revents: 0 };
+    // SAFETY: the call writes only to `polled`, and does not wait.
+    unsafe { libc::poll(&raw mut polled, 1, 0) > 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn a_disconnect_is_seen_behind_unread_requests() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (server, _) = listener.accept().unwrap();
+        client.write_all(b"unread").unwrap();
+        server.peek(&mut [0]).unwrap();
+        assert!(!has_disconnected(server.as_raw_fd()));
+        drop(client);
+        let seen = async {
+            while !has_disconnected(server.as_raw_fd()) {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(Duration::from_secs(30), seen).await.unwrap();
+    }
+}
