@@ -40,10 +40,10 @@ pub(super) async fn script(
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let response = match receive(&shared, &client, &parts, body).await {
-        Ok((caller, script, held)) => match admission::admit(&shared, &client, &caller) {
+        Ok((caller, script, held)) => match admission::admit(&shared, &client, &caller).map(Arc::new) {
             Some(slot) => {
                 let memory = caller.answer.clone();
-                let response = run(&shared, caller, &parts.headers, script, held).await;
+                let response = run(&shared, caller, &parts.headers, script, held, slot.clone()).await;
                 charge(&client, memory, Some(slot), response).await
             }
             None => admission::refusal(),
@@ -105,7 +105,7 @@ impl<P> AsRef<[u8]> for ChargedBytes<P> {
 pub(super) async fn charge(
     client: &HttpClient,
     memory: Arc<AnswerMemory>,
-    slot: Option<ScriptSlot>,
+    slot: Option<Arc<ScriptSlot>>,
     response: Response,
 ) -> Response {
     let (parts, body) = response.into_parts();
@@ -202,7 +202,14 @@ impl Drop for WaitingClient {
     }
 }
 
-async fn run(shared: &HttpContext, caller: Caller, headers: &HeaderMap, body: Bytes, held: BytePermit) -> Response {
+async fn run(
+    shared: &HttpContext,
+    caller: Caller,
+    headers: &HeaderMap,
+    body: Bytes,
+    held: BytePermit,
+    slot: Arc<ScriptSlot>,
+) -> Response {
     let text = wants_text(headers);
     let (script, parameters) = match parse_body(body) {
         Ok(parsed) => parsed,
@@ -221,8 +228,10 @@ async fn run(shared: &HttpContext, caller: Caller, headers: &HeaderMap, body: By
         bytes: script,
         _held: held,
     });
-    let running =
-        tokio::spawn(Origin::current().scope(async move { scripts.execute(caller, script, parameters).await }));
+    let running = tokio::spawn(Origin::current().scope(async move {
+        let _slot = slot;
+        scripts.execute(caller, script, parameters).await
+    }));
     let result = running.await.unwrap_or_else(|error| {
         tracing::error!(%error, "a script ended early");
         Err(ErrorKind::Internal("the script ended early".to_owned()).into())
