@@ -3,7 +3,7 @@
 //! Kubernetes has one readiness probe for rolling updates, evictions and Services. So the verdict is about this member
 //! alone. If it failed because another member is down, a Service would lose all its pods with the first one.
 
-use super::gossip::{ClusterView, RangeReport};
+use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::{CatalogState, MemberPhase, RangeRow};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
@@ -25,7 +25,7 @@ pub enum NotInSync {
 pub(super) struct SyncWatch {
     pub verdict: Result<(), NotInSync>,
     /// Whether the member has caught up since it started, or last had no majority. From then on, elections, new copies
-    /// and a lag under load don't count, because they can affect all members at once.
+    /// and a lag that others share don't count, because they can affect all members at once.
     has_caught_up: bool,
     /// Whether the member began without copies. Those of its lost disk may be made again on other members, which stay
     /// in sync meanwhile. So this member waits for all ranges.
@@ -50,7 +50,7 @@ impl SyncWatch {
     pub fn update(&mut self, state: &CatalogState, me: NodeId, seen: &ClusterView) {
         self.began_empty |= state.ranges().all(|row| !row.voters.contains(&me));
         self.verdict = if self.has_caught_up {
-            needs_no_snapshot(state, me, seen)
+            keeps_up(state, me, seen)
         } else {
             is_caught_up(state, me, seen, self.began_empty)
         };
@@ -59,9 +59,16 @@ impl SyncWatch {
     }
 }
 
-fn needs_no_snapshot(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Result<(), NotInSync> {
+fn keeps_up(state: &CatalogState, me: NodeId, seen: &ClusterView) -> Result<(), NotInSync> {
+    let is_stalled = |copy: &ReplicaReport| copy.voter && copy.heard && copy.is_stalled;
+    let mut others = state
+        .members()
+        .filter_map(|member| member.node)
+        .filter(|node| *node != me);
+    let others_keep_up = !others.any(|node| seen.replicas(node).any(is_stalled));
     state.ranges().try_for_each(|row| match seen.replica(row.id, me) {
         Some(own) if own.voter && own.heard && own.is_copying => Err(NotInSync::Behind(row.id)),
+        Some(own) if is_stalled(own) && others_keep_up => Err(NotInSync::Behind(row.id)),
         _ => Ok(()),
     })
 }

@@ -1,4 +1,4 @@
-use super::super::gossip::{ReplicaReport, StatusReport};
+use super::super::gossip::StatusReport;
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, MemberCommand};
 use std::sync::Arc;
@@ -85,4 +85,19 @@ fn a_member_with_a_new_disk_also_waits_for_copies_that_others_make() {
     assert_eq!(watch.verdict, Err(NotInSync::Behind(range)));
     watch.update(&state, ME, &seen(&all, range, &all[1..]));
     assert_eq!(watch.verdict, Ok(()));
+}
+
+#[test]
+fn a_stalled_copy_counts_unless_other_members_have_one_too() {
+    let all = [1, 2, 3].map(NodeId);
+    let (state, range) = store(&all);
+    let mut seen = seen(&all, range, &all);
+    let mut watch = after_start(&state, &seen);
+    for (stalled, verdict) in [(ME, Err(NotInSync::Behind(range))), (all[1], Ok(()))] {
+        let status = Arc::make_mut(seen.reports.get_mut(&NodeId(4)).unwrap());
+        let copies = &mut status.led.get_mut(&range).unwrap().members;
+        copies.get_mut(&stalled).unwrap().is_stalled = true;
+        watch.update(&state, ME, &seen);
+        assert_eq!(watch.verdict, verdict);
+    }
 }
