@@ -2,37 +2,56 @@
 
 use super::steps::Step;
 use crate::raft::{ChangeError, RangeHost};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::RangeId;
 use storage::tasks;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A change that takes longer is reconsidered. Raft may still complete it.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause of a range after a refused or failed change.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
+/// Pause before a planned transfer is repeated. A failed one has cost the range an election, and a drain tries even a
+/// member that is held down.
+const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(super) struct Changes {
     running: BTreeMap<RangeId, JoinHandle<()>>,
+    failed_transfers: FailedTransfers,
 }
 
+/// When the last transfer of a range has failed.
+type FailedTransfers = Arc<Mutex<BTreeMap<RangeId, Instant>>>;
+
 impl Changes {
+    /// Whether a planned transfer of the range must wait, because one has just failed.
+    pub fn delays_transfer(&self, range: RangeId) -> bool {
+        let mut failed = self.failed_transfers.lock();
+        failed.retain(|_, at| at.elapsed() < TRANSFER_BACKOFF);
+        failed.contains_key(&range)
+    }
+
     /// Starts a step, unless another one is in progress. Returns whether it has started.
     pub fn consider(&mut self, host: &RangeHost, range: RangeId, step: &Step) -> bool {
         self.running.retain(|_, change| !change.is_finished());
         let Entry::Vacant(idle) = self.running.entry(range) else {
             return false;
         };
-        idle.insert(tasks::spawn("voter-change", execute(host.clone(), range, step.clone())));
+        idle.insert(tasks::spawn(
+            "voter-change",
+            execute(host.clone(), range, step.clone(), self.failed_transfers.clone()),
+        ));
         true
     }
 }
 
-async fn execute(host: RangeHost, range: RangeId, step: Step) {
+async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: FailedTransfers) {
     let change = async {
         match step.clone() {
             Step::AddLearner(node) => host.add_learner(range, node).await,
@@ -47,6 +66,9 @@ async fn execute(host: RangeHost, range: RangeId, step: Step) {
         Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
         Ok(Err(error)) => {
             tracing::warn!(%range, ?step, %error, "cannot change the members of a range");
+            if let Step::Transfer(_) = step {
+                failed_transfers.lock().insert(range, Instant::now());
+            }
             tokio::time::sleep(REFUSAL_BACKOFF).await;
         }
         Err(_) => tracing::warn!(%range, ?step, "changing the members of a range took too long"),

@@ -413,6 +413,7 @@ impl Membership {
             for (node, replica) in &mut replicas {
                 replica.is_held_down = work.hold_downs.applies_to(*node);
             }
+            let delays_transfer = work.changes.delays_transfer(*range);
             let mut start = |step: Step| {
                 if work.changes.consider(&store.host, *range, &step)
                     && let Step::Transfer(to) = step
@@ -438,8 +439,11 @@ impl Membership {
                 Some(voters) => Some(Step::Voters(voters.clone())),
                 None => goal.and_then(|goal| next_step(me, &goal, &replicas)),
             };
-            let is_paused =
-                |step: &Step| matches!(step, Step::AddLearner(_)) && *range != SYSTEM_RANGE && state.moves().is_paused;
+            let is_paused = |step: &Step| match step {
+                Step::AddLearner(_) => *range != SYSTEM_RANGE && state.moves().is_paused,
+                Step::Transfer(_) => delays_transfer,
+                Step::RemoveLearner(_) | Step::Voters(_) => false,
+            };
             if let Some(step) = step.filter(|step| !is_paused(step)) {
                 work.cadence.note_change();
                 start(step);
