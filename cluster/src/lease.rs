@@ -115,7 +115,8 @@ impl Leases {
 
     /// A token that is cancelled when the lease from `node` expires next.
     pub(crate) fn expiry(&self, node: NodeId) -> CancellationToken {
-        self.held_from(node).map(|held| held.expiry()).unwrap_or_default()
+        // A call may go to a new member before the renewals have begun.
+        self.held_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
     /// Reports that a member's process has ended. It executes no more tickets, and its clients continue elsewhere.
@@ -182,9 +183,8 @@ impl Leases {
     }
 
     fn add_member(&self, node: NodeId) -> Arc<HeldLease> {
-        let held = Arc::new(HeldLease::new(self.duration));
-        self.held.write().insert(node, held.clone());
-        held
+        let new = || Arc::new(HeldLease::new(self.duration));
+        self.held.write().entry(node).or_insert_with(new).clone()
     }
 
     /// Acts on all that has expired. Returns the time of the next check.

@@ -140,3 +140,13 @@ async fn only_a_disconnect_after_a_long_wait_revokes_tickets() {
         assert_eq!(pair.state(ticket.id()), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_from_before_the_first_renewal_ends_with_the_lease() {
+    let leases = Leases::new(SENDER, LEASE, Tenures::default());
+    let expiry = leases.expiry(RECEIVER);
+    leases.accept(&leases.add_member(RECEIVER), 1, Instant::now(), RenewReply::default());
+    advance(LEASE).await;
+    leases.check_expiries();
+    assert!(expiry.is_cancelled());
+}
