@@ -8,7 +8,8 @@ use harness::install;
 use harness::process::Process;
 use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
-use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -38,7 +39,9 @@ fn tool(at: &Process, name: &str, arguments: &[&str]) -> String {
 }
 
 fn metadata(at: &Process) -> MetadataResponse {
-    let request = MetadataRequest::default().with_topics(None);
+    // A member without a majority does not list all topics.
+    let topic = MetadataRequestTopic::default().with_name(Some(TopicName(TOPIC.into())));
+    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
     Wire::connect(at.kafka).call(ApiKey::Metadata, 12, &request)
 }
 

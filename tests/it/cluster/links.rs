@@ -131,28 +131,39 @@ fn batch(producer: i64, sequence: i32) -> Bytes {
 #[ignore = "needs Python, Java, apt, nftables"]
 fn a_producer_that_gave_up_a_batch_is_told_of_the_gap() {
     let mut network = Network::form();
-    let mut producers = ["apache-kafka-java", "another"].map(|library| {
-        let mut wire = Wire::connect(network.cluster.nodes[0].kafka);
+    let port = network.cluster.nodes[0].kafka;
+    // The member closes its connections when it loses or regains its majority.
+    let connect = |library| {
+        let mut wire = Wire::connect(port);
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(library))
             .with_client_software_version(text("1"));
         let _: ApiVersionsResponse = wire.call(ApiKey::ApiVersions, 3, &request);
+        wire
+    };
+    let send = |wire: &mut Wire, id, sequence| produce_one(wire, TOPIC, batch(id, sequence)).0;
+    let producers = ["apache-kafka-java", "another"].map(|library| {
+        let mut wire = connect(library);
         let request = InitProducerIdRequest::default().with_transactional_id(None);
         let issued: InitProducerIdResponse = wire.call(ApiKey::InitProducerId, 4, &request);
-        move |sequence| produce_one(&mut wire, TOPIC, batch(issued.producer_id.0, sequence)).0
+        until("the first batch is stored", || {
+            send(&mut wire, issued.producer_id.0, 0) == 0
+        });
+        (library, issued.producer_id.0)
     });
-    for send in &mut producers {
-        until("the first batch is stored", || send(0) == 0);
-    }
     network.cut(&[(0, 1), (1, 2), (2, 0)], Loss::Everything);
-    until("there is no majority", || !network.is_ready(0));
-    for send in &mut producers {
-        assert_ne!(send(1), 0);
+    until("it has resigned", || {
+        network.cluster.nodes[0].try_metric("tessaridb_ranges_led") == Some(0)
+    });
+    for (library, id) in producers {
+        assert_ne!(send(&mut connect(library), id, 1), 0);
     }
     network.firewall.mend();
-    for send in &mut producers {
+    network.cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop");
+    for (library, id) in producers {
+        let mut wire = connect(library);
         until("the gap is final", || {
-            send(3) == ResponseError::OutOfOrderSequenceNumber.code()
+            send(&mut wire, id, 3) == ResponseError::OutOfOrderSequenceNumber.code()
         });
     }
 }

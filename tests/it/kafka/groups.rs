@@ -161,10 +161,12 @@ fn no_session_ends_while_the_coordinator_has_no_majority() {
 
     let leader = coordinator(&cluster, "billing");
     let others = || cluster.nodes.iter().enumerate().filter(|(number, _)| *number != leader);
-    let (mut wire, start) = (Wire::connect(cluster.nodes[leader].kafka), Instant::now());
+    let start = Instant::now();
     others().for_each(|(_, node)| node.signal(libc::SIGSTOP));
     while start.elapsed() < Duration::from_secs(8) {
-        send(&mut wire);
+        // The coordinator closes its connections when it loses its majority.
+        let mut wire = Wire::connect(cluster.nodes[leader].kafka);
+        let _: Option<ConsumerGroupHeartbeatResponse> = wire.ask(ApiKey::ConsumerGroupHeartbeat, 1, &join);
         std::thread::sleep(Duration::from_millis(200));
     }
     others().for_each(|(_, node)| node.signal(libc::SIGCONT));
