@@ -53,7 +53,14 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     match bug {
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
         Bug::SkipsFence => plan.bucket_fault == Some(BucketFault::FrozenArchiver),
-        Bug::KeepsIncarnation => slips(Slip::Drill),
+        // While the original process answers, the members refuse its copy anyway.
+        Bug::KeepsIncarnation => plan.episodes.iter().any(|drill| match drill.fault {
+            Fault::Slip {
+                node: copied,
+                slip: Slip::Drill,
+            } => plan.has(|fault| matches!(fault, Fault::Kill { node, .. } if *node == copied)),
+            _ => false,
+        }),
         Bug::AdoptsAnyFolder => slips(Slip::ForeignFolder),
         Bug::StartsOutdated => slips(Slip::OldFolder) && !plan.moves_ranges(),
         Bug::IgnoresRemainingCopies => match &plan.episodes[..] {
