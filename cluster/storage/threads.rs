@@ -5,7 +5,7 @@
 //! thread or job becomes a coroutine, in an order that depends only on the seed. The code of the other modules is the
 //! same in both cases.
 //!
-//! * [`spawn`]: a thread; [`blocking`]: a job on the runtime's blocking pool.
+//! * [`spawn`]: a thread; [`blocking`]: a job on the runtime's blocking pool; [`block_in_place`]: one that borrows.
 //! * [`WakeSignal`]: a condition variable; [`sleep`], [`wait`]: other ways to wait.
 //! * [`spin_time`], [`parallelism`]: spinning and parallelism, which a simulation does not have.
 
@@ -19,7 +19,7 @@ use crate::tasks;
 use parking_lot::{Condvar, MutexGuard};
 use std::io;
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
 /// A running thread.
@@ -76,6 +76,16 @@ where
         Some(name) => tasks::supervise_blocking(name, job),
         None => job(),
     })
+}
+
+/// Runs a long or blocking job on this thread. If that is a worker of the runtime, another thread takes its place.
+///
+/// Otherwise one busy worker can stop all timers and sockets, and the member would lose its leases.
+pub fn block_in_place<T>(job: impl FnOnce() -> T) -> T {
+    match Handle::try_current() {
+        Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(job),
+        _ => job(),
+    }
 }
 
 /// Blocks this thread for `time`. Only for threads and jobs started by this module.

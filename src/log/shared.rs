@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use storage::fs::WriteTimer;
 use storage::ids::{PartitionId, TopicId};
 use storage::threads::WakeSignal;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 
 /// Unwritten bytes that start a round of the writer thread. With many partitions, it takes more.
@@ -142,16 +141,12 @@ impl LogContext {
         if !full() {
             return;
         }
-        let wait = || {
+        storage::threads::block_in_place(|| {
             let mut space = self.space.lock();
             while full() && self.check().is_ok() && !self.closing.load(Ordering::Acquire) {
                 self.space_made.wait(&mut space);
             }
-        };
-        match Handle::try_current() {
-            Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(wait),
-            _ => wait(),
-        }
+        });
     }
 
     /// Bytes that wait to be written.

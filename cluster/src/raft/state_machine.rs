@@ -125,7 +125,7 @@ impl StateMachine {
             return;
         };
         if self.position.last_membership.nodes().nth(1).is_some()
-            && let Ok(Some(hash)) = self.catch_panic(|machine| machine.digest())
+            && let Ok(Some(hash)) = self.with_whole_state(|machine| machine.digest())
         {
             let slot = usize::from(!index.is_multiple_of(DIGEST_INTERVAL));
             self.state.digests.lock()[slot] = Some(StateDigest { index, hash });
@@ -211,6 +211,11 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Calls the machine for work that grows with its state, which may take longer than a lease.
+    fn with_whole_state<T>(&mut self, call: impl FnOnce(&mut dyn Machine) -> T) -> io::Result<T> {
+        storage::threads::block_in_place(|| self.catch_panic(call))
+    }
+
     /// Calls the machine. A panic ends the range, because the machine's state can't be trusted any more.
     fn catch_panic<T>(&mut self, call: impl FnOnce(&mut dyn Machine) -> T) -> io::Result<T> {
         if self.broken {
@@ -268,7 +273,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
         let marker = encode_marker(&self.position);
-        let job = self.catch_panic(|machine| machine.checkpoint(marker));
+        let job = self.with_whole_state(|machine| machine.checkpoint(marker));
         // A checkpoint that many bytes have caused is at an index of its own.
         if self.state.unsaved.send_replace(Unsaved::Nothing) != Unsaved::Due {
             self.take_digest();
@@ -288,7 +293,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if state.stop.is_cancelled() {
             return Err(io::Error::other("the range is stopping"));
         }
-        let job = self.catch_panic(|machine| machine.install(snapshot, marker, fetch));
+        let job = self.with_whole_state(|machine| machine.install(snapshot, marker, fetch));
         state.is_installing.store(true, Ordering::Relaxed);
         write(&state, "the installation of a snapshot", job.flatten()).await?;
         state.is_installing.store(false, Ordering::Relaxed);
@@ -315,7 +320,7 @@ impl RaftStateMachine<Types> for StateMachine {
         // therefore reach the same state without it.
         self.sync_committed().await?;
         Ok(Some(Snapshot {
-            snapshot: self.catch_panic(|machine| machine.snapshot()).flatten()?,
+            snapshot: self.with_whole_state(|machine| machine.snapshot()).flatten()?,
             meta: self.position.clone(),
         }))
     }

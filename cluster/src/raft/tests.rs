@@ -35,6 +35,8 @@ pub(crate) struct Saved {
     pub serves: bool,
     /// Whether it can read commands that begin with [`NEWER`].
     upgraded: bool,
+    /// The next snapshot lasts until another task of the runtime has run.
+    snapshot_blocks: bool,
 }
 
 /// Prefix of a newer version's commands.
@@ -112,6 +114,12 @@ impl Machine for Journal {
     }
 
     fn snapshot(&mut self) -> io::Result<Bytes> {
+        if std::mem::take(&mut self.saved.lock().snapshot_blocks) {
+            let (sender, ran) = std::sync::mpsc::channel();
+            tokio::spawn(async move { sender.send(()) });
+            ran.recv_timeout(std::time::Duration::from_secs(30))
+                .map_err(io::Error::other)?;
+        }
         Ok(serde_json::to_vec(&self.commands)?.into())
     }
 
@@ -205,6 +213,19 @@ async fn propose(range: &Range, numbers: std::ops::Range<usize>) {
     for (n, answer) in answers {
         assert_eq!(answer.await.unwrap().answer, (n + 1).to_string());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn work_on_a_whole_state_stops_no_other_task() {
+    let (host, history) = (open(&MemoryFs::new(1), small()).await, MachineHistory::default());
+    let range = host
+        .start(RangeId(1), history.machine(), Start::Bootstrap)
+        .await
+        .unwrap();
+    propose(&range, 0..1).await;
+    history.saved.lock().snapshot_blocks = true;
+    range.raft().get_snapshot().await.unwrap();
+    assert!(!history.saved.lock().snapshot_blocks);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -16,9 +16,7 @@ const MIB: u64 = 1 << 20;
 const TOPIC: &str = "shop.orders.t";
 const PARTITIONS: i32 = 256;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
-const ARGUMENTS: [&str; 4] = [
-    // Beside other tests, the flood can stall a member for a second. The test keeps one connection through that.
-    "--lease-ms=5000",
+const ARGUMENTS: [&str; 3] = [
     "--kafka-database=shop.orders",
     "--checkpoint-seconds=1",
     "--retention-check-seconds=1",
