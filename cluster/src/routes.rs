@@ -178,7 +178,7 @@ impl Routes {
 
     /// Handles the end of a member's process or lease: its ranges have no leader until one is reported or the member
     /// answers again.
-    pub fn member_ended(&self, node: NodeId) {
+    pub fn member_is_down(&self, node: NodeId) {
         if node != self.inner.node {
             self.set_ended(node, true);
         }
@@ -300,7 +300,7 @@ mod tests {
         let hear = |range, term, leader| routes.hear(RangeId(range), term, Some(NodeId(leader)));
         hear(1, 4, 2);
         hear(2, 4, 3);
-        routes.member_ended(NodeId(2));
+        routes.member_is_down(NodeId(2));
         assert_eq!((leader(&routes, 1), leader(&routes, 2)), (None, Some((3, 4, false))));
         // A report from a member that has not noticed the end changes nothing.
         hear(1, 4, 2);
@@ -311,7 +311,7 @@ mod tests {
         hear(1, 6, 2);
         assert_eq!(leader(&routes, 1), Some((2, 6, false)));
         // The member had not ended; it was only unreachable.
-        routes.member_ended(NodeId(2));
+        routes.member_is_down(NodeId(2));
         assert_eq!(leader(&routes, 1), None);
         routes.member_answers(NodeId(2));
         assert_eq!(leader(&routes, 1), Some((2, 6, false)));

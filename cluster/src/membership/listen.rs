@@ -89,8 +89,8 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
         if listened && peers.has_ended(node).await {
             gossip.set_ended(node);
             leases.member_ended(node);
-            routes.member_ended(node);
-            host.member_ended(node).await;
+            routes.member_is_down(node);
+            host.member_is_down(node).await;
         }
         sleep(RECONNECT_DELAY).await;
     }
@@ -100,13 +100,13 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
 async fn follow_lease(store: StoreHandles, node: NodeId) {
     let mut silent = store.leases.silent();
     while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {
-        store.routes.member_ended(node);
+        store.routes.member_is_down(node);
         let returned = async {
             // `store` keeps the sender alive.
             let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
             store.routes.member_answers(node);
         };
-        tokio::join!(store.host.member_ended(node), returned);
+        tokio::join!(store.host.member_is_down(node), returned);
     }
 }
 

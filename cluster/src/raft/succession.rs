@@ -1,7 +1,7 @@
 //! Fast elections after a leader's process has ended or its lease has expired. Its followers don't wait for the election timeout.
 //!
 //! ```text
-//!   connection breaks --> connections to the address are refused --> RangeHost::member_ended, at each follower
+//!   connection breaks --> connections to the address are refused --> RangeHost::member_is_down, at each follower
 //!       --> the leader's lease ends here --> pre-vote, in turn --> a quorum has observed the same --> election
 //! ```
 //!
@@ -58,7 +58,7 @@ impl ElectionOrder {
 impl RangeHost {
     /// Reports that a member has ended or is silent. Ranges that it led soon elect another leader, if a quorum has
     /// observed the same. Returns when all have one, or when the ordinary elections begin.
-    pub async fn member_ended(&self, ended: NodeId) {
+    pub async fn member_is_down(&self, ended: NodeId) {
         // Fails if no leader transfer is waiting.
         let _ = self.inner.ended.send(ended);
         join_all(self.running_ranges().into_iter().map(|range| async move {
@@ -148,7 +148,7 @@ mod tests {
         takes(&cluster, 1).await;
         cluster.kill(1).await;
         let hosts = [2, 3].map(|id| cluster.host(id));
-        join_all(hosts.map(|host| host.member_ended(NodeId(1)))).await;
+        join_all(hosts.map(|host| host.member_is_down(NodeId(1)))).await;
         let (leader, term) = cluster.led().await;
         assert!(leader != 1 && term > 1, "{leader} in {term}");
         takes(&cluster, leader).await;
@@ -173,7 +173,7 @@ mod tests {
         cluster.relays[&(NodeId(1), NodeId(3))].way.send_replace(Way::Cut);
         cluster.host(1).change_voters(RANGE, voters(3)).await.unwrap();
         cluster.kill(1).await;
-        join_all([2, 3].map(|id| cluster.host(id).member_ended(NodeId(1)))).await;
+        join_all([2, 3].map(|id| cluster.host(id).member_is_down(NodeId(1)))).await;
         takes(&cluster, cluster.led().await.0).await;
     }
 
@@ -198,7 +198,7 @@ mod tests {
             cluster.relays[&(NodeId(2), NodeId(3))].way.send_replace(Way::Open);
         };
         tokio::join!(
-            join_all([2, 3].map(|id| cluster.host(id).member_ended(NodeId(1)))),
+            join_all([2, 3].map(|id| cluster.host(id).member_is_down(NodeId(1)))),
             depose
         );
         takes(&cluster, cluster.led().await.0).await;
@@ -226,7 +226,7 @@ mod tests {
             cluster.around(2, Way::Open);
         };
         // Both learn of the end before the vote is split.
-        tokio::join!(join_all(hosts.map(|host| host.member_ended(NodeId(1)))), split);
+        tokio::join!(join_all(hosts.map(|host| host.member_is_down(NodeId(1)))), split);
         let (leader, term) = cluster.led().await;
         assert!(leader != 1 && term > 2, "{leader} in {term}");
         takes(&cluster, leader).await;
@@ -238,7 +238,7 @@ mod tests {
         takes(&cluster, 1).await;
         cluster.kill(3).await;
         let host = cluster.host(1);
-        let (moved, ()) = tokio::join!(host.transfer_leader(RANGE, NodeId(3)), host.member_ended(NodeId(3)));
+        let (moved, ()) = tokio::join!(host.transfer_leader(RANGE, NodeId(3)), host.member_is_down(NodeId(3)));
         assert!(moved.is_err());
         until("there is a leader of a later term", || {
             cluster.leader().is_some_and(|(_, term)| term > 1)
@@ -251,7 +251,7 @@ mod tests {
     async fn one_follower_cannot_depose_a_live_leader() {
         let cluster = slow_cluster().await;
         let led = cluster.led().await;
-        let ended = cluster.host(2).member_ended(NodeId(1));
+        let ended = cluster.host(2).member_is_down(NodeId(1));
         // It may stand for election several times.
         let _ = timeout(Duration::from_millis(1500), ended).await;
         takes(&cluster, 1).await;
