@@ -244,6 +244,21 @@ impl Engine {
     pub fn stop_waiting(&self) {
         self.stopping.cancel();
     }
+
+    fn rights<'a>(
+        &'a self,
+        caller: &'a Caller,
+        session: &'a ScriptSession,
+        view: &'a CatalogState,
+    ) -> Result<Rights<'a>, ErrorKind> {
+        Ok(Rights {
+            access: access_rights(view, &caller.subject)?,
+            state: view,
+            session,
+            names: &self.settings.kafka_names,
+            memory: &caller.answer,
+        })
+    }
 }
 
 struct ScriptRun<'e> {
@@ -266,11 +281,8 @@ impl ScriptRun<'_> {
         let state = self.group.as_ref().map_or(&*view, |group| &group.pending);
         let implied = ImpliedDatabase::of(&statement, state, &engine.settings.kafka_names).map(Box::new);
         let rights = Rights {
-            access: access_rights(&view, &self.caller.subject)?,
             state: implied.as_ref().map_or(state, |implied| &implied.state),
-            session: &self.session,
-            names: &self.engine.settings.kafka_names,
-            memory: &self.caller.answer,
+            ..self.engine.rights(self.caller, &self.session, &view)?
         };
         let by = Requester::from(rights.access.user());
         match statement {

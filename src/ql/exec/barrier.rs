@@ -8,7 +8,7 @@ use super::start::partitions;
 use crate::ast::{Info, QueueAction, Statement, TopicName};
 use crate::error::{Code, ErrorKind};
 use crate::value::Value;
-use auth::{Action, access_rights};
+use auth::Action;
 use broker::Broker;
 use cluster::catalog::{Topic, Unconfirmed};
 use futures::FutureExt;
@@ -91,14 +91,10 @@ impl ScriptRun<'_> {
 
     fn consistency(&self, statement: &Statement) -> Result<Consistency, ErrorKind> {
         let view = self.engine.broker.catalog().view();
-        let rights = Rights {
-            access: access_rights(&view, &self.caller.subject)?,
-            state: &view,
-            session: &self.session,
-            names: &self.engine.settings.kafka_names,
-            memory: &self.caller.answer,
-        };
-        Ok(consistency(statement, &rights))
+        Ok(consistency(
+            statement,
+            &self.engine.rights(self.caller, &self.session, &view)?,
+        ))
     }
 }
 

@@ -5,7 +5,7 @@ use super::super::nearest::{MAX_CANDIDATES, nearest};
 use super::ScriptRun;
 use super::groups::group_name;
 use super::rights::Rights;
-use auth::{AccessTarget, access_rights};
+use auth::AccessTarget;
 use cluster::catalog::ObjectKind;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -33,11 +33,8 @@ impl ScriptRun<'_> {
     async fn suggestion(&self, kind: &ErrorKind) -> Option<String> {
         let view = self.engine.broker.catalog().view();
         let rights = Rights {
-            access: access_rights(&view, &self.caller.subject).ok()?,
             state: self.group.as_ref().map_or(&*view, |group| &group.pending),
-            session: &self.session,
-            names: &self.engine.settings.kafka_names,
-            memory: &self.caller.answer,
+            ..self.engine.rights(self.caller, &self.session, &view).ok()?
         };
         let (name, names) = match kind {
             ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &rights)),

@@ -14,9 +14,8 @@ use super::super::error::ErrorKind;
 use super::ScriptRun;
 use super::outcome::Outcome;
 use super::queues::{self, QueueRead};
-use super::rights::Rights;
 use super::start::partitions;
-use auth::{Action, access_rights};
+use auth::Action;
 use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::sync::TryAcquireError;
@@ -57,13 +56,7 @@ impl ScriptRun<'_> {
         loop {
             // The topic and the caller's rights may change during the wait.
             let view = broker.catalog().view();
-            let rights = Rights {
-                access: access_rights(&view, &self.caller.subject)?,
-                state: &view,
-                session: &self.session,
-                names: &self.engine.settings.kafka_names,
-                memory: &self.caller.answer,
-            };
+            let rights = self.engine.rights(self.caller, &self.session, &view)?;
             let topic = rights.topic(&read.topic, Action::Read)?;
             let indexes = partitions(topic, read.partition)?;
             if room.is_none() && read.wait.is_some() {
