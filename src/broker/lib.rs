@@ -504,6 +504,12 @@ impl Broker {
         self.parts.clock.now_ms()
     }
 
+    /// The same. Directly after a start, it first waits up to two seconds for the clocks of the other members.
+    pub async fn confirmed_now_ms(&self) -> i64 {
+        self.parts.clock.confirmed().await;
+        self.now_ms()
+    }
+
     /// A time that has passed for certain, even if a member's clock is wrong. Use it to delete by age.
     pub fn passed_ms(&self) -> i64 {
         self.parts.clock.surely_passed_ms()

@@ -3,6 +3,8 @@
 pub mod balancer;
 mod busy_host;
 mod chaos;
+#[cfg(target_os = "linux")]
+mod clocks;
 mod coordinator_changes;
 mod failover;
 mod formation;

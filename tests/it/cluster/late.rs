@@ -4,7 +4,7 @@
 //! on. Then the first member returns.
 
 mod balanced;
-mod client;
+pub mod client;
 mod store;
 
 use crate::resp::wire::Wire as RespWire;

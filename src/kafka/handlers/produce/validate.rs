@@ -27,7 +27,7 @@ pub(super) async fn validate(
 ) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
     let (version, walk) = (call.version, call.shared.config.walk_records);
     // One member with a wrong clock must not refuse the records that it forwards.
-    let now_ms = call.broker().now_ms();
+    let now_ms = call.broker().confirmed_now_ms().await;
     let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
         items
             .into_iter()
