@@ -362,10 +362,18 @@ pub(crate) async fn sync_group(call: &KafkaCall, request: SyncGroupRequest) -> S
     };
     let answer = answer.await.unwrap_or_else(SyncAnswer::refused);
     SyncGroupResponse::default()
-        .with_error_code(answer.error.map_or(0, |refusal| error(refusal).code()))
+        .with_error_code(answer.error.map_or(0, |refusal| sync_error(refusal).code()))
         .with_protocol_type(answer.protocol_type.as_deref().map(string))
         .with_protocol_name(answer.protocol.as_deref().map(string))
         .with_assignment(answer.assignment)
+}
+
+/// Java's consumer throws an exception at COORDINATOR_LOAD_IN_PROGRESS here. So it must join again, as in Kafka.
+fn sync_error(refusal: GroupError) -> ResponseError {
+    match refusal {
+        GroupError::CoordinatorLoading => ResponseError::RebalanceInProgress,
+        other => error(other),
+    }
 }
 
 pub(crate) async fn heartbeat(call: &KafkaCall, request: HeartbeatRequest) -> HeartbeatResponse {

@@ -165,15 +165,15 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
 }
 
 /// The offsets of one group. While its coordinator changes, the client is told to ask this member again, which forwards.
-/// librdkafka would look for the coordinator, but not repeat the request, and never read the partitions.
+/// librdkafka would look for the coordinator, but not repeat the request, and never read the partitions. If this member has
+/// lost its majority, the next request fails at the read barrier, and the client moves on.
 async fn fetch(
     call: &KafkaCall,
     group: &str,
     requested: RequestedTopics,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ResponseError> {
-    let has_majority = || call.broker().routes().table().members().no_majority.is_none();
     read(call, group, requested).await.map_err(|error| match error {
-        ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable if has_majority() => {
+        ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable => {
             ResponseError::CoordinatorLoadInProgress
         }
         error => error,

@@ -688,3 +688,9 @@ async fn a_static_members_restart_over_the_wire() {
 }
 
 mod topic_names;
+
+#[test]
+fn a_sync_at_a_loading_coordinator_makes_the_member_join_again() {
+    let error = super::sync_error(consumer_groups::GroupError::CoordinatorLoading);
+    assert_eq!(error, kafka_protocol::ResponseError::RebalanceInProgress);
+}
