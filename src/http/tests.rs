@@ -2,6 +2,7 @@
 
 use super::*;
 use auth::{AuthConfig, Caller, Subject};
+use broker::testing::member::until;
 use bytes::Bytes;
 use connections::{MemoryBudget, PortLimits};
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -76,6 +77,14 @@ async fn start() -> Running {
 }
 
 async fn start_within(budget: &MemoryBudget) -> Running {
+    start_with(PortLimits {
+        budget: budget.clone(),
+        ..PortLimits::default()
+    })
+    .await
+}
+
+async fn start_with(limits: PortLimits) -> Running {
     let fake = Arc::new(Fake {
         gate: Semaphore::new(0),
         caller: parking_lot::Mutex::default(),
@@ -94,10 +103,6 @@ async fn start_within(budget: &MemoryBudget) -> Running {
     let collector: Collector = Box::new(|to| to.register("more", "More", ConstGauge::new(1)));
     let named: Collector = Box::new(|to| to.register("named", "Named", ConstGauge::new(1)));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let limits = PortLimits {
-        budget: budget.clone(),
-        ..PortLimits::default()
-    };
     let server = Server::start(listener, Acceptor::plain(), limits, NotReadyReason::default());
     server.set_ready(
         fake.clone(),
@@ -162,6 +167,24 @@ async fn answer(address: SocketAddr, request: &[u8]) -> (u16, String) {
 async fn get(address: SocketAddr, path: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n");
     answer(address, request.as_bytes()).await
+}
+
+#[tokio::test]
+async fn a_script_keeps_its_slot_after_a_disconnect() {
+    // Two connections allow one script.
+    let node = start_with(PortLimits {
+        connections: 2,
+        ..PortLimits::default()
+    })
+    .await;
+    let disconnected = || Some(node.fake.caller.lock().as_ref()?.disconnected.is_cancelled());
+    let mut stream = TcpStream::connect(node.address).await.unwrap();
+    stream.write_all(&post("DROP TOPIC waits", "*/*")).await.unwrap();
+    until("the script runs", || disconnected().is_some()).await;
+    drop(stream);
+    until("the disconnect is noticed", || disconnected() == Some(true)).await;
+    let response = exchange(node.address, &post("READ FROM t", "*/*")).await;
+    assert!(response.contains("too many scripts"), "{response}");
 }
 
 #[tokio::test]

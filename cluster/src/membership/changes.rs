@@ -74,3 +74,20 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
         Err(_) => tracing::warn!(%range, ?step, "changing the members of a range took too long"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::tests::cluster::{RANGE, RaftCluster, config, until};
+    use storage::ids::NodeId;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_failed_transfer_delays_the_next_one_of_its_range() {
+        let cluster = RaftCluster::formed(1, config(), None).await;
+        let mut changes = Changes::default();
+        assert!(!changes.delays_transfer(RANGE));
+        assert!(changes.consider(cluster.host(1), RANGE, &Step::Transfer(NodeId(2))));
+        until("the transfer has failed", || changes.delays_transfer(RANGE)).await;
+        assert!(!changes.delays_transfer(RangeId(2)));
+    }
+}

@@ -385,6 +385,34 @@ async fn a_first_commit_stops_a_removal_that_its_coordinator_has_not_seen() {
     assert_eq!(catalog.view().group_database(Scope::Store, "g"), Some(database));
 }
 
+/// On one thread, so that the reset still sees the record, and defines its queue behind the removal.
+#[tokio::test]
+async fn a_share_group_that_is_reset_during_its_removal_keeps_its_database() {
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(1)).await;
+    let coordinator = Coordinator::new(store.broker.clone(), quick());
+    let address = at("g", Some(&topic));
+    coordinator.placement.record_home(&address).await.unwrap();
+
+    let catalog = store.broker.catalog();
+    let (database, removal, groups) = (topic.database, uuid::Uuid::new_v4(), vec!["g".to_owned()]);
+    let mark = catalog.propose(CatalogCommand::MarkEndingGroups {
+        database,
+        groups: groups.clone(),
+        removal,
+    });
+    let forget = catalog.propose(CatalogCommand::ForgetGroups {
+        database,
+        groups,
+        removal,
+    });
+    let topics = [&topic];
+    let (marked, forgotten, reset) = futures::join!(mark, forget, coordinator.prepare_share_reset(&address, &topics));
+    assert!(marked.is_ok() && forgotten.is_ok());
+    assert_eq!(reset, Ok(Some(database)));
+    assert_eq!(catalog.view().group_database(Scope::Store, "g"), Some(database));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_first_commit_writes_nothing_to_the_catalog() {
     let store = Store::new().await;
