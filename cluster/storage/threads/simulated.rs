@@ -7,7 +7,7 @@
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use parking_lot::MutexGuard;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::{Pin, pin};
 use std::ptr;
 use std::task::{Context, Poll};
@@ -24,6 +24,8 @@ type Wait = *mut (dyn Future<Output = ()> + 'static);
 thread_local! {
     static ON: Cell<bool> = const { Cell::new(false) };
     static RUNS: Cell<*const Yielder<(), Wait>> = const { Cell::new(ptr::null()) };
+    /// The stacks of finished jobs. To map a new one takes longer than most jobs.
+    static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
 /// From now on, threads started on this thread are simulated by it. For a thread that drives its own single-threaded
@@ -37,7 +39,8 @@ pub(super) fn is_on() -> bool {
 }
 
 struct Job {
-    coroutine: Coroutine<(), Wait, (), DefaultStack>,
+    /// `None` once it has finished.
+    coroutine: Option<Coroutine<(), Wait, (), DefaultStack>>,
     waits: Option<Wait>,
 }
 
@@ -46,12 +49,17 @@ unsafe impl Send for Job {}
 
 impl Job {
     fn new(run: impl FnOnce() + Send + 'static) -> Self {
-        let stack = DefaultStack::new(STACK_BYTES).expect("a coroutine's stack");
+        let stack = STACKS
+            .with_borrow_mut(Vec::pop)
+            .unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("a coroutine's stack"));
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Wait>, ()| {
             RUNS.set(yielder);
             run();
         });
-        Self { coroutine, waits: None }
+        Self {
+            coroutine: Some(coroutine),
+            waits: None,
+        }
     }
 }
 
@@ -70,11 +78,15 @@ impl Future for Job {
                 self.waits = None;
             }
             let outer = RUNS.replace(ptr::null());
-            let went = self.coroutine.resume(());
+            let went = self.coroutine.as_mut().expect("a job that runs").resume(());
             RUNS.set(outer);
             match went {
                 CoroutineResult::Yield(waits) => self.waits = Some(waits),
-                CoroutineResult::Return(()) => return Poll::Ready(()),
+                CoroutineResult::Return(()) => {
+                    let stack = self.coroutine.take().map(Coroutine::into_stack);
+                    STACKS.with_borrow_mut(|stacks| stacks.extend(stack));
+                    return Poll::Ready(());
+                }
             }
         }
     }
