@@ -25,6 +25,8 @@ pub enum Bug {
     UnconfirmedOffsets,
     /// A member gives final answers from its own catalog without a read index.
     UnconfirmedCatalog,
+    /// A member acknowledges a topic's new settings without a write, if its own catalog has them.
+    ComparesLocally,
     /// A checkpoint omits the readers' positions.
     UnsavedPositions,
     /// A node's catalog skips some commands.

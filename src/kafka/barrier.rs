@@ -9,9 +9,13 @@ use crate::table::Consistency;
 use cluster::catalog::Unconfirmed;
 use kafka_protocol::messages::{ApiKey, FindCoordinatorResponse, InitProducerIdResponse, MetadataResponse};
 use kafka_protocol::protocol::Decodable;
+use storage::planted::{self, Bug};
 
 /// Runs before the handler of each request.
 pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
+    if planted::has(Bug::ComparesLocally) && call.api.key == ApiKey::IncrementalAlterConfigs {
+        return Ok(());
+    }
     if call.api.consistency == Consistency::Confirmed {
         Box::pin(call.catalog().confirm()).await?;
     }

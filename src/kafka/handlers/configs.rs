@@ -27,6 +27,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
+use storage::planted::{self, Bug};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -337,6 +338,9 @@ fn alter_command(
     // A reset keeps the default retention of a topic that has it. Another topic must not begin to delete records.
     if state.retain_ms_for(&topic.namespace_name, &after) == before.retain_ms {
         after.retain_ms = before.retain_ms;
+    }
+    if planted::has(Bug::ComparesLocally) && after == before {
+        return Ok(None);
     }
     check_cleanup(&after)?;
     if after.min_in_sync != before.min_in_sync

@@ -99,11 +99,16 @@ impl Client {
 
     /// Starts anew without connections and metadata, once in so many calls. Returns whether it did.
     pub fn may_restart(&mut self, calls: u64) -> bool {
-        let restarts = self.waits_since.is_none() && self.clients.endpoints.any(calls) == 0;
+        let restarts = !self.must_retry() && self.clients.endpoints.any(calls) == 0;
         if restarts {
             *self = Self::new(&self.clients, self.name.clone());
         }
         restarts
+    }
+
+    /// Whether the last request must be repeated. Until then, the client sends no other kind, which would hide its pause.
+    pub fn must_retry(&self) -> bool {
+        self.waits_since.is_some()
     }
 
     /// The time that a request allows the broker. By default, librdkafka itself waits longer than that, and Java does not.
@@ -127,9 +132,22 @@ impl Client {
 
     /// Repeats a request until it is done.
     pub async fn complete<R: ModelRequest>(&mut self, route: &Route, request: &R) -> R::Response {
+        self.complete_or(route, request, &[])
+            .await
+            .expect("each error is retried")
+    }
+
+    /// Repeats a request until it is done, or gets one of the `expected` errors.
+    pub async fn complete_or<R: ModelRequest>(
+        &mut self,
+        route: &Route,
+        request: &R,
+        expected: &[ResponseError],
+    ) -> Outcome<R> {
         loop {
-            if let Ok(response) = self.send(route, request, &[]).await {
-                return response;
+            let outcome = self.send(route, request, expected).await;
+            if !self.must_retry() {
+                return outcome;
             }
         }
     }
@@ -154,7 +172,8 @@ impl Client {
         expected: &[ResponseError],
     ) -> Vec<Outcome<R>> {
         let endpoints = self.clients.endpoints.clone();
-        let since = *self.waits_since.get_or_insert_with(|| endpoints.history.now());
+        let began = endpoints.history.now();
+        let mut since = self.waits_since.unwrap_or(began);
         let outcomes = match self.host(route).await {
             Some(host) => self.exchange(host, requests).await,
             None => not_sent(requests),
@@ -176,11 +195,12 @@ impl Client {
             must_retry = true;
         }
         if awaits_rebalance(R::API) {
-            self.waits_since = None;
+            since += endpoints.history.now() - began;
         }
+        self.waits_since = must_retry.then_some(since);
         if must_retry {
             endpoints.pause(BACKOFF).await;
-        } else if self.waits_since.take().is_some() && self.pinned.is_none() {
+        } else if self.pinned.is_none() {
             self.failed = None;
             let (pause, most) = (endpoints.history.now() - since, self.clients.plan.longest_pause());
             endpoints.history.report(|i| i.pauses.end(&self.name, pause, most));
@@ -305,7 +325,7 @@ fn not_sent<R: ModelRequest>(requests: &[R]) -> Vec<Outcome<R>> {
     requests.iter().map(|_| Err(Failure::NotSent)).collect()
 }
 
-/// The time of these requests depends on the other members of the group.
+/// The time of these requests depends on the other members of the group, so only that between their attempts is a pause.
 fn awaits_rebalance(api: ApiKey) -> bool {
     matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup)
 }

@@ -15,6 +15,14 @@ pub struct Violation {
     pub what: String,
 }
 
+impl Violation {
+    /// A pattern is the name of an invariant. After a colon, it may have words that the description must contain.
+    fn matches(&self, pattern: &str) -> bool {
+        let (invariant, words) = pattern.split_once(':').unwrap_or((pattern, ""));
+        self.invariant == invariant && self.what.contains(words)
+    }
+}
+
 /// Clones are the same history.
 #[derive(Clone)]
 pub struct History {
@@ -26,7 +34,7 @@ struct Inner {
     trace: Trace,
     invariants: Mutex<Invariants>,
     violation: Mutex<Option<Violation>>,
-    /// The only invariant that counts.
+    /// The pattern of the only violations that count.
     only: Option<String>,
 }
 
@@ -75,8 +83,7 @@ impl History {
 
     pub fn violate(&self, violation: Violation) {
         self.note(format_args!("violation: {}: {}", violation.invariant, violation.what));
-        let counts = |only: &String| only == violation.invariant;
-        if self.inner.only.as_ref().is_none_or(counts) {
+        if self.inner.only.as_ref().is_none_or(|only| violation.matches(only)) {
             self.inner.violation.lock().get_or_insert(violation);
         }
     }

@@ -26,7 +26,7 @@
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
-//!   cargo test --test sim -- --plant KeepsTenure [--only INVARIANT]     find a seed that notices it
+//!   cargo test --test sim -- --plant KeepsTenure [--only INVARIANT[:WORDS]]     find a seed that notices it
 //!   cargo test --test sim -- --twice 17
 //! ```
 //!
@@ -60,6 +60,9 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::planted::{Bug, plant};
 use strum::VariantArray;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The command line.
 #[derive(Default)]

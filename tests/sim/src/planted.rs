@@ -14,6 +14,15 @@ const SEEDS: usize = 30;
 /// show. By hand: `--plant ForgottenVote --seeds 1000`.
 const RARE: [Bug; 2] = [Bug::AckBeforeSync, Bug::ForgottenVote];
 
+/// Further harm that a bug must be seen to do, as patterns for `--only`.
+const FURTHER_HARM: [(Bug, &str); 4] = [
+    // A late DeleteRecords, OffsetCommit and change of a setting.
+    (Bug::KeepsTenure, "registers:purged"),
+    (Bug::KeepsTenure, "positions"),
+    (Bug::KeepsTenure, "registers:Retention"),
+    (Bug::UnconfirmedCatalog, "answers:UnknownProducerId"),
+];
+
 /// The invariant that must notice a bug.
 fn noticed_by(bug: Bug) -> &'static str {
     match bug {
@@ -26,7 +35,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::ReadWithoutLead | Bug::UnconfirmedOffsets => "watermarks",
         Bug::UnsavedPositions => "positions",
         Bug::SkippedDeclaration => "catalog",
-        Bug::UnconfirmedCatalog => "registers",
+        Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
         Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyFolder => "identity",
@@ -71,7 +80,9 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             _ => false,
         },
         Bug::KeepsTenure => is_absent(|fault| matches!(fault, Fault::Pause { .. } | Fault::Unplug { .. })),
-        Bug::IgnoresTickets | Bug::UnconfirmedCatalog => is_absent(|fault| matches!(fault, Fault::Cut { .. })),
+        Bug::IgnoresTickets | Bug::UnconfirmedCatalog | Bug::ComparesLocally => {
+            is_absent(|fault| matches!(fault, Fault::Cut { .. }))
+        }
         Bug::UnconfirmedOffsets => is_absent(|fault| matches!(fault, Fault::Stall { .. })),
         Bug::WaitsForSilentLeader => plan.absent.is_some(),
         _ if plan.is_pair || plan.absent.is_some() => false,
@@ -93,6 +104,8 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
                     )
                 })
         }
+        // A write and a commit must both fall into the upload of a round.
+        Bug::ReadsPositionsLast => plan.pause == 20 && plan.slow_sync <= 2,
         Bug::SweptExtent => !plan.damages(),
         _ => true,
     }
@@ -103,6 +116,9 @@ pub fn all() -> anyhow::Result<bool> {
     let mut well = true;
     for bug in Bug::VARIANTS.iter().copied().filter(|bug| !RARE.contains(bug)) {
         well &= is_noticed(bug, None)?;
+    }
+    for (bug, harm) in FURTHER_HARM {
+        well &= is_noticed(bug, Some(harm))?;
     }
     Ok(well)
 }
@@ -120,7 +136,7 @@ pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
     let first = if bug == Bug::NeverRelays { links::FIRST_SEED } else { 1 };
     let seeds = (first..).filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
     campaign::run(seeds.take(SEEDS).map(job).collect(), |ran: &Ran| {
-        let noticed = ran.broke.as_deref() == Some(wanted);
+        let noticed = ran.broke.as_deref() == wanted.split(':').next();
         if noticed {
             found.lock().get_or_insert_with(|| ran.clone());
         }

@@ -32,6 +32,7 @@ use strum::VariantArray;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub use admin::alter_around_absence;
 pub use backups::back_up;
 pub use declare::declare;
 pub use producer::probe;
@@ -106,7 +107,9 @@ impl Clients {
                 .producers
                 .push(tokio::spawn(producer::run_plain(self.clone(), partition)));
         }
-        for object in admin::Object::VARIANTS {
+        // An object has one writer. During an absence, that of the retention is `alter_around_absence`.
+        let is_free = |object: &&admin::Object| **object != admin::Object::Retention || self.plan.absent.is_none();
+        for object in admin::Object::VARIANTS.iter().filter(is_free) {
             working.producers.push(tokio::spawn(admin::run(self.clone(), *object)));
         }
         for producer in 0..self.plan.producers {

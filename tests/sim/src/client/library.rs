@@ -1,4 +1,7 @@
 //! What Java's client and librdkafka do after each error.
+//!
+//! In two cases the model repeats a request that librdkafka leaves to the application, as it does on Kafka: a query of
+//! watermarks at a former leader, and a commit that has failed three times.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
@@ -60,6 +63,8 @@ impl Library {
             ) => Refresh,
             (Librdkafka, ListOffsets, RequestTimedOut) => Retry,
             (Java, ListOffsets | OffsetCommit, RequestTimedOut) => Refresh,
+            (Java, SyncGroup, CoordinatorLoadInProgress) => Fatal,
+            (Librdkafka, OffsetFetch, NotCoordinator | CoordinatorNotAvailable) => Fatal,
             (_, _, CoordinatorLoadInProgress) => Retry,
             (_, _, NotCoordinator | CoordinatorNotAvailable) => Refresh,
             // Where a library reports these errors, they say that the administrator should repeat the request.

@@ -1,7 +1,7 @@
-//! A group's committed offset never goes back once it was acknowledged.
+//! A group's committed offset never goes back once it was acknowledged, and no refused one is stored.
 
 use super::{Checked, check};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "positions";
 
@@ -9,6 +9,8 @@ const NAME: &str = "positions";
 pub struct Positions {
     /// By group: acknowledged, and the largest that was tried.
     groups: BTreeMap<u32, (i64, i64)>,
+    /// Each with its group.
+    refused: BTreeSet<(u32, i64)>,
 }
 
 impl Positions {
@@ -23,6 +25,18 @@ impl Positions {
         known.1 = offset.max(known.1);
     }
 
+    /// A commit is tried with the returned offset, which exceeds all earlier ones.
+    pub fn try_next(&mut self, group: u32) -> i64 {
+        let (_, tried) = self.groups.entry(group).or_default();
+        *tried += 1;
+        *tried
+    }
+
+    /// The only attempt with this offset is refused.
+    pub fn refuse(&mut self, group: u32, offset: i64) {
+        self.refused.insert((group, offset));
+    }
+
     /// It is acknowledged.
     pub fn acknowledge(&mut self, group: u32, offset: i64) {
         let known = self.groups.entry(group).or_default();
@@ -34,6 +48,9 @@ impl Positions {
         let tried = self.groups.get(&group).map_or(0, |(_, tried)| *tried);
         check(NAME, (before..=tried).contains(&offset), || {
             format!("group {group} is at {offset}; {before} was acknowledged before, {tried} tried")
+        })?;
+        check(NAME, !self.refused.contains(&(group, offset)), || {
+            format!("group {group} is at {offset}, which was refused")
         })?;
         // What was read once is as good as acknowledged.
         self.acknowledge(group, offset);

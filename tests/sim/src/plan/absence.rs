@@ -25,7 +25,7 @@ pub fn draw(random: &mut StdRng, plan: Plan) -> Plan {
     )
     .clone();
     let at = random.random_range(1_000..3_000);
-    let until = at + *pick(random, &[UNPLUGGED, 3_500, 4_500, 4_800, 10_000]);
+    let until = at + *pick(random, &[UNPLUGGED, 3_500, 4_500, 4_800, 10_000, 10_000, 10_000]);
     Plan {
         absent: Some(node),
         episodes: vec![Episode { at, until, fault }],

@@ -6,7 +6,7 @@ use crate::history::Violation;
 use crate::invariants::pauses;
 use crate::node::id_of;
 use crate::plan::{Episode, Fault};
-use crate::workload::{Clients, ask_twice, probe};
+use crate::workload::{Clients, alter_around_absence, ask_twice, probe};
 use crate::world::World;
 
 /// Milliseconds in which a new producer at another member has written to all partitions.
@@ -20,6 +20,7 @@ pub fn befall(world: &mut World, absent: usize, clients: &Clients) -> Result<(),
     let plan = &clients.plan;
     let Episode { at, until, fault } = &plan.episodes[0];
     let runtime = world.clients.handle().clone();
+    world.operate(|_| alter_around_absence(clients.clone(), absent, *at));
     pass(world, clients, at - LEAD_MS)?;
     for partition in 0..plan.partitions {
         runtime.spawn(ask_twice(clients.clone(), absent, partition, until - at));

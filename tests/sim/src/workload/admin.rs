@@ -18,6 +18,8 @@ use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShar
 use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use kafka_protocol::messages::*;
 use record::BatchBuilder;
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// The resource type of topics.
 const TOPIC: i8 = 2;
@@ -74,6 +76,40 @@ pub async fn run(clients: Clients, object: Object) {
             .history
             .report(|_| registers::read(&format!("{object:?}"), value, found));
         endpoints.pause(clients.plan.admin_pause()).await;
+    }
+}
+
+/// Changes the retention at the majority, and tries to change it back at a member that is absent from `at` milliseconds on.
+/// If that fails, it continues at the majority. The last acknowledged value must stay.
+pub async fn alter_around_absence(clients: Clients, absent: usize, at: u64) {
+    let topic = topic_name(&clients.administered);
+    let request = |value: i64| config_request(topic.clone(), RETENTION, value.to_string());
+    let [mut at_absent, mut at_majority] = [absent, (absent + 1) % clients.plan.nodes].map(|node| {
+        let mut client = Client::new(&clients, format!("adminRetention{node}"));
+        client.pinned = Some(node);
+        client
+    });
+    let absence = sleep(Duration::from_millis(at));
+    let mut value = FIRST_VALUE;
+    at_absent.complete(&Route::Any, &request(value)).await;
+    absence.await;
+    at_majority.complete(&Route::Any, &request(value + 1)).await;
+    // The member may have closed the first connection.
+    let mut outcome = at_absent.send(&Route::Any, &request(value), &[]).await;
+    if let Err(Failure::NotSent) = outcome {
+        outcome = at_absent.send(&Route::Any, &request(value), &[]).await;
+    }
+    if outcome.is_err() {
+        value += 2;
+        at_majority.complete(&Route::Any, &request(value)).await;
+    }
+    while !clients.is_over() {
+        clients.endpoints.pause(clients.plan.admin_pause()).await;
+        let found = retention(&mut at_majority, topic.clone()).await;
+        clients
+            .endpoints
+            .history
+            .report(|_| registers::read("Retention", Some(value), found));
     }
 }
 
@@ -199,6 +235,10 @@ async fn set_share_offset(client: &mut Client, topic: TopicName, offset: Option<
 }
 
 pub async fn set_config(client: &mut Client, topic: TopicName, key: &'static str, value: String) {
+    client.complete(&Route::Any, &config_request(topic, key, value)).await;
+}
+
+fn config_request(topic: TopicName, key: &'static str, value: String) -> IncrementalAlterConfigsRequest {
     let config = incremental_alter_configs_request::AlterableConfig::default()
         .with_name(key.into())
         .with_value(Some(value.into()));
@@ -206,12 +246,7 @@ pub async fn set_config(client: &mut Client, topic: TopicName, key: &'static str
         .with_resource_type(TOPIC)
         .with_resource_name(topic.0)
         .with_configs(vec![config]);
-    client
-        .complete(
-            &Route::Any,
-            &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]),
-        )
-        .await;
+    IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
 }
 
 /// `None` if the topic does not exist.
@@ -221,13 +256,11 @@ async fn retention(client: &mut Client, topic: TopicName) -> Option<i64> {
         .with_resource_name(topic.0)
         .with_configuration_keys(Some(vec![RETENTION.into()]));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    loop {
-        match client.send(&Route::Any, &request, &[UnknownTopicOrPartition]).await {
-            Ok(response) => return response.results[0].configs[0].value.as_ref()?.parse().ok(),
-            Err(Failure::Error(UnknownTopicOrPartition)) => return None,
-            Err(_) => {}
-        }
-    }
+    let response = client
+        .complete_or(&Route::Any, &request, &[UnknownTopicOrPartition])
+        .await
+        .ok()?;
+    response.results[0].configs[0].value.as_ref()?.parse().ok()
 }
 
 /// Creates the topic with one partition, and adds a second one.
@@ -253,6 +286,14 @@ async fn create_topic(client: &mut Client, retention: i64) {
         .with_topics(vec![topic])
         .with_timeout_ms(timeout);
     change_once(client, &Route::Any, &request, &[InvalidPartitions]).await;
+    let again = request.with_validate_only(true);
+    if client
+        .complete_or(&Route::Any, &again, &[InvalidPartitions])
+        .await
+        .is_ok()
+    {
+        client.wrong("an added partition is missing".into());
+    }
 }
 
 /// Repeats a request that succeeds only once. The errors in `repeated` are correct only after an unknown outcome.

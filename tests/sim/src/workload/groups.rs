@@ -26,7 +26,7 @@ pub async fn run(clients: Clients, number: u32) {
         client.complete(&Route::Coordinator(group.clone()), &request).await;
         history.record(|i| i.positions.acknowledge(number, offset));
         client.may_restart(30);
-        endpoints.pause(2 * plan.pause.max(100)).await;
+        endpoints.pause(2 * plan.pause).await;
         if clients.is_over() || endpoints.any(2) == 0 {
             while check_offset(&mut client, &group, partition, number).await.is_none() {}
         }

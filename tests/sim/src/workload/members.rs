@@ -22,7 +22,7 @@ pub const MEMBERS: u32 = 2;
 pub const SESSION_TIMEOUT: u32 = 6_000;
 /// A member uses its partitions so long after it has sent a heartbeat that was answered. A replaced coordinator may
 /// answer for another second.
-const LEASE: u64 = SESSION_TIMEOUT as u64 - 1_100;
+pub const LEASE: u64 = SESSION_TIMEOUT as u64 - 1_100;
 /// Longer than a simulation.
 const REBALANCE_TIMEOUT: i32 = 3_600_000;
 /// The errors after which a member joins again.
@@ -200,7 +200,14 @@ impl Member {
         match endpoints.any(60) {
             0 => self.restart(),
             1..5 => self.leave().await,
-            5..25 if !owned.is_empty() => self.commit(endpoints.pick(&owned)).await,
+            5..25 if !owned.is_empty() => {
+                let index = endpoints.pick(&owned);
+                while self.offset(index).await.is_none() {}
+                self.commit(index).await;
+                while self.client.must_retry() {
+                    self.commit(index).await;
+                }
+            }
             _ => {}
         }
     }
@@ -216,23 +223,20 @@ impl Member {
         groups::check_offset(&mut self.client, &self.group, index, key).await
     }
 
-    /// Raises a partition's offset by one.
+    /// Commits once. Each attempt has an offset of its own, so that a read shows which one was stored.
     async fn commit(&mut self, index: u32) {
-        let Some(offset) = self.offset(index).await else { return };
         let (history, key) = (self.client.clients.endpoints.history.clone(), self.position(index));
-        let request = groups::commit(&self.group, &self.client.clients.topic, index, offset + 1)
+        let offset = history.report(|i| Ok(i.positions.try_next(key))).unwrap_or_default();
+        let request = groups::commit(&self.group, &self.client.clients.topic, index, offset)
             .with_member_id(self.id.clone())
             .with_generation_id_or_member_epoch(self.generation);
-        history.record(|i| i.positions.tried(key, offset + 1));
         // The next heartbeat shows whether the member was removed too early.
         let fenced = [REJOIN, &[StaleMemberEpoch, GroupIdNotFound]].concat();
-        if self
-            .client
-            .send(&Route::Coordinator(self.group.clone()), &request, &fenced)
-            .await
-            .is_ok()
-        {
-            history.record(|i| i.positions.acknowledge(key, offset + 1));
+        let route = Route::Coordinator(self.group.clone());
+        match self.client.send(&route, &request, &fenced).await {
+            Ok(_) => history.record(|i| i.positions.acknowledge(key, offset)),
+            Err(failure) if failure.is_unknown() => {}
+            Err(_) => history.record(|i| i.positions.refuse(key, offset)),
         }
     }
 

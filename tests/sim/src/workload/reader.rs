@@ -44,13 +44,9 @@ pub async fn run(clients: Clients, partition: u32) {
     while end.is_none_or(|end| reader.position < end) {
         if end.is_none() && *clients.stage.borrow() == Stage::Produced {
             end = check_bound(&mut reader.client, partition, Bound::End).await;
-        } else if endpoints.any(5) == 0 {
-            check_bound(
-                &mut reader.client,
-                partition,
-                endpoints.pick(&[Bound::Start, Bound::End, Bound::End]),
-            )
-            .await;
+        } else if !reader.client.must_retry() && endpoints.any(5) == 0 {
+            let bound = endpoints.pick(&[Bound::Start, Bound::End, Bound::End]);
+            while check_bound(&mut reader.client, partition, bound).await.is_none() {}
         } else {
             reader.poll().await;
         }

@@ -1,6 +1,7 @@
 //! A member of a share group. It takes a few records of one partition in each session, and accepts them.
 
 use super::Clients;
+use super::members::LEASE;
 use crate::client::{Client, Failure, Route, group_id, topic_name};
 use kafka_protocol::ResponseError::{FencedMemberEpoch, InvalidRecordState, RequestTimedOut, UnknownMemberId};
 use kafka_protocol::messages::share_acknowledge_request::{
@@ -23,10 +24,18 @@ pub async fn run(clients: &Clients, group: &str) {
         .with_member_id(MEMBER.into())
         .with_subscribed_topic_names(Some(vec![topic_name(&clients.topic)]));
     let (coordinator, removed) = (Route::Coordinator(group.clone()), [UnknownMemberId, FencedMemberEpoch]);
+    let (history, who) = (&clients.endpoints.history, (MEMBER, 0));
     while !clients.is_over() {
+        let sent = history.now();
         match client.send(&coordinator, &heartbeat, &removed).await {
-            Ok(response) => heartbeat.member_epoch = response.member_epoch,
-            Err(Failure::Error(error)) if removed.contains(&error) => heartbeat.member_epoch = 0,
+            Ok(response) => {
+                heartbeat.member_epoch = response.member_epoch;
+                history.report(|i| i.owners.own(who, Default::default(), history.now(), sent + LEASE));
+            }
+            Err(Failure::Error(error)) if removed.contains(&error) => {
+                heartbeat.member_epoch = 0;
+                history.report(|i| i.owners.lose(who, history.now()));
+            }
             Err(_) => continue,
         }
         // The only member has all partitions.
@@ -50,9 +59,7 @@ async fn work(client: &mut Client, group: &GroupId, index: u32) {
                 .with_topic_id(topic.uuid)
                 .with_partitions(vec![wanted]),
         ]);
-    let Ok(response) = client.send(&route, &request, &[]).await else {
-        return;
-    };
+    let response = client.complete(&route, &request).await;
     let spans = response.responses[0].partitions[0].acquired_records.iter();
     let offsets = spans.clone().flat_map(|span| span.first_offset..=span.last_offset);
     let records: Vec<_> = offsets
