@@ -212,9 +212,11 @@ impl Gossip {
     }
 
     /// The current clock times of the other members, from recent reports. Milliseconds since the epoch.
-    pub fn clocks(&self, me: NodeId) -> Vec<i64> {
+    ///
+    /// A former member does not count. Its successor may run on the same machine, whose clock would get two votes.
+    pub fn clocks(&self, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Vec<i64> {
         let reported = self.reported.lock();
-        let others = reported.iter().filter(|(node, _)| **node != me);
+        let others = reported.iter().filter(|(node, _)| **node != me && is_member(**node));
         let lately = others.filter(|(_, (report, at))| report.clock_ms > 0 && at.elapsed() < SILENT_AFTER);
         lately
             .map(|(_, (report, at))| report.clock_ms.saturating_add(at.elapsed().as_millis() as i64))
@@ -337,6 +339,19 @@ impl ClusterView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clock_of_a_former_member_has_no_vote() {
+        let gossip = Gossip::default();
+        for (node, clock_ms) in [(1, 10), (2, 20), (3, 30)] {
+            let report = StatusReport {
+                clock_ms,
+                ..StatusReport::default()
+            };
+            gossip.put(NodeId(node), report);
+        }
+        assert_eq!(gossip.clocks(NodeId(1), |node| node != NodeId(2)), [30]);
+    }
 
     /// Regression test: a learner without gigabytes of purged data counted as caught up, became a voter, and lost its
     /// sources.

@@ -275,7 +275,6 @@ impl Membership {
             has_damaged_folder: of_store.has_damaged_folder || inner.has_damaged_folder.load(Ordering::Relaxed),
             ..of_store
         };
-        inner.clock.compare(&inner.gossip.clocks(self.me()));
         inner.gossip.put(self.me(), status_report.clone());
         inner.status_report.send_replace(Arc::new(status_report));
     }
@@ -384,6 +383,9 @@ impl Membership {
             work.cadence.note_change();
         }
         self.publish_status(report_of(store, &led, &mut self.inner.committed.lock()));
+        inner
+            .clock
+            .compare(&inner.gossip.clocks(me, |node| state.member(node).is_some()));
         store.host.set_move_rate(state.moves().rate());
         store.host.wal().write_commit_indexes();
         let mut seen = inner.gossip.seen();
