@@ -17,6 +17,7 @@ use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, BrokerParts, LiveMembers, command_check};
 use cluster::catalog::{Catalog, CatalogMachine};
 use cluster::forward::{Forward, ForwardParts};
+use cluster::lease::Tenures;
 use cluster::membership::Membership;
 use cluster::raft::{HostConfig, RangeHost, Start};
 use cluster::routes::Routes;
@@ -62,6 +63,7 @@ pub struct LocalStore {
     pub folder_damage: FolderDamage,
     pub(super) broker_id: BrokerId,
     pub(super) clock: Arc<Clock>,
+    pub(super) tenures: Tenures,
     pub(super) links: Option<ClusterLinks>,
     meta: Arc<MetaStore>,
     /// Background work, aborted when the store closes.
@@ -124,12 +126,13 @@ impl LocalStore {
         let catalog = Catalog::new(source, system.clone());
         let routes = Routes::new(id);
         routes.follow(&system);
+        let tenures = port.map(|port| port.tenures.clone()).unwrap_or_default();
         let forward = Forward::new(ForwardParts {
             node: id,
             host: host.clone(),
             leaders: routes.clone(),
             peers,
-            tenures: port.map(|port| port.tenures.clone()).unwrap_or_default(),
+            tenures: tenures.clone(),
             check_command: command_check(&logs),
         });
         catalog.forward_through(&forward);
@@ -196,6 +199,7 @@ impl LocalStore {
             folder_damage,
             broker_id,
             clock,
+            tenures,
             links,
             meta,
             tasks,

@@ -288,7 +288,8 @@ impl LocalStore {
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let (broker, host) = (self.broker.clone(), self.host.clone());
         let membership = self.links.as_ref().map(|links| links.membership.clone());
-        Arc::new(move |wanted| {
+        let tenures = self.tenures.clone();
+        let check = move |wanted| {
             let members = broker.routes().members();
             let disk = match host.disk_state() {
                 DiskState::Sound => None,
@@ -308,6 +309,13 @@ impl LocalStore {
                     Ok(disk)
                 }
             }
+        };
+        Arc::new(move |wanted| {
+            let result = check(wanted);
+            if let (Readiness::Serving, Err(_)) = (wanted, &result) {
+                tenures.note_not_ready();
+            }
+            result
         })
     }
 }

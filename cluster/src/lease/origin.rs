@@ -86,12 +86,11 @@ impl Origin {
 
     /// Reports that the client has disconnected after it had `waited` for a response.
     ///
-    /// After a lease or more, that is its timeout, and its requests are late. A client that closes at once wants no
-    /// response, or has only closed its sending side. Its requests still run.
+    /// After a lease or more, that is its timeout. After a failed health check, it is its load balancer. In both cases its
+    /// requests are late. Any other client wants no response, or has only closed its sending side. Its requests still run.
     pub fn note_disconnect(&self, waited: Duration) {
-        let lease = self.tenure().and_then(Tenure::lease);
-        if let (Some(state), Some(lease)) = (&self.0, lease)
-            && waited >= lease
+        if let Some(state) = &self.0
+            && self.tenure().is_some_and(|tenure| tenure.is_failover(waited))
         {
             state.is_abandoned.store(true, Relaxed);
             state.receivers.lock().iter().for_each(|(held, _)| held.hurry());

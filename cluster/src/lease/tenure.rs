@@ -24,6 +24,8 @@ struct TenureState {
     /// `None` while the node is alone or starting.
     limit: RwLock<Option<TenureLimit>>,
     ended: CancellationToken,
+    /// When the node last told a health check that it is not ready.
+    not_ready_at: RwLock<Option<Instant>>,
 }
 
 #[derive(Clone, Copy)]
@@ -36,6 +38,12 @@ impl Tenures {
     /// The latest tenure.
     pub fn current(&self) -> Tenure {
         Tenure(self.0.load_full())
+    }
+
+    /// Reports that the node has failed a health check. A load balancer may now close its connections at once, and their
+    /// clients continue elsewhere.
+    pub fn note_not_ready(&self) {
+        *self.0.load().not_ready_at.write() = Some(Instant::now());
     }
 }
 
@@ -50,8 +58,12 @@ impl Tenure {
         self.0.ended.cancelled().await;
     }
 
-    pub(super) fn lease(&self) -> Option<Duration> {
-        self.0.limit.read().map(|limit| limit.lease)
+    /// Whether a disconnect means that the client continues at another member. It has `waited` for a response.
+    pub(super) fn is_failover(&self, waited: Duration) -> bool {
+        let not_ready_at = *self.0.not_ready_at.read();
+        self.0.limit.read().is_some_and(|TenureLimit { lease, .. }| {
+            waited >= lease || not_ready_at.is_some_and(|at| at.elapsed() < lease)
+        })
     }
 }
 

@@ -130,7 +130,7 @@ async fn a_tenure_ends_if_the_own_clock_had_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_disconnect_after_a_long_wait_revokes_tickets() {
+async fn at_a_ready_member_only_a_disconnect_after_a_long_wait_revokes_tickets() {
     let pair = Pair::new();
     for (waited, expected) in [(Duration::ZERO, TicketState::Open), (LEASE, TicketState::Revoked)] {
         let client = pair.connect();
@@ -139,6 +139,21 @@ async fn only_a_disconnect_after_a_long_wait_revokes_tickets() {
         pair.renew();
         assert_eq!(pair.state(ticket.id()), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disconnect_after_a_failed_health_check_makes_requests_late() {
+    let pair = Pair::new();
+    let (first, second) = (pair.connect(), pair.connect());
+    pair.tenures.note_not_ready();
+    first.note_disconnect(Duration::ZERO);
+    assert!(first.is_late());
+    for _ in 0..2 {
+        advance(LEASE / 2).await;
+        pair.renew();
+    }
+    second.note_disconnect(Duration::ZERO);
+    assert!(!second.is_late());
 }
 
 #[tokio::test(start_paused = true)]
