@@ -110,7 +110,8 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
         let _within = world.clients.enter();
         clients.start()
     };
-    world.bucket.state().is_faulty = true;
+    // An absence is the only fault of its plan. A hanging bucket would add to the pause of a client that drops a topic.
+    world.bucket.state().is_faulty = plan.absent.is_none();
     let bucket = world.bucket.clone();
     world.operate(|_| back_up(clients.clone(), bucket));
     world.history.note(format_args!("{:?}", plan.access));
