@@ -17,6 +17,7 @@ mod change;
 mod checkpoint;
 mod config;
 mod disk;
+mod down;
 mod headroom;
 mod heartbeats;
 mod host;

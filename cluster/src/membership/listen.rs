@@ -105,6 +105,7 @@ async fn follow_lease(store: StoreHandles, node: NodeId) {
             // `store` keeps the sender alive.
             let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
             store.routes.member_answers(node);
+            store.host.member_is_up(node);
         };
         tokio::join!(store.host.member_is_down(node), returned);
     }

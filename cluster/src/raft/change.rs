@@ -164,15 +164,13 @@ impl RangeHost {
         if progress.last.unwrap_or(0).saturating_sub(member.matched.unwrap_or(0)) > MAX_TRANSFER_LAG {
             return Err(ChangeError::Behind(to));
         }
-        let mut ended = self.inner.ended.subscribe();
         let _transfer = local.begin_transfer().await;
         local.raft().trigger().transfer_leader(to).await?;
         let moved =
             leadership.wait_for(|now| now.term > progress.term && now.leader.is_some_and(|leader| leader != me));
-        let has_ended = async { while ended.recv().await != Ok(to) {} };
         tokio::select! {
             moved = moved => return moved.map(drop).map_err(|_| ChangeError::Fatal("the node is stopping".into())),
-            () = has_ended => {}
+            () = self.inner.down.until_down(to) => {}
             () = tokio::time::sleep(self.inner.log.config.lease) => {}
         }
         resign(local.raft(), progress.term).await?;

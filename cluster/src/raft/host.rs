@@ -1,6 +1,7 @@
 //! The ranges of a node: opens the log, starts ranges, stops them.
 
 use super::checkpoint::{self, NodeLog, ReplicaState};
+use super::down::DownMembers;
 use super::headroom::Headroom;
 use super::net::{FetchPace, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
@@ -24,7 +25,7 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::{BulkSource, Machine};
 use storage::tasks;
 use storage::wal::{self, GroupLog, Wal};
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -94,8 +95,7 @@ pub(super) struct Inner {
     starting: TaskTracker,
     fatal: watch::Sender<Option<Arc<str>>>,
     running: Mutex<BTreeMap<RangeId, Running>>,
-    /// Publishes members whose process has ended.
-    pub ended: broadcast::Sender<NodeId>,
+    pub down: Arc<DownMembers>,
     pub write_timers: Mutex<Vec<Arc<WriteTimer>>>,
     _watcher: JoinSet<()>,
 }
@@ -172,7 +172,7 @@ impl RangeHost {
                 }),
                 fatal,
                 running: Mutex::default(),
-                ended: broadcast::Sender::new(16),
+                down: Arc::default(),
                 write_timers: Mutex::default(),
                 _watcher: watcher,
             }),
@@ -297,7 +297,7 @@ impl RangeHost {
         let bulk = machine.bulk();
         let estimator = machine.space_estimator();
         let (pace, wal) = (inner.fetch_pace.clone(), inner.log.wal.clone());
-        let fetcher = Fetcher::new(id, inner.peers.clone(), pace, wal, state.clone());
+        let fetcher = Fetcher::new(id, inner.peers.clone(), inner.down.clone(), pace, wal, state.clone());
         let position = checkpoint.unwrap_or_default();
         let machine = StateMachine::new(machine, position, group.clone(), state.clone(), fetcher);
         let network = Network {

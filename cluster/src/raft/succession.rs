@@ -59,8 +59,7 @@ impl RangeHost {
     /// Reports that a member has ended or is silent. Ranges that it led soon elect another leader, if a quorum has
     /// observed the same. Returns when all have one, or when the ordinary elections begin.
     pub async fn member_is_down(&self, ended: NodeId) {
-        // Fails if no leader transfer is waiting.
-        let _ = self.inner.ended.send(ended);
+        self.inner.down.insert(ended);
         join_all(self.running_ranges().into_iter().map(|range| async move {
             if let Err(fatal) = self.replace_leader(&range, ended).await {
                 tracing::debug!(range = %range.id(), %fatal, "a range stopped while its leader was replaced");
@@ -69,8 +68,14 @@ impl RangeHost {
         .await;
     }
 
+    /// Reports that a member that was silent has a lease again.
+    pub fn member_is_up(&self, node: NodeId) {
+        self.inner.down.remove(node);
+    }
+
     /// Reports that a member answers again: ranges no longer pause before they send to it.
     pub async fn member_answers(&self, node: NodeId) {
+        self.member_is_up(node);
         for range in self.running_ranges() {
             // An error means that the range is stopping.
             let _ = range.raft().trigger().reset_backoff([node]).await;

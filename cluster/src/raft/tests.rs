@@ -33,6 +33,8 @@ pub(crate) struct Saved {
     pub fetches: bool,
     /// Whether it serves the commands that it has applied.
     pub serves: bool,
+    /// Number of chunks that other members have requested.
+    pub requested_chunks: usize,
     /// Whether it can read commands that begin with [`NEWER`].
     upgraded: bool,
     /// The next snapshot lasts until another task of the runtime has run.
@@ -78,6 +80,7 @@ impl MachineHistory {
 /// A chunk names a number of commands.
 impl BulkSource for MachineHistory {
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
+        self.saved.lock().requested_chunks += 1;
         let applied = self.seen.lock().len();
         if self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
             Ok(Bytes::new())

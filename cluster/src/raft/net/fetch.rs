@@ -1,6 +1,7 @@
 //! Fetches the record data that snapshots leave out from any member that has it.
 
 use super::super::checkpoint::ReplicaState;
+use super::super::down::DownMembers;
 use super::super::{LogId, SnapshotMeta};
 use super::{FetchPace, MAX_MESSAGE, convert};
 use crate::peer::proto::FetchRequest;
@@ -28,6 +29,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::fro
 pub(in crate::raft) struct Fetcher {
     range: RangeId,
     peers: Option<Peers>,
+    down: Arc<DownMembers>,
     pace: Arc<FetchPace>,
     wal: Arc<Wal>,
     state: Arc<ReplicaState>,
@@ -47,6 +49,7 @@ impl Fetcher {
     pub fn new(
         range: RangeId,
         peers: Option<Peers>,
+        down: Arc<DownMembers>,
         pace: Arc<FetchPace>,
         wal: Arc<Wal>,
         state: Arc<ReplicaState>,
@@ -54,6 +57,7 @@ impl Fetcher {
         Self {
             range,
             peers,
+            down,
             pace,
             wal,
             state,
@@ -97,7 +101,13 @@ impl Fetcher {
             chunk,
             committed: convert::log_id_to(self.committed),
         };
-        let answer = timeout(ANSWER_TIMEOUT, client.fetch(request)).await;
+        // A member that is down gets a request only after all others have failed: it may have the only copy.
+        let has_alternative = self.failures + 1 < self.members.len();
+        let answer = tokio::select! {
+            biased;
+            () = self.down.until_down(node), if has_alternative => return Err(PeerError::Unreachable("it is down".into())),
+            answer = timeout(ANSWER_TIMEOUT, client.fetch(request)) => answer,
+        };
         let answer = answer.map_err(|_| PeerError::Unreachable(format!("no answer in {ANSWER_TIMEOUT:?}")))??;
         Ok(answer.into_inner().data)
     }

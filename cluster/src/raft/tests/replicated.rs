@@ -10,6 +10,21 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::Payload;
 use uuid::Uuid;
 
+/// Three members with 70 commands. The third is stopped, and will need a snapshot.
+async fn with_third_behind_the_log() -> RaftCluster {
+    let config = HostConfig {
+        keep_bytes: 64 << 10,
+        ..config()
+    };
+    let mut cluster = RaftCluster::formed(3, config, None).await;
+    cluster.write(10, 10).await;
+    cluster.agree().await;
+    cluster.kill(3).await;
+    cluster.write(60, 8000).await;
+    cluster.dropped(3, 50).await;
+    cluster
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_form_from_one_over_tls_and_hold_the_same() {
     let mut cluster = RaftCluster::new(3, config(), Some(Authority::new())).await;
@@ -124,16 +139,7 @@ async fn a_new_copy_of_a_young_range_begins_from_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit() {
-    let config = HostConfig {
-        keep_bytes: 64 << 10,
-        ..config()
-    };
-    let mut cluster = RaftCluster::formed(3, config, None).await;
-    cluster.write(10, 10).await;
-    cluster.agree().await;
-    cluster.kill(3).await;
-    cluster.write(60, 8000).await;
-    cluster.dropped(3, 50).await;
+    let mut cluster = with_third_behind_the_log().await;
     cluster.write(1, 10).await;
     let (sender, _) = cluster.led().await;
     let other = 3 - sender;
@@ -147,6 +153,22 @@ async fn a_snapshot_is_installed_although_only_its_dead_sender_knew_the_commit()
     cluster.start(other, Start::Restart).await;
     cluster.write(1, 10).await;
     cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_records_of_a_snapshot_are_not_requested_from_a_member_that_is_down() {
+    let mut cluster = with_third_behind_the_log().await;
+    cluster.history(2).saved.lock().serves = true;
+    cluster.history(3).saved.lock().fetches = true;
+    let has_all = |id| cluster.history(id).seen.lock().len() >= 70;
+    until("member 2 has all commands", || has_all(2)).await;
+    cluster.around(3, Way::Cut);
+    cluster.start(3, Start::Restart).await;
+    cluster.host(3).member_is_down(NodeId(1)).await;
+    cluster.around(3, Way::Open);
+    let requested = |id| cluster.history(id).saved.lock().requested_chunks;
+    until("member 3 fetches", || requested(2) > 0).await;
+    assert_eq!(requested(1), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

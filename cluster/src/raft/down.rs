@@ -1,0 +1,34 @@
+//! The members whose process has ended or whose lease has expired. Waits for such a member end early.
+
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use storage::ids::NodeId;
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(super) struct DownMembers {
+    members: Mutex<BTreeSet<NodeId>>,
+    added: Notify,
+}
+
+impl DownMembers {
+    pub fn insert(&self, node: NodeId) {
+        self.members.lock().insert(node);
+        self.added.notify_waiters();
+    }
+
+    pub fn remove(&self, node: NodeId) {
+        self.members.lock().remove(&node);
+    }
+
+    /// Resolves at once if the member is down already.
+    pub async fn until_down(&self, node: NodeId) {
+        loop {
+            let added = self.added.notified();
+            if self.members.lock().contains(&node) {
+                return;
+            }
+            added.await;
+        }
+    }
+}
