@@ -5,7 +5,8 @@
 //! thread or job becomes a coroutine, in an order that depends only on the seed. The code of the other modules is the
 //! same in both cases.
 //!
-//! * [`spawn`]: a thread; [`blocking`]: a job on the runtime's blocking pool; [`block_in_place`]: one that borrows.
+//! * [`spawn`]: a thread; [`blocking`]: a job on the runtime's blocking pool.
+//! * [`block_in_place`]: a blocking job on the caller's thread, so it can borrow the caller's data.
 //! * [`WakeSignal`]: a condition variable; [`sleep`], [`wait`]: other ways to wait.
 //! * [`spin_time`], [`parallelism`]: spinning and parallelism, which a simulation does not have.
 
@@ -80,7 +81,7 @@ where
 
 /// Runs a long or blocking job on this thread. If that is a worker of the runtime, another thread takes its place.
 ///
-/// Otherwise one busy worker can stop all timers and sockets, and the member would lose its leases.
+/// Without this function, one busy worker could stop all timers and sockets, and the member would lose its leases.
 pub fn block_in_place<T>(job: impl FnOnce() -> T) -> T {
     match Handle::try_current() {
         Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(job),

@@ -86,8 +86,10 @@ impl Origin {
 
     /// Reports that the client has disconnected after it had `waited` for a response.
     ///
-    /// After a lease or more, that is its timeout. After a failed health check, it is its load balancer. In both cases its
-    /// requests are late. Any other client wants no response, or has only closed its sending side. Its requests still run.
+    /// Its requests become late in two cases. If it has waited for a lease or more, it has timed out. If this node has just
+    /// failed a health check, a load balancer may have closed the connection.
+    ///
+    /// Otherwise the requests still run: the client wants no response, or has only closed its sending side.
     pub fn note_disconnect(&self, waited: Duration) {
         if let Some(state) = &self.0
             && self.tenure().is_some_and(|tenure| tenure.is_failover(waited))

@@ -106,7 +106,7 @@ impl Client {
         restarts
     }
 
-    /// Whether the last request must be repeated. Until then, the client sends no other kind, which would hide its pause.
+    /// Whether the last request must be repeated. Send no other request first: its success would end the measured pause.
     pub fn must_retry(&self) -> bool {
         self.waits_since.is_some()
     }
@@ -325,7 +325,7 @@ fn not_sent<R: ModelRequest>(requests: &[R]) -> Vec<Outcome<R>> {
     requests.iter().map(|_| Err(Failure::NotSent)).collect()
 }
 
-/// The time of these requests depends on the other members of the group, so only that between their attempts is a pause.
+/// These requests wait for the other members of the group. Only the time between their attempts counts as a pause.
 fn awaits_rebalance(api: ApiKey) -> bool {
     matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup)
 }

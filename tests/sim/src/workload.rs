@@ -107,7 +107,7 @@ impl Clients {
                 .producers
                 .push(tokio::spawn(producer::run_plain(self.clone(), partition)));
         }
-        // An object has one writer. During an absence, that of the retention is `alter_around_absence`.
+        // An object has one writer. During an absence, `alter_around_absence` writes the retention.
         let is_free = |object: &&admin::Object| **object != admin::Object::Retention || self.plan.absent.is_none();
         for object in admin::Object::VARIANTS.iter().filter(is_free) {
             working.producers.push(tokio::spawn(admin::run(self.clone(), *object)));
