@@ -1,6 +1,7 @@
 //! One life of a node: the product's [`LocalStore`] and its Kafka port, over simulated files, peers and sockets.
 
 use crate::net::{Line, Net, address};
+use crate::plan::pairs;
 use crate::plan::{Access, Plan};
 use auth::{Auth, AuthConfig};
 use backup::{Backup, ObjectStorage};
@@ -221,7 +222,11 @@ fn host_config(plan: &Plan) -> HostConfig {
             segment_bytes: 64 << 10,
             spare_segments: 0,
             live_segments: 3,
-            cache_bytes: 4 << 10,
+            cache_bytes: if pairs::needs_entry_cache(plan) {
+                WalConfig::default().cache_bytes
+            } else {
+                4 << 10
+            },
             headroom: HEADROOM,
             other_dirs: Vec::new(),
             extent_bytes: 400,

@@ -1,6 +1,6 @@
 //! Two faults of the fault model at the same time, on one member or on two.
 
-use super::{Episode, Fault, Slip, pick};
+use super::{Episode, Fault, Plan, Slip, pick};
 use crate::damage::Damage;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -114,9 +114,22 @@ fn may_cost_folder(fault: &Fault) -> bool {
     }
 }
 
+fn may_remove_voter(fault: &Fault) -> bool {
+    matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }) || may_cost_folder(fault)
+}
+
+/// Whether the log of a running member is damaged while the other fault may remove a voter.
+///
+/// The member survives the damage only if its entries stay in memory until they are applied. Otherwise it has lost
+/// entries that it acknowledged, and the one voter that is left needs `unsafe-recover`.
+pub fn needs_entry_cache(plan: &Plan) -> bool {
+    let damages_running_log =
+        |fault: &Fault| matches!(fault, Fault::Damage { damage, .. } if damage.suffix == ".wal" && !damage.stops);
+    plan.is_pair && plan.has(damages_running_log) && plan.has(may_remove_voter)
+}
+
 /// Whether the pair may leave a range without a majority for good, or can't be carried out.
 fn conflicts(one: &Fault, other: &Fault, is_same_member: bool) -> bool {
-    let drains = matches!(other, Fault::Roles { .. } | Fault::Replace { .. });
     match one {
         // There is one spare machine, and one place for a folder that is put aside.
         Fault::Slip { .. } if matches!(other, Fault::Slip { .. }) => true,
@@ -127,6 +140,6 @@ fn conflicts(one: &Fault, other: &Fault, is_same_member: bool) -> bool {
             ..
         } => is_same_member,
         // One voter of two or three is left: that needs `unsafe-recover`.
-        _ => !is_same_member && may_cost_folder(one) && (drains || may_cost_folder(other)),
+        _ => !is_same_member && may_cost_folder(one) && may_remove_voter(other),
     }
 }
