@@ -4,7 +4,7 @@
 use super::script::discard;
 use super::{console, health, response};
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -119,6 +119,15 @@ async fn closing(response: Response) -> impl IntoResponse {
     ([(header::CONNECTION, "close")], response)
 }
 
+/// A load balancer can send the client to another member only on a new connection.
+async fn closing_if_unavailable(response: Response) -> Response {
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        closing(response).await.into_response()
+    } else {
+        response
+    }
+}
+
 /// How a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HttpEnd {
@@ -174,7 +183,7 @@ impl Protocol for HttpPort {
             Ok(Ok(router)) => (*router).clone().unwrap_or_default(),
             _ => self.starting.clone(),
         };
-        let router = router.layer(Extension(Arc::new(client)));
+        let router = router.layer((Extension(Arc::new(client)), map_response(closing_if_unavailable)));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)

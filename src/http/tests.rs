@@ -448,6 +448,20 @@ async fn readiness_fails_before_the_node_stops() {
 }
 
 #[tokio::test]
+async fn the_status_503_ends_a_kept_alive_connection() {
+    let node = start().await;
+    node.ready.send(false).unwrap();
+    let mut stream = TcpStream::connect(node.address).await.unwrap();
+    stream
+        .write_all(b"GET /ready HTTP/1.1\r\nHost: h\r\n\r\n")
+        .await
+        .unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.contains("connection: close"), "{response}");
+}
+
+#[tokio::test]
 async fn metrics_and_console_are_there() {
     let node = start().await;
     answer(node.address, &post("READ", "")).await;

@@ -41,17 +41,23 @@ impl Balancer {
         self.sockets.connect(id_of(node), is_balanced).await
     }
 
-    /// Checks a member for ever, and closes its connections whenever it goes down.
+    /// Checks a member for ever. One that is not ready gets no new connections. One that is down loses the open ones.
     pub async fn watch(self, node: usize) {
         let [interval, fast_interval, limit] = [" inter ", " fastinter ", "timeout check "].map(time);
         let fall: u32 = setting(" fall ").parse().expect("a number");
+        let drains = setting(" error-status ") == "L7OKC";
         let mut failures = 0;
         loop {
-            if timeout(limit, self.is_ready(node)).await == Ok(true) {
-                failures = 0;
-                self.down.lock().remove(&node);
-            } else {
-                failures += 1;
+            match timeout(limit, self.is_ready(node)).await {
+                Ok(Some(true)) => {
+                    failures = 0;
+                    self.down.lock().remove(&node);
+                }
+                Ok(Some(false)) if drains => {
+                    failures = 0;
+                    self.down.lock().insert(node);
+                }
+                _ => failures += 1,
             }
             if failures == fall {
                 self.endpoints
@@ -69,14 +75,15 @@ impl Balancer {
         }
     }
 
-    async fn is_ready(&self, node: usize) -> bool {
+    /// `None` if the member does not run.
+    async fn is_ready(&self, node: usize) -> Option<bool> {
         if self.sockets.is_silent(id_of(node)) {
             return std::future::pending().await;
         }
         self.endpoints
             .ask(node, |life: Life| async move { life.node().is_ready() })
             .await
-            == Ok(true)
+            .ok()
     }
 }
 

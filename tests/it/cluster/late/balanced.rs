@@ -21,9 +21,8 @@ fn write(producers: &[BaseProducer], number: u64) {
     }
 }
 
-#[test]
-#[ignore = "needs apt"]
-fn librdkafka_without_idempotence_keeps_its_order_behind_haproxy() {
+/// Three members, their balancer, and its address.
+fn balanced_cluster() -> (Cluster, Balancer, String) {
     let (command, port) = (haproxy::command(), free_port());
     let address = format!("127.0.0.1:{port}");
     let arguments = ["--kafka-advertise", &address, "--proxy-protocol-from", haproxy::SOURCE];
@@ -34,7 +33,27 @@ fn librdkafka_without_idempotence_keeps_its_order_behind_haproxy() {
         kafka: cluster.nodes[member].kafka,
         http: cluster.nodes[member].http,
     });
-    let _balancer = Balancer::start(command, ports, port);
+    (cluster, Balancer::start(command, ports, port), address)
+}
+
+/// A client whose connection is cut would not wait for the fence of its last request.
+#[test]
+#[ignore = "needs apt"]
+fn haproxy_drains_a_member_that_is_not_ready_and_leaves_a_silent_one() {
+    let (mut cluster, balancer, _) = balanced_cluster();
+    let is_reported = |state: &str| balancer.log().contains(&format!("kafka_members/one is {state}"));
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    until("the member without a majority is drained", || is_reported("stopping"));
+    assert!(!is_reported("DOWN, reason: Layer7 wrong status"));
+    cluster.nodes[0].freeze();
+    until("the silent member is given up", || is_reported("DOWN"));
+}
+
+#[test]
+#[ignore = "needs apt"]
+fn librdkafka_without_idempotence_keeps_its_order_behind_haproxy() {
+    let (cluster, _balancer, address) = balanced_cluster();
     let follower = &cluster.nodes[other_than(cluster.leading_members("late")[0])];
     let mut producers = Vec::new();
     until("a producer writes through the follower", || {
