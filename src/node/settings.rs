@@ -97,6 +97,7 @@ pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
         url,
         auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
         ca: flags.registry_authority.clone(),
+        validate: None,
     });
     let decoder = registry.map(|registry| RecordDecoder::new(&registry, names(config)));
     Ok(ConsoleSettings {

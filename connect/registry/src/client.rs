@@ -20,6 +20,8 @@ pub struct RegistryConfig {
     pub auth: Option<Secret>,
     /// Certificate authorities in PEM form, instead of the system's.
     pub ca: Option<PathBuf>,
+    /// Whether decoding checks records against their JSON Schema. It does by default.
+    pub validate: Option<bool>,
 }
 
 /// Largest answer, in bytes. A schema and its references may take that much together, too.

@@ -6,6 +6,7 @@ use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The beginning of 1970.
@@ -62,11 +63,12 @@ impl Budget {
     }
 }
 
-/// JSON as its producer wrote it, so that numbers keep all their digits, but on one line.
+/// JSON as its producer wrote it, so that numbers keep all their digits, but on one line and without a byte order mark.
 ///
 /// # Errors
 /// A sentence that says what is wrong with the bytes.
 pub fn verbatim(bytes: &[u8]) -> Result<Box<RawValue>, String> {
+    let bytes = &*utf8(bytes)?;
     check_depth(bytes)?;
     let invalid = |e| format!("not valid JSON: {e}");
     let value: &RawValue = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -75,6 +77,24 @@ pub fn verbatim(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     }
     // Valid JSON has line breaks only between its tokens.
     RawValue::from_string(value.get().replace(['\r', '\n'], " ")).map_err(invalid)
+}
+
+/// UTF-8 without the byte order mark that .NET and tools on Windows put before it.
+pub fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
+
+/// The text behind any byte order mark, which may announce UTF-16.
+fn utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    let text: Result<String, _> = match bytes.as_chunks() {
+        ([[0xff, 0xfe], units @ ..], []) => char::decode_utf16(units.iter().copied().map(u16::from_le_bytes)).collect(),
+        ([[0xfe, 0xff], units @ ..], []) => char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).collect(),
+        _ => return Ok(without_bom(bytes).into()),
+    };
+    match text {
+        Ok(text) => Ok(text.into_bytes().into()),
+        Err(e) => Err(format!("not valid UTF-16: {e}")),
+    }
 }
 
 /// Refuses JSON that is nested so deeply that readers would fail on it. Parsing without building a tree does not

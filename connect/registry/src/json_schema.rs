@@ -1,17 +1,27 @@
 //! JSON Schema: records are JSON text that is checked against the schema and passed on as it is.
 
+mod nulls;
+mod outline;
+
 use crate::connect_json::{Conversion, convert};
 use crate::json;
-use jsonschema::{Draft, Retrieve, Uri, Validator};
+use jsonschema::{Draft, Retrieve, Uri, ValidationError, Validator};
+use outline::outline;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::HashMap;
 use std::error::Error;
 
+/// Begins the [`address`] of each reference.
+const REFERENCES: &str = "registry://references/";
+
 /// A compiled schema.
 #[derive(Debug)]
 pub(crate) struct JsonSchema {
-    validator: Validator,
+    /// `None` if not even the schema's outline can be compiled.
+    validator: Option<Validator>,
+    /// Says which checks are left out and why, if any are.
+    pub(crate) warning: Option<String>,
     /// Set if a converter of Kafka Connect wrote the schema, and it has decimals, dates or times.
     conversion: Option<Conversion>,
     pub(crate) title: Option<String>,
@@ -24,7 +34,8 @@ impl JsonSchema {
         let references: Vec<(&str, &str)> = references.collect();
         let names: Vec<&str> = references.iter().map(|(name, _)| *name).collect();
         let parse = |name: &str, text: &str| -> Result<Value, String> {
-            let mut schema = serde_json::from_str(text).map_err(|e| format!("{name} is not valid JSON: {e}"))?;
+            let text = json::without_bom(text.as_bytes());
+            let mut schema = serde_json::from_slice(text).map_err(|e| format!("{name} is not valid JSON: {e}"))?;
             bind_references(&mut schema, &names);
             // Another `$schema` would have to be fetched.
             if matches!(Draft::Draft7.detect(&schema), Draft::Unknown) {
@@ -39,48 +50,86 @@ impl JsonSchema {
             documents.insert(address(index), document.clone());
             documents.insert((*name).to_owned(), document);
         }
-        let mut options = jsonschema::options()
-            // For `$ref: "customer.json"` in a schema without an address of its own.
-            .with_base_uri("registry:///")
-            .with_retriever(References(documents))
-            // The standard has formats for information, and Confluent's clients do not check them.
-            .should_validate_formats(false);
-        if schema.get("$schema").is_none() {
-            // The registry's default.
-            options = options.with_draft(Draft::Draft7);
-        }
+        let (validator, warning) = match compile(&schema, documents.clone()) {
+            Ok(validator) => (Some(validator), None),
+            Err(why) => {
+                documents
+                    .values_mut()
+                    .for_each(|document| *document = outline(document));
+                match compile(&outline(&schema), documents) {
+                    Ok(validator) => (
+                        Some(validator),
+                        Some(format!("only types and required members are checked: {why}")),
+                    ),
+                    Err(why) => (None, Some(format!("records are not checked: {why}"))),
+                }
+            }
+        };
         Ok(Self {
-            validator: options.build(&schema).map_err(|e| e.masked().to_string())?,
+            validator,
+            warning,
             conversion: Conversion::of_json_schema(&schema),
             title: schema.get("title").and_then(Value::as_str).map(str::to_owned),
         })
     }
 
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Box<RawValue>, String> {
+    pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<Box<RawValue>, String> {
         let value = json::verbatim(bytes)?;
         // The converter's records break their own schema: it calls a decimal a number, and writes base64.
         if self.conversion.is_some() {
             return Ok(convert(self.conversion.as_ref(), &value));
         }
-        self.validate(&value)?;
+        // Some valid JSON has no tree to check, such as 1e999 or half of a surrogate pair.
+        if validate
+            && let Some(validator) = &self.validator
+            && let Ok(tree) = serde_json::from_str::<Value>(value.get())
+            && !validator.is_valid(&tree)
+        {
+            check(validator, &nulls::without_unset(validator, tree))?;
+        }
         Ok(value)
     }
 
+    /// Checks a value to publish. Other readers may be strict, so `null` does not count as absent.
     pub(crate) fn validate(&self, value: &RawValue) -> Result<(), String> {
         let value = serde_json::from_str(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
-        // The error does not show the record's data: it ends in logs.
         self.validator
-            .validate(&value)
-            .map_err(|e| match e.instance_path().as_str() {
-                "" => e.masked().to_string(),
-                path => format!("{path}: {}", e.masked()),
-            })
+            .as_ref()
+            .map_or(Ok(()), |validator| check(validator, &value))
+    }
+}
+
+fn compile(schema: &Value, documents: HashMap<String, Value>) -> Result<Validator, String> {
+    let mut options = jsonschema::options()
+        // For `$ref: "customer.json"` in a schema without an address of its own.
+        .with_base_uri("registry:///")
+        .with_retriever(References(documents))
+        // The standard has formats and content types for information, and Confluent's clients do not check them.
+        .should_validate_formats(false)
+        .without_content_media_type_support("application/json")
+        .without_content_encoding_support("base64");
+    if schema.get("$schema").is_none() {
+        // The registry's default.
+        options = options.with_draft(Draft::Draft7);
+    }
+    options.build(schema).map_err(|e| describe(&e))
+}
+
+fn check(validator: &Validator, value: &Value) -> Result<(), String> {
+    validator.validate(value).map_err(|e| describe(&e))
+}
+
+/// The text does not show the record's data, because it ends in logs.
+fn describe(error: &ValidationError<'_>) -> String {
+    match error.instance_path().as_str() {
+        "" => error.masked().to_string(),
+        path => format!("{path}: {}", error.masked()),
     }
 }
 
 /// The address that stands for the reference at `index`.
 fn address(index: usize) -> String {
-    format!("registry://references/{index}")
+    format!("{REFERENCES}{index}")
 }
 
 /// Replaces each `$ref` to one of `names` by its [`address`]. The registry matches a name as it is written, whatever

@@ -1,24 +1,26 @@
 //! Protobuf: schemas compiled to descriptors, and messages decoded along them into canonical JSON.
+//!
+//! ```text
+//!   text -> tokens -> parse -> editions -> symbols, with the known files -> link -> descriptors
+//! ```
 
 mod editions;
 mod encode;
 mod json;
 mod known;
+mod link;
+mod parse;
+mod symbols;
+mod tokens;
 
 use super::frame::{message_indexes, put_varint};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message as _;
-use prost_reflect::prost_types::FileDescriptorProto;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
-use protox::Compiler;
-use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use std::collections::HashMap;
-
-/// Brackets within brackets in a schema's text. The parser calls itself for each.
-const MAX_BRACKETS: usize = 200;
 
 /// Name of the schema itself among the files that it imports.
 const ROOT_FILE: &str = "the schema";
@@ -45,22 +47,14 @@ impl<I> ProtobufSchema<I> {
         references: impl Iterator<Item = (&'a str, &'a str)>,
         info: &impl Fn(&str) -> I,
     ) -> Result<Self, String> {
-        let mut files = Files(HashMap::new());
-        for (name, text) in references.chain([(ROOT_FILE, text)]) {
-            files.0.insert(name.to_owned(), file(name, text)?);
-        }
-        let mut resolver = ChainFileResolver::new();
-        resolver.add(files);
-        resolver.add(known::Files);
-        resolver.add(GoogleFileResolver::new());
-        let mut compiler = Compiler::with_file_resolver(resolver);
-        compiler.open_file(ROOT_FILE).map_err(|e| e.to_string())?;
-        let root = compiler
-            .descriptor_pool()
-            .get_file_by_name(ROOT_FILE)
-            .ok_or("the schema is no file")?;
+        let references: Vec<_> = references
+            .map(|(name, text)| file(name, text))
+            .collect::<Result<_, _>>()?;
+        let root = file(ROOT_FILE, text)?;
+        let pool = link::pool(&root, &references)?;
         Ok(Self {
-            messages: root.messages().map(|message| Declared::new(message, info)).collect(),
+            messages: Declared::all(&pool, root.package(), &root.message_type, info)
+                .ok_or("a message has no valid name")?,
         })
     }
 
@@ -94,6 +88,7 @@ impl<I> ProtobufSchema<I> {
         let (first, rest) = path.split_first()?;
         rest.iter()
             .try_fold(self.messages.get(*first)?, |message, i| message.children.get(*i))
+            .filter(|message| !message.descriptor.is_map_entry())
     }
 }
 
@@ -111,54 +106,49 @@ fn path_of<I>(messages: &[Declared<I>], name: &str) -> Option<Vec<usize>> {
 }
 
 impl<I> Declared<I> {
-    fn new(descriptor: MessageDescriptor, info: &impl Fn(&str) -> I) -> Self {
-        // The compiler declares a message for each map field. Java's client, which sets the rule, does not count them.
-        let children = descriptor.child_messages().filter(|child| !child.is_map_entry());
-        Self {
-            children: children.map(|child| Self::new(child, info)).collect(),
-            info: info(descriptor.full_name()),
-            descriptor,
-        }
+    fn all(
+        pool: &DescriptorPool,
+        scope: &str,
+        messages: &[DescriptorProto],
+        info: &impl Fn(&str) -> I,
+    ) -> Option<Vec<Self>> {
+        let declared = messages.iter().map(|message| {
+            let name = symbols::full_name(scope, message.name());
+            Some(Self {
+                descriptor: pool.get_message_by_name(&name)?,
+                info: info(&name),
+                children: Self::all(pool, &name, &message.nested_type, info)?,
+            })
+        });
+        declared.collect()
     }
 }
 
-/// Files by the names under which others import them.
-struct Files(HashMap<String, File>);
-
-impl FileResolver for Files {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        self.0
-            .get(name)
-            .cloned()
-            .ok_or_else(|| protox::Error::file_not_found(name))
-    }
-}
-
-fn file(name: &str, text: &str) -> Result<File, String> {
-    if let Ok(bytes) = STANDARD.decode(text.trim()) {
-        let mut descriptor = FileDescriptorProto::decode(bytes.as_slice()).map_err(|e| format!("{name}: {e}"))?;
-        descriptor.name = Some(name.to_owned());
-        if descriptor.syntax() == "editions" {
-            editions::lower(&mut descriptor, &bytes).map_err(|e| format!("{name}: {e}"))?;
-        }
-        return Ok(File::from_file_descriptor_proto(descriptor));
-    }
-    let mut open = 0usize;
-    for byte in text.bytes() {
-        match byte {
-            b'{' | b'[' | b'(' | b'<' => open += 1,
-            b'}' | b']' | b')' | b'>' => open = open.saturating_sub(1),
-            _ => {}
-        }
-        if open > MAX_BRACKETS {
-            return Err(format!("{name}: brackets are nested deeper than {MAX_BRACKETS} levels"));
-        }
-    }
-    let Some(proto2) = editions::proto2_text(text) else {
-        return File::from_source(name, text).map_err(|e| e.to_string());
+/// Reads a file in either form. Other files import it as `name`.
+fn file(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
+    let encoded = STANDARD.decode(text.trim()).ok();
+    let mut file = match &encoded {
+        Some(bytes) => FileDescriptorProto::decode(bytes.as_slice()).map_err(|e| format!("{name}: {e}"))?,
+        None => parse::file(text).map_err(|e| format!("{name}: {e}"))?,
     };
-    let file = File::from_source(name, &proto2).map_err(|e| e.to_string())?;
-    let mut descriptor = file.file_descriptor_proto().clone();
-    editions::lower(&mut descriptor, &[]).map_err(|e| format!("{name}: {e}"))?;
-    Ok(File::from_file_descriptor_proto(descriptor))
+    file.name = Some(name.to_owned());
+    if file.syntax() == "editions" {
+        editions::lower(&mut file, encoded.as_deref().unwrap_or_default()).map_err(|e| format!("{name}: {e}"))?;
+    }
+    if encoded.is_some() {
+        move_map_entries_last(&mut file.message_type);
+    }
+    Ok(file)
+}
+
+/// `protoc` declares a message for each map field. Java's client, which sets the rule for indexes, does not count them.
+fn move_map_entries_last(messages: &mut [DescriptorProto]) {
+    messages.sort_by_key(is_map_entry);
+    for message in messages {
+        move_map_entries_last(&mut message.nested_type);
+    }
+}
+
+fn is_map_entry(message: &DescriptorProto) -> bool {
+    message.options.as_ref().is_some_and(|options| options.map_entry())
 }

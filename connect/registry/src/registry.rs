@@ -58,6 +58,8 @@ impl Default for Timing {
 pub struct Registry {
     client: RegistryClient,
     timing: Timing,
+    /// See [`RegistryConfig::validate`].
+    validate: bool,
     /// By subject and id. An id is unique only within a context of the registry, and the subject selects the context.
     schemas: Cache<(String, SchemaId), CachedSchema>,
     /// By subject.
@@ -100,6 +102,7 @@ impl Registry {
         Ok(Self {
             client: RegistryClient::new(config, timing.request)?,
             timing,
+            validate: config.validate.unwrap_or(true),
             schemas: schemas.build(),
             latest: latest.build(),
         })
@@ -169,7 +172,7 @@ impl Registry {
             let (url, registered) = found?;
             let source = references::resolve(&self.client, registered).await?;
             let bytes = u32::try_from(source.bytes()).unwrap_or(u32::MAX);
-            let schema = Ok(compile(id, url, source).await?);
+            let schema = Ok(self.compile(id, url, source).await?);
             Ok(CachedSchema { schema, bytes })
         };
         let refusal = match compiled.await {
@@ -188,14 +191,16 @@ impl Registry {
 
     async fn load_latest(&self, subject: &str) -> Result<Arc<Schema>, SchemaFailure> {
         let (id, registered) = self.client.latest(subject).await?;
-        compile(id, String::new(), references::resolve(&self.client, registered).await?).await
+        let source = references::resolve(&self.client, registered).await?;
+        self.compile(id, String::new(), source).await
     }
-}
 
-async fn compile(id: SchemaId, url: String, source: SchemaSource) -> Result<Arc<Schema>, SchemaFailure> {
-    // Compiling may take milliseconds.
-    match tokio::task::spawn_blocking(move || Schema::compile(id, &url, &source)).await {
-        Ok(compiled) => compiled.map(Arc::new).map_err(SchemaFailure::Unusable),
-        Err(_) => Err(SchemaFailure::Unusable("compiling it failed".into())),
+    async fn compile(&self, id: SchemaId, url: String, source: SchemaSource) -> Result<Arc<Schema>, SchemaFailure> {
+        // Compiling may take milliseconds.
+        let compiled = tokio::task::spawn_blocking(move || Schema::compile(id, &url, &source)).await;
+        let compiled = compiled.unwrap_or_else(|_| Err("compiling it failed".into()));
+        let mut schema = compiled.map_err(SchemaFailure::Unusable)?;
+        schema.validate = self.validate;
+        Ok(Arc::new(schema))
     }
 }

@@ -58,6 +58,8 @@ impl SchemaSource {
 pub struct Schema {
     id: SchemaId,
     compiled: Compiled,
+    /// Whether decoding checks a record against a JSON Schema.
+    pub(crate) validate: bool,
 }
 
 #[derive(Debug)]
@@ -100,12 +102,19 @@ impl Schema {
             }
             "JSON" => {
                 let schema = JsonSchema::parse(&source.text, references)?;
+                if let Some(warning) = &schema.warning {
+                    tracing::warn!("schema {id}: {warning}");
+                }
                 let info = info("JSON", schema.title.as_deref());
                 Compiled::Json(schema, info)
             }
             other => return Err(format!("schemas of type {other} are not supported")),
         };
-        Ok(Self { id, compiled })
+        Ok(Self {
+            id,
+            compiled,
+            validate: true,
+        })
     }
 
     /// Decodes the payload of a frame that names this schema.
@@ -120,7 +129,7 @@ impl Schema {
                 let (value, info) = schema.decode(frame.header_rest, frame.payload)?;
                 (text(value)?, info)
             }
-            Compiled::Json(schema, info) => (schema.decode(frame.payload)?, info),
+            Compiled::Json(schema, info) => (schema.decode(frame.payload, self.validate)?, info),
         };
         Ok(Decoded {
             json,

@@ -100,7 +100,13 @@ async fn a_schema_that_cannot_be_compiled_is_never_the_records_fault() {
         ("AVRO", "\"Missing\"", &[], "type Missing is not defined"),
         ("AVRO", "\"Missing\"", &[("Missing", "gone")], "its reference Missing"),
         ("PROTOBUF", "message", &[], "cannot be used"),
-        ("JSON", "{\"type\": 7}", &[], "cannot be used"),
+        ("JSON", "{", &[], "not valid JSON"),
+        (
+            "PROTOBUF",
+            "message M { Missing m = 1; }",
+            &[],
+            "type Missing is not defined",
+        ),
         ("THRIFT", "", &[], "type THRIFT"),
     ] {
         let id = server.register("s", kind, text, references);

@@ -3,12 +3,14 @@
 //! * [`clients`]: what Confluent's serializers write, against the JSON that `docs/connect/types.md` promises;
 //! * [`encoding`]: what publishing refuses, and what it fills in;
 //! * [`faults`]: whose fault it is when the registry or a schema fails;
+//! * [`lenient`]: schemas and records that Java reads, and strict tools refuse;
 //! * [`poison`]: records that are made to do harm; [`properties`]: what holds for any bytes;
 //! * [`schemas`]: what schemas may look like.
 
 mod clients;
 mod encoding;
 mod faults;
+mod lenient;
 mod poison;
 mod properties;
 mod schemas;
@@ -38,6 +40,7 @@ fn config(url: String) -> RegistryConfig {
         url,
         auth: None,
         ca: None,
+        validate: None,
     }
 }
 

@@ -56,7 +56,8 @@ async fn references_to_hosts_and_files_are_not_followed() {
     let server = RegistryServer::start().await;
     let inside = RegistryServer::start().await;
     let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("s.json"), "{}").unwrap();
+    std::fs::write(folder.path().join("s.json"), "false").unwrap();
+    std::fs::write(folder.path().join("s.proto"), "message S {}").unwrap();
     let registry = client(&server);
     for target in [
         inside.url() + "/s.json",
@@ -68,12 +69,12 @@ async fn references_to_hosts_and_files_are_not_followed() {
             format!(r#"{{"properties": {{"a": {{"$ref": "{target}#/x"}}}}}}"#),
         ] {
             let id = server.register("s", "JSON", &text, &[]);
-            let error = registry_fault(decode(&registry, id, b"{}").await);
-            assert!(error.contains("not fetched"), "{text}: {error}");
+            // The file would refuse each record.
+            decode(&registry, id, b"{}").await.unwrap();
         }
     }
     let import = format!(
-        "syntax = \"proto3\"; import \"{}/s.json\"; message M {{}}",
+        "syntax = \"proto3\"; import \"{}/s.proto\"; message M {{ S s = 1; }}",
         folder.path().display()
     );
     let id = server.register("s", "PROTOBUF", &import, &[]);

@@ -1,6 +1,7 @@
 //! Schema text -> nodes.
 
 use crate::connect_json;
+use crate::json::without_bom;
 use crate::temporal::Temporal;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
@@ -81,7 +82,7 @@ impl AvroSchema {
 
 fn json(text: &str) -> Result<Value, String> {
     // A registry may answer a primitive type without its quotes.
-    match serde_json::from_str(text) {
+    match serde_json::from_slice(without_bom(text.as_bytes())) {
         Err(_) if primitive(text.trim()).is_some() => Ok(text.trim().into()),
         parsed => parsed.map_err(|e| format!("not valid JSON: {e}")),
     }

@@ -1,6 +1,7 @@
 //! Typed JSON -> messages.
 
 use super::json::is_decimal;
+use super::link::declared_name;
 use crate::{decimal, json};
 use prost::Message;
 use prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor};
@@ -21,19 +22,22 @@ fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(
         let (unscaled, scale) = decimal::parse(text)?;
         *value = json!({"value": json::bytes(&unscaled.to_signed_bytes_be()), "scale": scale});
     }
-    let Some(members) = value
-        .as_object_mut()
-        .filter(|_| descriptor.package_name() != "google.protobuf")
-    else {
+    if descriptor.full_name().starts_with("google.protobuf.") {
+        return Ok(());
+    }
+    let Some(members) = value.as_object_mut() else {
         return Ok(());
     };
     for field in descriptor.fields() {
-        let name = [field.json_name(), field.name()]
-            .into_iter()
-            .find(|name| members.contains_key(*name));
-        let member = name
-            .and_then(|name| members.get_mut(name))
-            .filter(|member| !member.is_null());
+        // Input may use the declared name, unless JSON has that name for another field.
+        let declared = declared_name(field.name());
+        if descriptor.get_field_by_json_name(declared).is_none()
+            && !members.contains_key(field.json_name())
+            && let Some(member) = members.remove(declared)
+        {
+            members.insert(field.json_name().to_owned(), member);
+        }
+        let member = members.get_mut(field.json_name()).filter(|member| !member.is_null());
         match (member, field.kind().as_message()) {
             (None, _) if field.cardinality() == Cardinality::Required => {
                 return Err(format!("the required field {} is missing", field.full_name()));

@@ -5,7 +5,9 @@
 
 use crate::decimal;
 use crate::json::{self, Budget};
-use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value as Field};
+use prost_reflect::{
+    DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value as Field,
+};
 use serde_json::{Map, Value};
 
 /// The JSON of `message`, which was decoded from `len` bytes.
@@ -74,8 +76,8 @@ impl Writer {
             Field::Bytes(value) => json::bytes(value),
             Field::EnumNumber(number) => match kind {
                 Kind::Enum(descriptor) if descriptor.full_name() == "google.protobuf.NullValue" => Value::Null,
-                Kind::Enum(descriptor) => match descriptor.get_value(*number) {
-                    Some(value) => value.name().into(),
+                Kind::Enum(descriptor) => match enum_name(descriptor, *number) {
+                    Some(name) => name.into(),
                     None => (*number).into(),
                 },
                 _ => (*number).into(),
@@ -182,10 +184,16 @@ impl Writer {
     }
 }
 
+/// Of several names for a number, the first declared one counts. `prost-reflect` would return any of them.
+fn enum_name(descriptor: &EnumDescriptor, number: i32) -> Option<&str> {
+    let values = &descriptor.enum_descriptor_proto().value;
+    Some(values.iter().find(|value| value.number() == number)?.name())
+}
+
 /// Whether converters of Kafka Connect write decimals as this message: an unscaled `value` and its `scale`.
 pub(super) fn is_decimal(message: &MessageDescriptor) -> bool {
     message.full_name() == "confluent.type.Decimal"
-        || message.name() == "VariableScaleDecimal" && message.fields().len() == 2
+        || (message.full_name().rsplit('.').next() == Some("VariableScaleDecimal") && message.fields().len() == 2)
 }
 
 /// `prost-reflect` takes -0.0 for the default of a field without presence, and reports the field as absent.

@@ -1,8 +1,10 @@
-//! Files that schemas may import without a reference to them: Confluent's registry and clients have them built in.
+//! Files that schemas may use without a reference to them: Confluent's registry and clients have them built in.
 //!
-//! Most of `google/protobuf` come with the compiler. The others are here, reduced to what decoding needs.
+//! Most of `google/protobuf` come with `prost-reflect`. The others are here, reduced to what decoding needs.
 
-use protox::file::{File, FileResolver};
+use prost_reflect::DescriptorPool;
+use prost_reflect::prost_types::FileDescriptorProto;
+use std::sync::LazyLock;
 
 macro_rules! files {
     ($($name:literal),* $(,)?) => {
@@ -10,7 +12,7 @@ macro_rules! files {
     };
 }
 
-const FILES: &[(&str, &str)] = files![
+const TEXTS: &[(&str, &str)] = files![
     "confluent/meta.proto",
     "confluent/type/decimal.proto",
     "confluent/type/variant.proto",
@@ -35,26 +37,23 @@ const FILES: &[(&str, &str)] = files![
     "google/type/timeofday.proto",
 ];
 
-pub(super) struct Files;
-
-impl FileResolver for Files {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match FILES.iter().find(|(known, _)| *known == name) {
-            Some((_, text)) => File::from_source(name, text),
-            // Features of code generators, which editions::lower removes.
-            None if name.starts_with("google/protobuf/") && name.ends_with("_features.proto") => {
-                File::from_source(name, "")
-            }
-            None => Err(protox::Error::file_not_found(name)),
-        }
-    }
-}
+/// All built-in files.
+pub(super) static FILES: LazyLock<Vec<FileDescriptorProto>> = LazyLock::new(|| {
+    let ours = TEXTS
+        .iter()
+        .map(|(name, text)| super::file(name, text).expect("a valid built-in file"));
+    DescriptorPool::global()
+        .file_descriptor_protos()
+        .cloned()
+        .chain(ours)
+        .collect()
+});
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn all_known_files_compile() {
-        let imports: String = super::FILES
+        let imports: String = super::TEXTS
             .iter()
             .map(|(name, _)| format!("import {name:?};\n"))
             .collect();

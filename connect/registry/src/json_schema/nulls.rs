@@ -1,0 +1,51 @@
+//! Java's serializers write `null` for an unset field, whatever its schema says. The check counts such a member as
+//! absent.
+
+use jsonschema::error::ValidationErrorKind::{AnyOf, OneOfNotValid};
+use jsonschema::{ValidationError, Validator};
+use serde_json::Value;
+
+/// `value` without the members that are `null` although the schema does not allow it.
+pub(super) fn without_unset(validator: &Validator, mut value: Value) -> Value {
+    // This settles most records, and costs much less than a list of errors.
+    let mut without_any = value.clone();
+    remove_all(&mut without_any);
+    if without_any == value || validator.is_valid(&without_any) {
+        return without_any;
+    }
+    // A member that is required and may be null must stay.
+    let errors = validator.iter_errors(&value);
+    let pointers: Vec<String> = errors.filter_map(|error| refused_nulls(&error)).flatten().collect();
+    for (parent, name) in pointers.iter().filter_map(|pointer| pointer.rsplit_once('/')) {
+        if let Some(Value::Object(members)) = value.pointer_mut(parent) {
+            members.remove(&name.replace("~1", "/").replace("~0", "~"));
+        }
+    }
+    value
+}
+
+fn remove_all(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_all),
+        Value::Object(members) => {
+            members.retain(|_, member| !member.is_null());
+            members.values_mut().for_each(remove_all);
+        }
+        _ => {}
+    }
+}
+
+/// JSON pointers to the nulls that cause `error`. `None` if it has another cause, too.
+fn refused_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
+    match error.kind() {
+        _ if error.instance().is_null() => Some(vec![error.instance_path().as_str().to_owned()]),
+        AnyOf { context } | OneOfNotValid { context } => {
+            let branches = context.iter().filter_map(|errors| {
+                let pointers: Option<Vec<_>> = errors.iter().map(refused_nulls).collect();
+                Some(pointers?.concat())
+            });
+            branches.min_by_key(Vec::len)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,135 @@
+//! Finds the type that a name in a file stands for.
+
+use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto};
+use std::collections::{HashMap, HashSet};
+
+/// Position of a type in [`Symbols::types`].
+pub(super) type SymbolId = usize;
+
+/// A declared type or extension.
+pub(super) struct Symbol<T> {
+    pub full_name: String,
+    /// Position of its file.
+    pub file: usize,
+    pub definition: T,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Definition<'a> {
+    Message(&'a DescriptorProto),
+    Enum(&'a EnumDescriptorProto),
+}
+
+/// All declarations of some files. As in Java, several files may declare the same full name.
+#[derive(Default)]
+pub(super) struct Symbols<'a> {
+    pub types: Vec<Symbol<Definition<'a>>>,
+    pub extensions: Vec<Symbol<&'a FieldDescriptorProto>>,
+    /// For each file: itself, its imports, and their public imports.
+    pub visible: Vec<HashSet<usize>>,
+    /// In the order of the files.
+    by_name: HashMap<String, Vec<SymbolId>>,
+}
+
+impl<'a> Symbols<'a> {
+    /// An import means the last file of its name. It is ignored if there is none: it may serve only options.
+    pub fn new(files: &[&'a FileDescriptorProto]) -> Result<Self, String> {
+        let positions: HashMap<&str, usize> = files.iter().map(|file| file.name()).zip(0..).collect();
+        let mut symbols = Self::default();
+        for (index, file) in files.iter().enumerate() {
+            symbols.declare(
+                index,
+                file.package(),
+                &file.message_type,
+                &file.enum_type,
+                &file.extension,
+            )?;
+            let mut visible = HashSet::from([index]);
+            let mut imports: Vec<&String> = file.dependency.iter().collect();
+            while let Some(name) = imports.pop() {
+                if let Some(&imported) = positions.get(name.as_str())
+                    && visible.insert(imported)
+                {
+                    let public = files[imported].public_dependency.iter();
+                    imports.extend(public.filter_map(|at| files[imported].dependency.get(*at as usize)));
+                }
+            }
+            symbols.visible.push(visible);
+        }
+        Ok(symbols)
+    }
+
+    fn declare(
+        &mut self,
+        file: usize,
+        scope: &str,
+        messages: &'a [DescriptorProto],
+        enums: &'a [EnumDescriptorProto],
+        extensions: &'a [FieldDescriptorProto],
+    ) -> Result<(), String> {
+        let messages = messages.iter().map(|one| (one.name(), Definition::Message(one)));
+        let enums = enums.iter().map(|one| (one.name(), Definition::Enum(one)));
+        for (name, definition) in messages.chain(enums) {
+            let full_name = full_name(scope, name);
+            if let Definition::Message(message) = definition {
+                self.declare(
+                    file,
+                    &full_name,
+                    &message.nested_type,
+                    &message.enum_type,
+                    &message.extension,
+                )?;
+            }
+            let same_name = self.by_name.entry(full_name.clone()).or_default();
+            if same_name.last().is_some_and(|id| self.types[*id].file == file) {
+                return Err(format!("one file defines {full_name} twice"));
+            }
+            same_name.push(self.types.len());
+            self.types.push(Symbol {
+                full_name,
+                file,
+                definition,
+            });
+        }
+        self.extensions.extend(extensions.iter().map(|definition| Symbol {
+            full_name: full_name(scope, definition.name()),
+            file,
+            definition,
+        }));
+        Ok(())
+    }
+
+    /// The type of this full name in the last file that has one.
+    pub fn last(&self, full_name: &str) -> Option<SymbolId> {
+        self.by_name.get(full_name)?.last().copied()
+    }
+
+    /// The type that `name` means within `user`: the innermost one that its file imports, or else one of any file.
+    pub fn resolve<T>(&self, name: &str, user: &Symbol<T>) -> Option<SymbolId> {
+        let (scope, name) = match name.strip_prefix('.') {
+            Some(absolute) => ("", absolute),
+            None => (user.full_name.as_str(), name),
+        };
+        let scopes = std::iter::successors(Some(scope), |scope| Some(scope.rsplit_once('.')?.0)).chain([""]);
+        let levels = scopes.filter_map(|scope| self.by_name.get(&full_name(scope, name)));
+        let candidates = levels
+            .enumerate()
+            .flat_map(|(level, ids)| ids.iter().rev().map(move |id| (level, *id)));
+        let (_, id) = candidates.min_by_key(|(level, id)| {
+            let file = self.types[*id].file;
+            (!self.visible[user.file].contains(&file), *level, file != user.file)
+        })?;
+        // JSON forms of well-known types go by the full name, which only one copy can have in a pool.
+        match self.types[id].full_name.as_str() {
+            known if known.starts_with("google.protobuf.") || known.starts_with("confluent.type.") => self.last(known),
+            _ => Some(id),
+        }
+    }
+}
+
+pub(super) fn full_name(scope: &str, name: &str) -> String {
+    match scope {
+        "" => name.to_owned(),
+        _ => format!("{scope}.{name}"),
+    }
+}
