@@ -29,13 +29,17 @@ impl Decoder {
             Part::Value => (self.value, &record.value),
         };
         let Some(bytes) = bytes else { return Ok(None) };
-        let refused = |why| CodecError::Record(format!("{part}: {why}"));
+        let undecodable = |why| match part {
+            // Some producers write no bytes for "no key".
+            Part::Key if bytes.is_empty() => Ok(None),
+            _ => Err(CodecError::Record(format!("{part}: {why}"))),
+        };
         let json = match format {
             Format::Registry => {
                 let registry = self.registry.as_ref();
                 let registry = registry.ok_or_else(|| CodecError::Registry("the connector file has none".into()))?;
                 return match registry.decode(&record.topic, part, bytes, &record.headers).await {
-                    Err(CodecError::Record(why)) => Err(refused(why)),
+                    Err(CodecError::Record(why)) => undecodable(why),
                     decoded => decoded.map(Some),
                 };
             }
@@ -45,8 +49,10 @@ impl Decoder {
             Format::Bytes => Ok(raw(STANDARD.encode(bytes))),
             Format::Auto => Ok(text_or_binary(bytes)),
         };
-        let json = json.map_err(refused)?;
-        Ok(Some(Decoded { json, schema: None }))
+        match json {
+            Ok(json) => Ok(Some(Decoded { json, schema: None })),
+            Err(why) => undecodable(why),
+        }
     }
 }
 

@@ -5,11 +5,18 @@
 use crate::decode::Binary;
 use crate::record::Record;
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tessaridb_registry::{CodecError, Decoded, SchemaInfo};
+
+/// Characters that are percent-encoded: all but the unreserved ones of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The beginning of the year 1, in milliseconds since 1970. SDKs refuse an earlier `time`.
+const MIN_TIME_MS: i64 = -62_135_596_800_000;
 
 /// Where events come from. The same for all records of a connector.
 #[derive(Debug, Clone)]
@@ -44,8 +51,12 @@ impl Event {
         origin: &EventOrigin,
     ) -> Result<Self, CodecError> {
         let id = id(record);
-        let source = format!("/kafka/{}/{}", origin.cluster, record.topic);
-        let subject = key.map(subject);
+        let source = format!(
+            "/kafka/{}/{}",
+            utf8_percent_encode(&origin.cluster, ESCAPED),
+            record.topic
+        );
+        let subject = key.and_then(|key| attribute(&subject(key)));
         let schema = value.as_ref().and_then(|v| v.schema.clone());
         let body = Body {
             specversion: "1.0",
@@ -54,11 +65,12 @@ impl Event {
             id: &id,
             time: record
                 .timestamp
+                .filter(|ms| *ms >= MIN_TIME_MS)
                 .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok()),
             subject: subject.as_deref(),
             partitionkey: subject.as_deref(),
             dataschema: schema.as_ref().map(|s| s.url.as_str()),
-            kafkagroup: &origin.group,
+            kafkagroup: attribute(&origin.group),
             kafkatopic: &record.topic,
             kafkapartition: record.partition,
             kafkaoffset: record.offset.to_string(),
@@ -92,6 +104,22 @@ fn subject(key: &RawValue) -> String {
     text.unwrap_or_else(|_| key.get().to_owned())
 }
 
+/// Text as the value of an attribute, or `None` if it is empty. Control characters and noncharacters are
+/// percent-encoded, because CloudEvents forbids them. So is blank text, which some SDKs take for empty.
+fn attribute(text: &str) -> Option<String> {
+    let is_blank = text.trim().is_empty();
+    let mut value = String::with_capacity(text.len());
+    for c in text.chars() {
+        let is_noncharacter = matches!(c, '\u{fdd0}'..='\u{fdef}') || (u32::from(c) & 0xffff) >= 0xfffe;
+        if is_blank || is_noncharacter || c.is_control() {
+            value.extend(utf8_percent_encode(c.encode_utf8(&mut [0; 4]), ESCAPED));
+        } else {
+            value.push(c);
+        }
+    }
+    (!value.is_empty()).then_some(value)
+}
+
 /// The record's trace context if it has a valid one, else a new one, not sampled by us.
 /// <https://www.w3.org/TR/trace-context/#traceparent-header>
 fn traceparent(record: &Record) -> String {
@@ -123,7 +151,8 @@ struct Body<'a> {
     partitionkey: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dataschema: Option<&'a str>,
-    kafkagroup: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kafkagroup: Option<String>,
     kafkatopic: &'a str,
     kafkapartition: i32,
     /// Text, because integers of CloudEvents have 32 bits.

@@ -10,6 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use percent_encoding::percent_decode;
 use serde::Deserialize;
+use tessaridb_registry::json::without_bom;
 
 /// Attributes that each event has.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
@@ -61,8 +62,9 @@ pub(super) fn binary(headers: &HeaderMap, data: Bytes) -> Result<OutgoingRecord,
     Ok(record)
 }
 
-/// An event that is one JSON document. The record's value is the document as it is.
+/// An event that is one JSON document. The record's value is the document, without any byte order mark.
 pub(super) fn structured(json: Bytes) -> Result<OutgoingRecord, PublishError> {
+    let json = json.slice_ref(without_bom(&json));
     check_depth(&json)?;
     let event: Structured =
         serde_json::from_slice(&json).map_err(|e| PublishError::Syntax(format!("not a CloudEvent: {e}")))?;
@@ -128,6 +130,15 @@ mod tests {
         given.retain(|(name, _)| *name != "ce-id");
         let refusal = binary(&headers(&given), Bytes::new()).unwrap_err();
         assert_eq!((refusal.status(), refusal.to_string().contains("no id")), (422, true));
+    }
+
+    #[test]
+    fn published_json_may_follow_a_byte_order_mark() {
+        let json = r#"{"specversion":"1.0","id":"1","source":"s","type":"t"}"#;
+        let record = structured(format!("\u{feff}{json}").into()).unwrap();
+        assert_eq!(record.value.unwrap(), json);
+        let input = crate::produce::input::Input::parse(b"\xef\xbb\xbf{\"value\": 1}").unwrap();
+        assert_eq!(input.record().unwrap().value.unwrap(), "1");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tessaridb_registry::json::without_bom;
 
 /// A record to be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -58,7 +59,7 @@ enum HeaderValue {
 impl<'a> Input<'a> {
     pub fn parse(json: &'a [u8]) -> Result<Self, PublishError> {
         check_depth(json)?;
-        serde_json::from_slice(json).map_err(|e| PublishError::Syntax(format!("not a record: {e}")))
+        serde_json::from_slice(without_bom(json)).map_err(|e| PublishError::Syntax(format!("not a record: {e}")))
     }
 
     /// The record without a schema. A value is written as its JSON text stands in the input. A key that is a string is

@@ -18,13 +18,19 @@ struct Decoding {
 impl Decoding {
     /// `source` has more settings of `[source]`.
     fn start(source: &str) -> Self {
+        Self::start_with(source, "")
+    }
+
+    /// `settings` has more settings of `[registry]`.
+    fn start_with(source: &str, settings: &str) -> Self {
         let (runtime, broker, run) = (Runtime::new().expect("a runtime"), Broker::own(), Run::start());
         let registry = runtime.block_on(RegistryServer::start());
         broker.topic("payments", 1);
         broker.topic("dead", 1);
         let file = format!(
             "[source]\ntopics = [\"payments\"]\nvalue = \"registry\"\norder = \"partition\"\n{source}\n\
-             [registry]\nurl = \"{}\"\n[deliver]\nurl = \"{}\"\ndead_letter = \"dead\"\n[observe]\ntrace = \"trace\"",
+             [registry]\nurl = \"{}\"\n{settings}\n\
+             [deliver]\nurl = \"{}\"\ndead_letter = \"dead\"\n[observe]\ntrace = \"trace\"",
             registry.url(),
             run.url
         );
@@ -173,5 +179,99 @@ fn the_trace_shows_the_decoded_key() {
     decoding.broker.produce("payments", records);
     for line in decoding.connector.trace(3) {
         assert_eq!(line["key"], json!({"account": 128}), "{line}");
+    }
+}
+
+#[test]
+fn protobuf_options_need_no_import() {
+    let decoding = Decoding::start("");
+    let schema = r#"syntax = "proto3"; import "confluent/type/decimal.proto";
+        message Value {
+          int32 shelf = 1 [(confluent.field_meta) = {params: [{key: "connect.type", value: "int16"}]}];
+          confluent.type.Decimal price = 2 [(confluent.field_meta) = {params: [{key: "scale", value: "2"}]}];
+        }"#;
+    let value = decoding.value(
+        decoding.register("PROTOBUF", schema),
+        &[0, 8, 7, 18, 6, 10, 2, 0x07, 0xcf, 24, 2],
+    );
+    assert_eq!(value, json!({"shelf": 7, "price": "19.99"}));
+}
+
+#[test]
+fn protobuf_fields_may_differ_only_in_underscores() {
+    let decoding = Decoding::start("");
+    let id = decoding.register(
+        "PROTOBUF",
+        "syntax = 'proto3'; message M { string username = 1; string user_name = 2; }",
+    );
+    assert_eq!(
+        decoding.value(id, b"\0\x0a\x01a\x12\x01b"),
+        json!({"username": "a", "userName": "b"})
+    );
+}
+
+/// The comparison with Confluent's Python client uses the whole file.
+#[test]
+fn a_recent_descriptor_proto_may_be_a_reference() {
+    let decoding = Decoding::start("");
+    let descriptor = "syntax = 'proto2'; package google.protobuf;
+        message FileDescriptorSet { extensions 536000000 [declaration = {number: 536000000}]; }
+        message FieldOptions { optional bool weak = 10 [feature_support = {edition_removed: EDITION_2024}]; }";
+    let registry = &decoding.registry;
+    registry.register("descriptor", "PROTOBUF", descriptor, &[]);
+    let schema = "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message M { int32 n = 1; }";
+    let references = [("google/protobuf/descriptor.proto", "descriptor")];
+    let id = registry.register("payments-value", "PROTOBUF", schema, &references);
+    assert_eq!(decoding.value(id, &[0, 8, 7]), json!({"n": 7}));
+}
+
+const OPTIONAL_NOTE: &str = r#"{"properties": {"note": {"type": "string"}}}"#;
+
+#[test]
+fn an_optional_string_may_be_null_but_no_number() {
+    let decoding = Decoding::start("");
+    let id = decoding.register("JSON", OPTIONAL_NOTE);
+    assert_eq!(decoding.value(id, br#"{"note": null}"#), json!({"note": null}));
+    decoding
+        .broker
+        .produce("payments", [("k", framed(id, br#"{"note": 5}"#))]);
+    assert_eq!(decoding.connector.trace(2)[1]["outcome"], "undecodable");
+}
+
+#[test]
+fn a_setting_turns_the_check_of_json_schemas_off() {
+    let decoding = Decoding::start_with("", "validate = false");
+    let id = decoding.register("JSON", OPTIONAL_NOTE);
+    assert_eq!(decoding.value(id, br#"{"note": 5}"#), json!({"note": 5}));
+}
+
+#[test]
+fn json_may_follow_a_byte_order_mark() {
+    for (format, key) in [("json", "1"), ("connect", r#"{"schema": null, "payload": 1}"#)] {
+        let decoding = Decoding::start(&format!("key = {format:?}"));
+        let value = framed(decoding.register("JSON", "{}"), "\u{feff}2".as_bytes());
+        let event = decoding.event(format!("\u{feff}{key}").as_bytes(), &value);
+        assert_eq!(event["data"]["key"], 1);
+        assert_eq!(event["data"]["value"], 2);
+    }
+}
+
+#[test]
+fn a_key_of_no_bytes_gives_no_subject() {
+    for format in ["auto", "json", "registry"] {
+        let decoding = Decoding::start(&format!("key = {format:?}"));
+        let event = decoding.event(b"", &framed(decoding.register("JSON", "{}"), b"1"));
+        assert_eq!((event.get("subject"), event.get("partitionkey")), (None, None));
+    }
+}
+
+#[test]
+fn a_subject_has_only_characters_that_cloud_events_allow() {
+    let decoding = Decoding::start("");
+    let value = framed(decoding.register("JSON", "{}"), b"1");
+    for (key, subject) in [("é b\n", "é b%0A"), (" ", "%20"), ("\u{ffff}", "%EF%BF%BF")] {
+        let event = decoding.event(key.as_bytes(), &value);
+        assert_eq!(event["subject"], subject);
+        assert_eq!(event["data"]["key"], key);
     }
 }
