@@ -9,6 +9,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use tessaridb_connect::config::Format;
+use tessaridb_connect::decode::Decoder;
+use tessaridb_connect::event::{Event, EventOrigin};
+use tessaridb_connect::record::Record;
 use tessaridb_registry::{CodecError, Part};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
@@ -51,6 +55,7 @@ async fn records_of_confluents_javascript_serializers_decode_to_the_documented_j
 async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
     let server = RegistryServer::start().await;
     let registry = client(&server);
+    let decoder = Decoder::new(Format::Auto, Format::Registry, Some(client(&server)));
     let mut command = tokio::process::Command::new(python());
     command.arg("-B").arg(folder("clients/compare")).arg(server.url());
     let child = command
@@ -65,11 +70,28 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
         let record: Value = serde_json::from_str(&line).expect("a record");
         let text = |name: &str| record[name].as_str();
         let topic = text("topic").expect("a topic");
-        let bytes = STANDARD.decode(text("bytes").expect("bytes")).expect("base64");
+        let bytes = |name| text(name).map(|text| STANDARD.decode(text).expect("base64").into());
+        let read = Record {
+            topic: topic.into(),
+            partition: 0,
+            offset: 0,
+            timestamp: record["timestamp"].as_i64(),
+            key: bytes("key"),
+            value: bytes("bytes"),
+            headers: Vec::new(),
+        };
+        let origin = EventOrigin {
+            cluster: text("cluster").expect("a cluster").into(),
+            group: text("group").expect("a group").into(),
+        };
         let answer = async {
-            let json = registry.decode(topic, Part::Value, &bytes, &[]).await?.json;
-            let encoded = registry.encode(topic, Part::Value, &json, text("message")).await?;
-            Ok(json!({"json": json.get(), "bytes": STANDARD.encode(encoded)}))
+            let key = decoder.decode(&read, Part::Key).await?.map(|key| key.json);
+            let value = decoder.decode(&read, Part::Value).await?.expect("a value");
+            let encoded = registry
+                .encode(topic, Part::Value, &value.json, text("message"))
+                .await?;
+            let event = Event::new(&read, key.as_deref(), Some(value), &origin)?;
+            Ok(json!({"event": STANDARD.encode(event.body), "bytes": STANDARD.encode(encoded)}))
         };
         let answer = (answer.await).unwrap_or_else(|e: CodecError| json!({"error": e.to_string()}));
         answers

@@ -2,8 +2,9 @@
 
     python compare REGISTRY_URL
 
-Prints a line for each record that Confluent's serializer wrote. Then reads a line with what we decoded, and with the
-bytes that we encoded from that. Confluent's deserializer must read the same value from both.
+Prints a line for each record that Confluent's serializer wrote. Then reads a line with our event, and with the bytes
+that we encoded from its value. Confluent's deserializer must read the same value from both. The CloudEvents SDK must
+accept the event.
 
     COMPARE_SCHEMAS  generated schemas of each format
     COMPARE_SEED     the same seed gives the same schemas and values
@@ -21,6 +22,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 import avro_cases
+import events
 import json_cases
 import protobuf_cases
 
@@ -45,11 +47,12 @@ def first_difference(ours, theirs):
 
 def difference(topic, encoded, expected, read, message):
     """What is wrong with a record, if anything. `read` is Confluent's deserializer, with a result that can be compared."""
-    print(json.dumps({"topic": topic, "bytes": base64.b64encode(encoded).decode(), "message": message}), flush=True)
+    record = {"topic": topic, "bytes": base64.b64encode(encoded).decode(), "message": message}
+    print(json.dumps(record | events.surroundings()), flush=True)
     answer = json.loads(input())
     if "error" in answer:
         return f"{answer['error']}: {expected!r}"
-    if wrong := first_difference(json.loads(answer["json"]), expected):
+    if wrong := first_difference(events.value_of(base64.b64decode(answer["event"])), expected):
         return f"decoded{wrong}"
     context = SerializationContext(topic, MessageField.VALUE)
     ours, theirs = read(base64.b64decode(answer["bytes"]), context), read(encoded, context)

@@ -23,15 +23,16 @@ PRIMITIVES = ["null", "boolean", "int", "long", "float", "double", "bytes", "str
 TIMES = {"date": "int", "time-millis": "int", "time-micros": "long"} | {
     f"{local}timestamp-{unit}": "long" for local in ("", "local-") for unit in ("millis", "micros")
 }
+ATTRIBUTES = [{}, {"doc": None}, {"aliases": ["not a name"]}, {"confluent:tags": ["PII"], "logicalType": "unknown"}]
 numbers = itertools.count()
 
 
 def schema_of(depth, known):
     """A random schema. `known` holds the names that it may refer to."""
-    name = f"{random.choice(['a', 'a.b'])}.T{next(numbers)}"
+    name = f"{random.choice(['a', 'a.b', 'my-db.2024', 'größe'])}.T{next(numbers)}"
     kind = random.choice(["primitive", "logical", "enum", "fixed", "known"] + ["record", "array", "map", "union"] * (depth < 4))
     if kind == "record" or depth == 0:
-        fields = [{"name": f"f{i}", "type": schema_of(depth + 1, known)} for i in range(random.randint(0, 6))]
+        fields = [{"name": name, "type": schema_of(depth + 1, known)} | random.choice(ATTRIBUTES) for name in values.names(0, 6)]
         known.append(name)
         return {"type": "record", "name": name, "fields": fields + [{"name": "next", "type": ["null", name]}]}
     if kind == "union":

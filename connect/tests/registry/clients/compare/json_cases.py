@@ -13,6 +13,8 @@ import values
 DRAFTS = [f"http://json-schema.org/draft-0{number}/schema#" for number in (4, 6, 7)]
 DRAFTS += [f"https://json-schema.org/draft/{date}/schema" for date in ("2019-09", "2020-12")]
 MONEY = {"definitions": {"cents": {"type": "integer"}}, "type": "object", "required": ["cents"]}
+# Custom keywords, a default of the wrong type, a pattern that ECMAScript lacks, and a missing reference.
+ODD = [{"connect.index": 0, "javaType": "a.B"}, {"type": "integer", "default": "x"}, {"pattern": "(?a)x\\Z"}, {"$ref": "gone.json"}]
 
 
 def sample(reference, depth=0):
@@ -20,7 +22,7 @@ def sample(reference, depth=0):
     inner = lambda: sample(reference, depth + 1)
     kind = random.choice(["integer", "number", "string", "reference"] + ["object", "array", "anyOf"] * (depth < 4))
     if kind == "object" or depth == 0:
-        members = {f"m{number}": inner() for number in range(random.randint(1, 6))}
+        members = {name: inner() for name in values.names(1, 6)}
         schema = {"type": "object", "properties": {name: one[0] for name, one in members.items()}, "required": list(members)}
         return schema, {name: one[1] for name, one in members.items()}
     if kind in ("array", "anyOf"):
@@ -39,8 +41,10 @@ def records(registry, count):
     registry.register_schema("money", Schema(json.dumps(MONEY), "JSON"))
     cases = []
     for _ in range(count):
-        name = random.choice(["money.json", "./money.json", "../shared/money.json", "https://example.com/money.json"])
+        name = random.choice(["money.json", "./money.json", "../shared/money.json", "https://example.com/money.json", "urn:a:b", "Money «v1»"])
         schema, value = sample(name)
+        schema["definitions"] = {"odd": random.choice(ODD)}
+        schema["properties"]["absent"] = {"$ref": "#/definitions/odd"}
         cases.append(("json-generated", schema | {"$schema": random.choice(DRAFTS)}, [SchemaReference(name, "money", 1)], [value]))
     # The schemas of the standard itself describe schemas.
     schemas = [{name: value for name, value in case[1].items() if name != "$schema"} for case in cases]

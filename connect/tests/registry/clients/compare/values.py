@@ -21,6 +21,12 @@ def text():
     return "".join(random.choices('ab Z09"\\/\n\0é€😀\u2028', k=random.randint(0, 8)))
 
 
+def names(least, most):
+    """Distinct names of members, most of them unusual."""
+    known = ["plain", "username", "user_name", "userName", "a-b", "a b", "a/b~", "1st", "größe", "type", "properties"]
+    return random.sample(known, random.randint(least, most))
+
+
 def data():
     return random.randbytes(random.randint(0, 8))
 
