@@ -7,7 +7,7 @@ use crate::decode::Decoder;
 use crate::deliver::Run;
 use crate::engine::{EngineError, RunningEngine, Work};
 use crate::event::EventOrigin;
-use crate::exit::{ConnectError, stop_signal};
+use crate::exit::{ConnectError, exit_on_panic, stop_signal};
 use crate::inspector::ClusterInspector;
 use crate::observe::{self, Observer, Terminal, Trace};
 use crate::produce::PublishEndpoint;
@@ -25,7 +25,10 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
     if let Some(address) = config.observe.listen {
         let (listener, address) = listen(address, "observe.listen").await?;
         tracing::info!("metrics, readiness and state at http://{address}");
-        helpers.spawn(observe::serve(listener, observer.clone()));
+        helpers.spawn(exit_on_panic(
+            "observe.listen",
+            observe::serve(listener, observer.clone()),
+        ));
     }
     let engine = match (&config.source, &config.deliver) {
         (Some(source), Some(deliver)) => Some(start(&config, source, deliver, &observer, terminal.clone()).await?),
@@ -44,6 +47,7 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
         return ended(endpoint).await;
     };
     let progress = terminal.map(|terminal| terminal.show_progress(title(&config), observer.clone()));
+    let progress = progress.map(|task| exit_on_panic("the progress display", task));
     let _progress = progress.map(tokio::spawn).map(AbortOnDropHandle::new);
     let drain = config.source.as_ref().map_or(Duration::ZERO, |s| s.drain);
     let stopper = engine.stopper();
@@ -68,7 +72,10 @@ async fn publish(
     let endpoint = PublishEndpoint::new(config, produce, observer.clone())?;
     let topics = produce.topics.join(", ");
     tracing::info!("publishing to {topics} by POST http://{address}/topics/TOPIC");
-    Ok(tokio::spawn(endpoint.serve(listener, stop_signal())))
+    Ok(tokio::spawn(exit_on_panic(
+        "produce.listen",
+        endpoint.serve(listener, stop_signal()),
+    )))
 }
 
 type Serving = tokio::task::JoinHandle<std::io::Result<()>>;

@@ -36,6 +36,31 @@ impl ConnectError {
     }
 }
 
+/// Ends the process with status 4 if the task or thread that holds it panics. The text names that task.
+///
+/// Nothing waits for a background task, so the connector would seem healthy without it. A panic hook would also end the
+/// process at panics that are caught, such as those of one record's decoder.
+pub(crate) struct ExitOnPanic(pub &'static str);
+
+impl Drop for ExitOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            tracing::error!(
+                "{} failed, so the connector ends: start it again, and report this bug",
+                self.0
+            );
+            // SAFETY: the call has no preconditions. `exit` would clean up OpenSSL while other threads use it.
+            unsafe { libc::_exit(4) }
+        }
+    }
+}
+
+/// Runs a background task with an [`ExitOnPanic`].
+pub(crate) async fn exit_on_panic<T>(name: &'static str, task: impl Future<Output = T>) -> T {
+    let _guard = ExitOnPanic(name);
+    task.await
+}
+
 /// Keeps SIGHUP from ending the process. Supervisors and log rotation send it to ask for a reload.
 pub fn survive_hangups() {
     let mut hangups = match signal(SignalKind::hangup()) {
@@ -58,5 +83,24 @@ pub(crate) async fn stop_signal() {
     tokio::select! {
         _ = terminated.recv() => {}
         _ = interrupted.recv() => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_in_a_background_task_ends_the_process() {
+        const IN_CHILD: &str = "CONNECT_TEST_PANICS";
+        if std::env::var_os(IN_CHILD).is_some() {
+            let _ = tokio::spawn(exit_on_panic("a task", async { panic!("a bug") })).await;
+            return;
+        }
+        let child = std::process::Command::new(std::env::current_exe().unwrap())
+            .arg("a_panic_in_a_background_task_ends_the_process")
+            .env(IN_CHILD, "1")
+            .output();
+        assert_eq!(child.unwrap().status.code(), Some(4));
     }
 }

@@ -7,6 +7,7 @@ mod msk;
 mod oidc;
 
 use crate::config::{ConfigError, Secret};
+use crate::exit::ExitOnPanic;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use rdkafka::bindings::{rd_kafka_oauthbearer_set_token, rd_kafka_oauthbearer_set_token_failure, rd_kafka_t};
@@ -130,6 +131,7 @@ impl Tokens {
     /// Fetches a token whenever half of the last one's lifetime is over. The other half bridges outages of the
     /// provider.
     async fn refresh(self: Arc<Self>) {
+        let _guard = ExitOnPanic("the renewal of tokens");
         let mut retry_pause = MIN_RETRY_PAUSE;
         loop {
             let fetched = match &self.provider {

@@ -9,6 +9,7 @@ mod unanswered;
 use super::Verdict;
 use super::verdict::any_text;
 use crate::event::Event;
+use crate::exit::ExitOnPanic;
 use crate::observe::Terminal;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -134,6 +135,7 @@ async fn supervise(
     terminal: Option<Terminal>,
     mut requests: mpsc::Receiver<Request>,
 ) {
+    let _guard = ExitOnPanic("the supervisor of the command");
     while let Some(first) = requests.recv().await {
         if first.answer.is_closed() {
             continue;
@@ -253,6 +255,7 @@ fn take(line: &str, waiting: &Mutex<Unanswered>) {
 
 /// Prints what the command says to people. Any bytes are taken, so that no message can harm the command.
 async fn forward(messages: impl AsyncRead + Unpin, mut print: impl FnMut(&str)) {
+    let _guard = ExitOnPanic("the reader of the command's messages");
     let (mut messages, mut line) = (BufReader::new(messages), Vec::new());
     let limit = MAX_MESSAGE_BYTES as u64;
     while let Ok(1..) = (&mut messages).take(limit).read_until(b'\n', &mut line).await {

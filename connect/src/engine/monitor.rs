@@ -7,6 +7,7 @@
 use super::EngineError;
 use super::driver::Signal;
 use crate::config::KafkaProperties;
+use crate::exit::ExitOnPanic;
 use crate::inspector::{ClusterInspector, TopicId};
 use crate::ledger::TopicTag;
 use crate::scheduler::Assignment;
@@ -82,6 +83,7 @@ struct Poller {
 impl Poller {
     // Failures are not logged: the consumer meets and reports the same ones.
     fn run(mut self, requests: &Receiver<Vec<Backlog>>) {
+        let _guard = ExitOnPanic("the monitor of topics");
         self.report_topics();
         for backlogs in requests {
             self.report_topics();

@@ -6,6 +6,7 @@ use crate::decode::text_or_binary;
 use crate::deliver::Verdict;
 use crate::engine::StepOutcome;
 use crate::event::HeaderList;
+use crate::exit::ExitOnPanic;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -49,6 +50,7 @@ impl Trace {
         };
         let (lines, queue) = sync_channel::<String>(MAX_QUEUED_LINES);
         let writer = std::thread::spawn(move || {
+            let _guard = ExitOnPanic("the trace");
             let mut output = BufWriter::new(output);
             while let Ok(line) = queue.recv() {
                 for line in std::iter::once(line).chain(queue.try_iter()) {
