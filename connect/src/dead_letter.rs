@@ -1,14 +1,27 @@
 //! The dead-letter topic: records that the run refuses or that cannot be decoded, byte for byte as they were.
+//!
+//! If a record does not fit into that topic, its dead letter is a reference: it names the record, and has its digest.
 
 use crate::config::{ConfigError, ConnectorConfig};
-use crate::produce::{OutgoingRecord, Publisher};
+use crate::produce::{FittingPublisher, OutgoingRecord, PublishError};
 use crate::record::{Failures, Record};
+use bytes::Bytes;
 
 /// Headers that are added to a dead letter begin with one of these. `connect redrive` removes them.
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 
 /// The first header that is added. It holds the record's topic.
 const TOPIC_HEADER: &str = "__connect.errors.topic";
+/// Holds the time of the original record, in milliseconds since 1970.
+pub const TIMESTAMP_HEADER: &str = "tessari.timestamp";
+/// Marks a reference, and holds the [`Record::digest`] of its record.
+const REFERENCE_HEADER: &str = "tessari.too-large";
+/// The value of a reference. Without a value, it would be a tombstone.
+const REFERENCE_VALUE: &[u8] = br#"{"error":"the record is too large for this topic"}"#;
+/// Characters of the reason that a dead letter keeps. A decoder's error may quote the whole record.
+const MAX_REASON_CHARS: usize = 1000;
+
+type Header = (String, Option<Vec<u8>>);
 
 /// What a dead letter says of the record that it was.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +36,10 @@ pub struct DeadLetterOrigin {
     pub group: String,
     /// Why.
     pub reason: String,
+    /// The record's time, in milliseconds since 1970.
+    pub timestamp: Option<i64>,
+    /// The record's digest, if the dead letter is only a reference to it.
+    pub reference: Option<String>,
 }
 
 /// Takes the added headers out of a dead letter, so that the record has its original ones. None: it is no dead letter.
@@ -40,6 +57,8 @@ pub fn restore(letter: &mut Record) -> Option<DeadLetterOrigin> {
         offset: take("__connect.errors.offset")?.parse().ok()?,
         group: take("tessari.group").unwrap_or_default(),
         reason: take("__connect.errors.exception.message").unwrap_or_default(),
+        timestamp: take(TIMESTAMP_HEADER).and_then(|text| text.parse().ok()),
+        reference: take(REFERENCE_HEADER),
     };
     let is_added = |name: &str| ADDED_HEADERS.iter().any(|prefix| name.starts_with(prefix));
     letter
@@ -61,7 +80,7 @@ pub enum Stage {
 /// Writes dead letters.
 #[derive(Debug)]
 pub struct DeadLetters {
-    publisher: Publisher,
+    publisher: FittingPublisher,
     topic: String,
     connector: String,
     group: String,
@@ -71,44 +90,95 @@ impl DeadLetters {
     /// A writer to `topic`, on behalf of a connector and its group.
     pub fn new(config: &ConnectorConfig, topic: &str) -> Result<Self, ConfigError> {
         Ok(Self {
-            publisher: Publisher::new(&config.kafka)?,
+            publisher: FittingPublisher::new(&config.kafka)?,
             topic: topic.to_owned(),
             connector: config.name.clone(),
             group: config.group().to_owned(),
         })
     }
 
-    /// Writes a record with its original key, value, headers and time. It is durable when this returns.
+    /// Writes a record with its original key, value and headers, or a reference if no codec makes it fit. The dead
+    /// letter is durable when this returns.
     pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
-        let mut headers = record.headers.clone();
-        let mut add = |name: &str, value: String| headers.push((name.to_owned(), Some(value.into_bytes())));
-        // The names that Kafka Connect gives them.
-        add(TOPIC_HEADER, record.topic.to_string());
-        add("__connect.errors.partition", record.partition.to_string());
-        add("__connect.errors.offset", record.offset.to_string());
-        add("__connect.errors.connector.name", self.connector.clone());
-        add("__connect.errors.stage", <&str>::from(stage).to_owned());
-        let reason = failures.map_or_else(String::new, |f| f.reason.clone());
-        add("__connect.errors.exception.message", reason);
-        add("tessari.group", self.group.clone());
-        if let Some(failures) = failures {
-            add("tessari.attempts", failures.attempts.to_string());
-            add("tessari.first-failed", failures.since.to_string());
-            if let Some(status) = failures.status {
-                add("tessari.status", status.to_string());
-            }
-        }
-        let letter = OutgoingRecord {
+        let (origin, details) = (self.origin(record), self.details(record, stage, failures));
+        let whole = OutgoingRecord {
             key: record.key.clone(),
             value: record.value.clone(),
-            headers,
+            headers: [&record.headers[..], &origin, &details].concat(),
             partition: None,
-            timestamp: record.timestamp,
+            // Retention goes by this time. With that of an old record, Kafka would delete the dead letter at once.
+            timestamp: None,
         };
-        let stored = async { self.publisher.submit_when_possible(&self.topic, &letter).await?.await };
-        let failed = |e| format!("dead-letter topic {}: {e}", self.topic);
-        stored.await.map(drop).map_err(failed)
+        let stored = match self.publisher.store(&self.topic, &whole).await {
+            Err(PublishError::TooLarge(_)) => self.write_reference(record, origin, &details).await,
+            stored => stored,
+        };
+        stored.map_err(|e| format!("dead-letter topic {}: {e}", self.topic))
     }
+
+    async fn write_reference(
+        &self,
+        record: &Record,
+        mut origin: Vec<Header>,
+        details: &[Header],
+    ) -> Result<(), PublishError> {
+        origin.push(header(REFERENCE_HEADER, record.digest()));
+        let reference = |key, details: &[Header]| OutgoingRecord {
+            key,
+            value: Some(Bytes::from_static(REFERENCE_VALUE)),
+            headers: [&origin, details].concat(),
+            ..OutgoingRecord::default()
+        };
+        // The key keeps the dead letters of one key in order, so it is left out only if it must be.
+        let mut stored = self
+            .publisher
+            .store(&self.topic, &reference(record.key.clone(), details))
+            .await;
+        for smaller in [reference(None, details), reference(None, &[])] {
+            if matches!(stored, Err(PublishError::TooLarge(_))) {
+                stored = self.publisher.store(&self.topic, &smaller).await;
+            }
+        }
+        stored?;
+        tracing::warn!(
+            "{} is too large for {}, so its dead letter only names it: redrive it before its own topic deletes it",
+            crate::event::id(record),
+            self.topic
+        );
+        Ok(())
+    }
+
+    /// The headers that `connect redrive` needs. Those with `__connect` have the names that Kafka Connect gives them.
+    fn origin(&self, record: &Record) -> Vec<Header> {
+        vec![
+            header(TOPIC_HEADER, &record.topic),
+            header("__connect.errors.partition", record.partition),
+            header("__connect.errors.offset", record.offset),
+            header("tessari.group", &self.group),
+        ]
+    }
+
+    /// The headers that a reference can do without.
+    fn details(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Vec<Header> {
+        let reason = failures.map_or_else(String::new, |f| f.reason.chars().take(MAX_REASON_CHARS).collect());
+        let mut headers = vec![
+            header("__connect.errors.connector.name", &self.connector),
+            header("__connect.errors.stage", <&str>::from(stage)),
+            header("__connect.errors.exception.message", reason),
+        ];
+        headers.extend(record.timestamp.map(|time| header(TIMESTAMP_HEADER, time)));
+        if let Some(failures) = failures {
+            headers.push(header("tessari.attempts", failures.attempts));
+            headers.push(header("tessari.first-failed", failures.since));
+            headers.extend(failures.status.map(|status| header("tessari.status", status)));
+        }
+        headers
+    }
+}
+
+/// A header whose value is text.
+pub(crate) fn header(name: &str, value: impl ToString) -> Header {
+    (name.to_owned(), Some(value.to_string().into_bytes()))
 }
 
 #[cfg(test)]
@@ -117,7 +187,6 @@ mod tests {
 
     #[test]
     fn a_restored_record_has_its_own_headers() {
-        let header = |name: &str, value: &str| (name.to_owned(), Some(value.as_bytes().to_vec()));
         let own = [
             header("trace", "x"),
             header(TOPIC_HEADER, "of somebody else"),

@@ -7,6 +7,7 @@ mod answer;
 mod cloud_event;
 mod command;
 mod encoder;
+mod fitting;
 mod http;
 mod input;
 mod lines;
@@ -16,6 +17,7 @@ mod token;
 
 pub use answer::{Answer, PublishError};
 pub use command::run;
+pub use fitting::FittingPublisher;
 pub use http::PublishEndpoint;
 pub use input::OutgoingRecord;
 pub use publisher::{Publisher, Receipt};

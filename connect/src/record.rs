@@ -1,9 +1,12 @@
 //! A record as it was read from Kafka.
 
 use crate::librdkafka::headers;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use rdkafka::Message;
 use rdkafka::message::BorrowedMessage;
+use ring::digest::{Context, SHA256};
 use std::sync::Arc;
 
 /// A record as it was read from Kafka: nothing decoded, nothing lost.
@@ -57,6 +60,21 @@ impl Record {
             + self.key.as_ref().map_or(0, Bytes::len)
             + self.value.as_ref().map_or(0, Bytes::len)
             + headers.sum::<usize>()
+    }
+
+    /// A hash of time, key, value and headers. It tells this record from another that has taken its offset.
+    pub fn digest(&self) -> String {
+        let mut hash = Context::new(&SHA256);
+        hash.update(&self.timestamp.unwrap_or(-1).to_be_bytes());
+        let headers = self
+            .headers
+            .iter()
+            .flat_map(|(name, value)| [Some(name.as_bytes()), value.as_deref()]);
+        for part in [self.key.as_deref(), self.value.as_deref()].into_iter().chain(headers) {
+            hash.update(&part.map_or(-1, |bytes| bytes.len() as i64).to_be_bytes());
+            hash.update(part.unwrap_or_default());
+        }
+        URL_SAFE_NO_PAD.encode(hash.finish())
     }
 
     /// The value of the first header of that name, if it is text.

@@ -4,7 +4,9 @@
 //! So it may be interrupted and run again. Only a process that is killed, or a copy whose outcome is unknown, leaves
 //! letters that the next run copies a second time.
 
+mod copy;
 mod letters;
+mod original;
 
 use crate::check::{self, Needs};
 use crate::config::{ConfigError, ConnectorConfig};
@@ -12,7 +14,9 @@ use crate::dead_letter;
 use crate::decode::text_or_binary;
 use crate::engine::EngineError;
 use crate::exit::{ConnectError, stop_signal};
-use crate::produce::{OutgoingRecord, PublishError, Publisher, Receipt};
+use crate::produce::{FittingPublisher, PublishError};
+use crate::record::Record;
+use copy::PendingCopy;
 use letters::Letters;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -37,7 +41,10 @@ pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectEr
     };
     let mut needs = Needs::default();
     needs.reads(topic);
-    source.topics.iter().for_each(|t| needs.writes(t));
+    for topic in &source.topics {
+        needs.reads(topic);
+        needs.writes(topic);
+    }
     needs.joins(group(&config));
 
     let (kafka, topic, sources) = (config.kafka.clone(), topic.to_owned(), source.topics.clone());
@@ -55,8 +62,8 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     let mut letters = Letters::open(config, topic)?;
     let sources = sources.iter().map(|t| Ok((t.as_str(), letters.partitions(t)?)));
     let sources: BTreeMap<&str, i32> = sources.collect::<Result<_, EngineError>>()?;
-    let publisher = (!dry_run).then(|| Publisher::new(&config.kafka)).transpose()?;
-    let (mut listed, mut skipped, mut interrupted) = (0u64, 0u64, false);
+    let publisher = (!dry_run).then(|| FittingPublisher::new(&config.kafka)).transpose()?;
+    let (mut listed, mut skipped, mut gone, mut interrupted) = (0u64, 0u64, 0u64, false);
     let mut copies = Copies::default();
     while !letters.are_read() && copies.failed.is_none() {
         if signal.is_finished() {
@@ -74,28 +81,43 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
             copies.waiting.push_back((place, None));
             continue;
         };
+        let id = format!("{}-{}-{}", origin.topic, origin.partition, origin.offset);
+        let partition = Some(origin.partition).filter(|p| *p < partitions);
+        let record = match (&origin.reference, partition) {
+            (None, _) => Some(Record {
+                timestamp: origin.timestamp,
+                ..letter
+            }),
+            (Some(_), None) => None,
+            (Some(_), Some(_)) => {
+                // If the read fails, the next run must not repeat the earlier copies.
+                if !dry_run {
+                    copies.settle(0);
+                    copies.commit(&letters)?;
+                }
+                original::read(config, &origin)?
+            }
+        };
+        if copies.failed.is_some() {
+            break;
+        }
+        let Some(record) = record else {
+            eprintln!("{id} is gone: it was deleted or compacted, or its topic was created again");
+            gone += 1;
+            copies.waiting.push_back((place, None));
+            continue;
+        };
         let Some(publisher) = &publisher else {
-            let id = format!("{}-{}-{}", origin.topic, origin.partition, origin.offset);
-            let key = text_or_binary(letter.key.as_deref().unwrap_or_default());
+            let key = text_or_binary(record.key.as_deref().unwrap_or_default());
             println!("{id}  key {key}  {}", origin.reason);
             listed += 1;
             continue;
         };
-        let record = OutgoingRecord {
-            key: letter.key,
-            value: letter.value,
-            headers: letter.headers,
-            partition: Some(origin.partition).filter(|p| *p < partitions),
-            timestamp: letter.timestamp,
-        };
-        let receipt = loop {
-            match publisher.submit(&origin.topic, &record) {
-                Err(PublishError::QueueFull) => std::thread::sleep(POLL_INTERVAL),
-                receipt => break receipt,
-            }
-        };
-        copies.waiting.push_back((place, Some((origin.topic, receipt))));
-        copies.settle(MAX_IN_FLIGHT);
+        // A large record may need several tries, and later ones must not overtake it.
+        let is_large = record.size() > FittingPublisher::BATCH_BYTES;
+        let copy = PendingCopy::submit(publisher, origin.topic, partition, record);
+        copies.waiting.push_back((place, Some(copy)));
+        copies.settle(if is_large { 0 } else { MAX_IN_FLIGHT });
         copies.commit_if_due(&letters)?;
     }
     let mut text = if dry_run {
@@ -106,21 +128,24 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     if skipped > 0 {
         text += &format!(", {skipped} skipped: they are not of this connector");
     }
+    if gone > 0 {
+        text += &format!(", {gone} too large for {topic} and gone from the source: publish those again");
+    }
     if interrupted {
         return Err(ConnectError::Interrupted(text));
+    }
+    if gone > 0 {
+        return Err(ConnectError::Incomplete(text));
     }
     println!("{text}");
     Ok(())
 }
 
-/// A copy on its way: its topic, and its outcome once that is known.
-type PendingCopy = (String, Result<Receipt, PublishError>);
-
 /// Copies whose outcome is not known yet, and how far the letters are done.
 #[derive(Default)]
-struct Copies {
+struct Copies<'a> {
     /// Letters by partition and offset, in the order that they were read. Those without a copy are done.
-    waiting: VecDeque<((i32, i64), Option<PendingCopy>)>,
+    waiting: VecDeque<((i32, i64), Option<PendingCopy<'a>>)>,
     /// The next letter to be copied, by partition.
     done: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
@@ -130,15 +155,16 @@ struct Copies {
     failed: Option<(String, PublishError)>,
 }
 
-impl Copies {
+impl Copies<'_> {
     /// Waits for outcomes until at most `left` are open.
     fn settle(&mut self, left: usize) {
         while self.waiting.len() > left
             && let Some(((partition, offset), copy)) = self.waiting.pop_front()
         {
-            if let Some((topic, receipt)) = copy {
-                match receipt.and_then(Receipt::wait) {
-                    Ok(_) => self.stored += 1,
+            if let Some(copy) = copy {
+                let topic = copy.topic.clone();
+                match copy.wait() {
+                    Ok(()) => self.stored += 1,
                     Err(error) => drop(self.failed.get_or_insert((topic, error))),
                 }
             }

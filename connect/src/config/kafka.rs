@@ -188,7 +188,6 @@ impl KafkaProperties {
                     .set("linger.ms", "5")
                     // As in Java clients and TessariQL, so that all writers put a key into the same partition.
                     .set("partitioner", "murmur2_random")
-                    // A dead letter must fit where its record did, which may have come compressed.
                     .set("compression.type", "lz4");
                 &CONSUMER_ONLY
             }

@@ -40,7 +40,19 @@ pub struct Stored {
 #[debug("Publisher {{ .. }}")]
 pub struct Publisher {
     kafka: KafkaProperties,
+    batching: Batching,
     current: RwLock<Arc<Client>>,
+}
+
+/// How a producer forms batches. A topic's size limit applies to a whole batch, after compression.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Batching {
+    /// As the connector file says.
+    Configured,
+    /// A batch of several records has at most this many bytes.
+    UpTo(usize),
+    /// Each record is a batch, compressed by this codec at its highest level.
+    Alone(&'static str),
 }
 
 type Client = ThreadedProducer<Callbacks>;
@@ -49,13 +61,6 @@ type Outcome = Result<Stored, PublishError>;
 /// The outcome of a record, once it is known.
 #[derive(Debug)]
 pub struct Receipt(oneshot::Receiver<Outcome>);
-
-impl Receipt {
-    /// Waits for the outcome. Must not be called within an async runtime.
-    pub fn wait(self) -> Result<Stored, PublishError> {
-        self.0.blocking_recv().unwrap_or_else(|_| Err(lost()))
-    }
-}
 
 impl Future for Receipt {
     type Output = Result<Stored, PublishError>;
@@ -80,9 +85,14 @@ fn lost() -> PublishError {
 impl Publisher {
     /// A publisher to the cluster of the connector file. Connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
-        let client = connect(kafka).map_err(|e| ConfigError(format!("[kafka]: {e}")))?;
+        Self::with_batching(kafka, Batching::Configured)
+    }
+
+    pub(super) fn with_batching(kafka: &KafkaProperties, batching: Batching) -> Result<Self, ConfigError> {
+        let client = connect(kafka, batching).map_err(|e| ConfigError(format!("[kafka]: {e}")))?;
         Ok(Self {
             kafka: kafka.clone(),
+            batching,
             current: RwLock::new(client),
         })
     }
@@ -143,7 +153,7 @@ impl Publisher {
         };
         let mut current = self.current.write();
         if Arc::ptr_eq(&current, client) {
-            match connect(&self.kafka) {
+            match connect(&self.kafka, self.batching) {
                 Ok(new) => {
                     tracing::warn!("the producer failed ({reason}); a new one takes its place");
                     let old = std::mem::replace(&mut *current, new);
@@ -157,7 +167,7 @@ impl Publisher {
     }
 }
 
-fn connect(kafka: &KafkaProperties) -> Result<Arc<Client>, KafkaError> {
+fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, KafkaError> {
     let mut config = kafka.client(Purpose::Produce);
     // The cluster judges the size. The client's own limit is below what Kafka allows.
     config.set("message.max.bytes", "100000000");
@@ -165,6 +175,20 @@ fn connect(kafka: &KafkaProperties) -> Result<Arc<Client>, KafkaError> {
     config.set("topic.metadata.propagation.max.ms", "5000");
     if kafka.get("message.timeout.ms").is_none() && kafka.get("delivery.timeout.ms").is_none() {
         config.set("message.timeout.ms", "30000");
+    }
+    match batching {
+        Batching::Configured => {}
+        Batching::UpTo(bytes) => {
+            config.set("batch.size", bytes.to_string());
+        }
+        Batching::Alone(codec) => {
+            // The file may use the other name of a property.
+            config.remove("compression.codec").set("compression.type", codec);
+            config
+                .remove("max.in.flight.requests.per.connection")
+                .set("max.in.flight", "1");
+            config.set("compression.level", "12").set("batch.num.messages", "1");
+        }
     }
     let client: Client = config.create_with_context(Callbacks::default())?;
     Ok(kafka.share(client, |client| client.client().native_ptr()))

@@ -26,13 +26,7 @@ pub(super) struct Letters {
 impl Letters {
     /// Looks up where to begin and where to end. Blocks.
     pub fn open(config: &ConnectorConfig, topic: &str) -> Result<Self, EngineError> {
-        let mut client = config.kafka.client(Purpose::Consume);
-        client
-            .set("group.id", group(config))
-            .set("enable.partition.eof", "true")
-            .set("statistics.interval.ms", "0");
-        let consumer: BaseConsumer<Logged> = client.create_with_context(Logged)?;
-        let consumer = config.kafka.share(consumer, |consumer| consumer.client().native_ptr());
+        let consumer = consumer(config)?;
         let mut wanted = TopicPartitionList::new();
         wanted.add_partition_range(topic, 0, partitions(&consumer, topic)? - 1);
         let committed = consumer.committed_offsets(wanted, QUERY_TIMEOUT)?;
@@ -106,6 +100,17 @@ impl Letters {
         }
         Ok(self.consumer.commit(&list, CommitMode::Sync)?)
     }
+}
+
+/// A consumer that reports the ends of partitions.
+pub(super) fn consumer(config: &ConnectorConfig) -> Result<Arc<BaseConsumer<Logged>>, EngineError> {
+    let mut client = config.kafka.client(Purpose::Consume);
+    client
+        .set("group.id", group(config))
+        .set("enable.partition.eof", "true")
+        .set("statistics.interval.ms", "0");
+    let consumer: BaseConsumer<Logged> = client.create_with_context(Logged)?;
+    Ok(config.kafka.share(consumer, |consumer| consumer.client().native_ptr()))
 }
 
 fn partitions(consumer: &BaseConsumer<Logged>, topic: &str) -> Result<i32, EngineError> {

@@ -79,9 +79,15 @@ fn dead_letters_are_copied_back_once_and_as_they_were() {
     let again = ours.run("redrive", &[], "");
     assert!(again.out.contains("0 dead letters copied back"), "{}", again.out);
 
-    // Key, value, headers, timestamp and partition are those of the original record.
-    let twice: Vec<Read> = before.iter().flat_map(|r| [r.clone(), r.clone()]).collect();
-    assert_eq!(bad(read(&node, "payments")), twice);
+    let after = bad(read(&node, "payments"));
+    assert_eq!(after.len(), 4);
+    for (mut expected, copy) in before.into_iter().zip([&after[1], &after[3]]) {
+        assert!(copy.time > expected.time);
+        let old_time = expected.time.map(|time| time.to_string());
+        expected.headers.push(("tessari.timestamp".into(), old_time));
+        expected.time = copy.time;
+        assert_eq!(*copy, expected);
+    }
 }
 
 #[test]

@@ -1,0 +1,66 @@
+//! Writes records that may be close to their topic's size limit.
+//!
+//! A record that was read from a topic may have fitted there only because of its producer's codec. The connector's
+//! user need not be allowed to read a topic's limit, so the cluster judges each try.
+
+use super::publisher::Batching;
+use super::{OutgoingRecord, PublishError, Publisher, Receipt};
+use crate::config::{ConfigError, KafkaProperties};
+use tokio::sync::OnceCell;
+
+/// Kafka's codecs. Those that usually compress best come first.
+const CODECS: [&str; 4] = ["zstd", "gzip", "lz4", "snappy"];
+
+/// A publisher that tries each codec before it reports a record as too large.
+#[derive(Debug)]
+pub struct FittingPublisher {
+    kafka: KafkaProperties,
+    usual: Publisher,
+    /// A producer has one codec. Each of these connects when it is first needed.
+    by_codec: [OnceCell<Publisher>; CODECS.len()],
+}
+
+impl FittingPublisher {
+    /// Largest batch of several records, in bytes. It is the default of Java's producer, so nearly all topics take it.
+    pub const BATCH_BYTES: usize = 16 << 10;
+
+    /// A publisher to the cluster of the connector file. Fails if librdkafka refuses the properties.
+    pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
+        Ok(Self {
+            kafka: kafka.clone(),
+            usual: Publisher::with_batching(kafka, Batching::UpTo(Self::BATCH_BYTES))?,
+            by_codec: Default::default(),
+        })
+    }
+
+    /// Writes a record durably. Fails with [`PublishError::TooLarge`] only if no codec makes it fit.
+    pub async fn store(&self, topic: &str, record: &OutgoingRecord) -> Result<(), PublishError> {
+        let submitted = self.submit(topic, record).await;
+        self.complete(topic, record, submitted).await
+    }
+
+    /// The first half of [`Self::store`]: queues the record.
+    pub async fn submit(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
+        self.usual.submit_when_possible(topic, record).await
+    }
+
+    /// The second half of [`Self::store`]. Records that were submitted meanwhile overtake one that needs another codec.
+    pub async fn complete(
+        &self,
+        topic: &str,
+        record: &OutgoingRecord,
+        submitted: Result<Receipt, PublishError>,
+    ) -> Result<(), PublishError> {
+        let mut outcome = async { submitted?.await }.await;
+        for (codec, publisher) in CODECS.into_iter().zip(&self.by_codec) {
+            if !matches!(outcome, Err(PublishError::TooLarge(_))) {
+                break;
+            }
+            let connect = || async { Publisher::with_batching(&self.kafka, Batching::Alone(codec)) };
+            let publisher = publisher.get_or_try_init(connect).await;
+            let publisher = publisher.map_err(|e| PublishError::Unavailable(e.to_string()))?;
+            outcome = publisher.submit_when_possible(topic, record).await?.await;
+        }
+        outcome.map(drop)
+    }
+}

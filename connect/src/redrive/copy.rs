@@ -1,0 +1,57 @@
+//! The copy of one record, on its way back to its topic.
+
+use crate::dead_letter::{TIMESTAMP_HEADER, header};
+use crate::produce::{FittingPublisher, OutgoingRecord, PublishError, Receipt};
+use crate::record::Record;
+use tokio::runtime::Handle;
+
+/// A copy whose outcome is not known yet. Its methods block.
+pub(super) struct PendingCopy<'a> {
+    pub topic: String,
+    publisher: &'a FittingPublisher,
+    copy: OutgoingRecord,
+    /// How many of the copy's headers the record had.
+    own_headers: usize,
+    submitted: Result<Receipt, PublishError>,
+}
+
+impl<'a> PendingCopy<'a> {
+    /// Queues a copy with the present time: with the record's, retention could delete it before it is read.
+    pub fn submit(publisher: &'a FittingPublisher, topic: String, partition: Option<i32>, mut record: Record) -> Self {
+        let own_headers = record.headers.len();
+        // A record that is a copy already keeps the first time.
+        if record.header(TIMESTAMP_HEADER).is_none() {
+            record
+                .headers
+                .extend(record.timestamp.map(|time| header(TIMESTAMP_HEADER, time)));
+        }
+        let copy = OutgoingRecord {
+            key: record.key,
+            value: record.value,
+            headers: record.headers,
+            partition,
+            timestamp: None,
+        };
+        let submitted = Handle::current().block_on(publisher.submit(&topic, &copy));
+        Self {
+            topic,
+            publisher,
+            copy,
+            own_headers,
+            submitted,
+        }
+    }
+
+    /// Waits until the copy is stored.
+    pub fn wait(mut self) -> Result<(), PublishError> {
+        let (runtime, topic) = (Handle::current(), &self.topic);
+        match runtime.block_on(self.publisher.complete(topic, &self.copy, self.submitted)) {
+            Err(PublishError::TooLarge(_)) if self.copy.headers.len() > self.own_headers => {
+                tracing::warn!("a copy is too large for {topic}; trying it without the header {TIMESTAMP_HEADER}");
+                self.copy.headers.truncate(self.own_headers);
+                runtime.block_on(self.publisher.store(topic, &self.copy))
+            }
+            outcome => outcome,
+        }
+    }
+}
