@@ -1,12 +1,14 @@
 //! Hands events to the run: an HTTP endpoint, or a command on this machine.
 
 mod breaker;
+mod evidence;
 mod exec;
 mod http;
 mod refusals;
 mod verdict;
 
 pub use breaker::{Breaker, Outage};
+pub use evidence::{Evidence, FailureMark};
 pub use refusals::{Blame, Refusals};
 pub use verdict::{Failure, Verdict};
 

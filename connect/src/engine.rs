@@ -15,7 +15,9 @@ mod group;
 mod item;
 mod membership;
 mod monitor;
+mod partition;
 mod partitions;
+mod probes;
 mod snapshot;
 mod starts;
 

@@ -25,7 +25,7 @@ use crate::scheduler::OrderingKey;
 use metadata::{Head, Position};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// At this many keys with unfinished records, no more records are taken: the metadata has room for no more.
+/// The metadata has room for this many keys with unfinished records. With more, finished records may be repeated.
 pub const MAX_KEYS: usize = 400;
 
 /// Progress of one partition, from its assignment to its revocation.
@@ -98,19 +98,24 @@ impl Ledger {
         if offset < self.next {
             return None;
         }
-        self.next = offset + 1;
         let key = OrderingKey::of(self.order, offset, key.map(crc_fast::crc32_iscsi));
         let is_new = offset >= self.inherited_end || self.inherited.get(&key).is_some_and(|from| offset >= *from);
         if is_new {
             self.open.insert(offset, (key, time));
             self.by_key.entry(key).or_default().insert(offset);
         }
+        self.advance(offset + 1);
+        is_new.then_some(key)
+    }
+
+    /// Notes that no record below `offset` is left to take. Aborted records and transaction markers have offsets, too.
+    pub fn advance(&mut self, offset: i64) {
+        self.next = self.next.max(offset);
         if self.next >= self.inherited_end && !self.inherited.is_empty() {
             self.inherited.clear();
             // Records that the former owner tried may be gone from the log.
             self.attempts.retain(|offset, _| self.open.contains_key(offset));
         }
-        is_new.then_some(key)
     }
 
     /// Notes that a record was read, and returns whether it is the one that was read just before. librdkafka repeats a
@@ -190,9 +195,9 @@ impl Ledger {
         metadata::encode(self.frontier(), self.order, &position) + &tag
     }
 
-    /// Whether the partition must not be read on until records finish, because more keys would not fit a commit.
-    pub fn is_full(&self) -> bool {
-        self.by_key.len() >= MAX_KEYS
+    /// How many keys have unfinished records.
+    pub fn keys(&self) -> usize {
+        self.by_key.len()
     }
 
     /// When the record at the frontier was written, in milliseconds since 1970.

@@ -111,6 +111,27 @@ impl<T> Scheduler<T> {
         }
     }
 
+    /// Takes a record out of turn, from the next partition with ready records that are `wanted`. `choose` gets their
+    /// number and returns an index: 0 is the record that has been ready longest. Looks at each ready queue.
+    pub fn take_chosen(&mut self, wanted: impl Fn(&T) -> bool, choose: impl Fn(usize) -> usize) -> Option<T> {
+        let (turn, place) = self.turns.iter().enumerate().find_map(|(turn, of)| {
+            let Partition { queues, ready } = self.partitions.get(of)?;
+            let is_wanted = |place: &usize| {
+                queues
+                    .get(&ready[*place])
+                    .and_then(VecDeque::front)
+                    .is_some_and(&wanted)
+            };
+            let places: Vec<usize> = (0..ready.len()).filter(is_wanted).collect();
+            (!places.is_empty()).then(|| (turn, places[choose(places.len())]))
+        })?;
+        self.turns.rotate_left(turn);
+        let ready = &mut self.partitions.get_mut(self.turns.front()?)?.ready;
+        let queue_key = ready.remove(place)?;
+        ready.push_front(queue_key);
+        self.take()
+    }
+
     /// Lets a queue continue after its record is finished.
     pub fn release(&mut self, (of, queue_key): QueueId) {
         let Some(partition) = self.partitions.get_mut(&of) else {
@@ -206,6 +227,19 @@ mod tests {
         scheduler.release((P0, OrderingKey::Key(8)));
         scheduler.release((P0, OrderingKey::Key(7)));
         assert_eq!(drain(&mut scheduler), [4]);
+    }
+
+    #[test]
+    fn a_record_that_is_taken_out_of_turn_overtakes_none_of_its_key() {
+        let mut scheduler = scheduler(&[P0, P1]);
+        for (of, key, record) in [(P0, 7, 1), (P1, 7, 2), (P1, 8, 4), (P1, 9, 5), (P1, 9, 6)] {
+            scheduler.push((of, OrderingKey::Key(key)), record);
+        }
+        assert_eq!(
+            scheduler.take_chosen(|record| record % 2 == 0, |count| count - 1),
+            Some(4)
+        );
+        assert_eq!(drain(&mut scheduler), [1, 2, 5]);
     }
 
     #[test]

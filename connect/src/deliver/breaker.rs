@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 /// Failures in a row that open the breaker.
 const FAILURE_THRESHOLD: u32 = 5;
+/// If the records may be at fault, the first pause is the usual one divided by this.
+const FIRST_PAUSE_DIVISOR: u32 = 64;
 
 /// Stops deliveries to a run that takes none. While it is open, one delivery at a time probes the run. Pure: times are
 /// given to it.
 #[derive(Debug)]
 pub struct Breaker {
     base: Duration,
-    max: Duration,
     failures: u32,
     open: Option<Open>,
 }
@@ -18,10 +19,10 @@ pub struct Breaker {
 /// Why the run takes no records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outage {
-    /// It may end by itself.
-    Passing,
-    /// A person must change something. The breaker opens at once.
-    Misconfigured,
+    /// It is down or overloaded.
+    Unavailable,
+    /// The records that it got may be the cause, so the first probes follow each other quickly.
+    Unclear,
 }
 
 #[derive(Debug)]
@@ -31,14 +32,15 @@ struct Open {
     pause: Duration,
     next_probe: Instant,
     probing: bool,
+    failed_probes: usize,
+    outage: Outage,
 }
 
 impl Breaker {
-    /// A closed breaker that probes every `base`. For a wrong address or credentials, the pause doubles up to `max`.
-    pub fn new(base: Duration, max: Duration) -> Self {
+    /// A closed breaker that probes every `base`.
+    pub fn new(base: Duration) -> Self {
         Self {
             base,
-            max,
             failures: 0,
             open: None,
         }
@@ -70,25 +72,33 @@ impl Breaker {
             // Deliveries that had begun before the breaker opened also end here. They are no probes.
             if open.probing {
                 open.probing = false;
-                // Other failures may depend on the record, and a healthy key may be next in line.
+                open.failed_probes += 1;
+                open.outage = outage;
+                // The pause never exceeds `base`, because the next record may be a good one.
                 open.pause = match outage {
-                    Outage::Misconfigured => (open.pause * 2).min(self.max),
-                    Outage::Passing => self.base,
+                    Outage::Unclear => (open.pause * 2).min(self.base),
+                    Outage::Unavailable => self.base,
                 };
                 open.next_probe = now + open.pause.max(pause.unwrap_or_default());
             }
             return false;
         }
-        if outage == Outage::Passing && self.failures < FAILURE_THRESHOLD {
+        if self.failures < FAILURE_THRESHOLD {
             return false;
         }
-        let wait = self.base.max(pause.unwrap_or_default());
+        let first_pause = match outage {
+            Outage::Unclear => self.base / FIRST_PAUSE_DIVISOR,
+            Outage::Unavailable => self.base,
+        };
+        let wait = first_pause.max(pause.unwrap_or_default());
         self.open = Some(Open {
             since: now,
             reason: reason.to_owned(),
-            pause: self.base,
+            pause: first_pause,
             next_probe: now + wait,
             probing: false,
+            failed_probes: 0,
+            outage,
         });
         true
     }
@@ -103,6 +113,11 @@ impl Breaker {
     /// Since when the breaker is open, and why.
     pub fn open(&self) -> Option<(Instant, &str)> {
         self.open.as_ref().map(|open| (open.since, open.reason.as_str()))
+    }
+
+    /// How many probes have failed, and what the last one showed. `None` while the breaker is closed.
+    pub fn failed_probes(&self) -> Option<(usize, Outage)> {
+        self.open.as_ref().map(|open| (open.failed_probes, open.outage))
     }
 
     /// When the next probe may start, if one is due.
@@ -123,44 +138,47 @@ mod tests {
     #[test]
     fn five_failures_in_a_row_leave_one_probe_at_a_time() {
         let start = Instant::now();
-        let mut breaker = Breaker::new(SECOND, SECOND * 60);
+        let mut breaker = Breaker::new(SECOND);
         for _ in 0..4 {
-            assert!(!breaker.failed(start, "503", Outage::Passing, None));
+            assert!(!breaker.failed(start, "503", Outage::Unavailable, None));
         }
         assert!(!breaker.answered());
         for _ in 0..4 {
-            breaker.failed(start, "503", Outage::Passing, None);
+            breaker.failed(start, "503", Outage::Unavailable, None);
         }
         assert!(breaker.admit(start));
-        assert!(breaker.failed(start, "503", Outage::Passing, None));
+        assert!(breaker.failed(start, "503", Outage::Unavailable, None));
         assert!(!breaker.admit(start));
         assert!(breaker.admit(start + SECOND));
         assert!(!breaker.admit(start + SECOND), "one probe at a time");
-        breaker.failed(start + SECOND, "503", Outage::Passing, None);
+        breaker.failed(start + SECOND, "503", Outage::Unavailable, None);
         assert_eq!(breaker.next_probe(), Some(start + SECOND * 2));
         assert!(breaker.admit(start + SECOND * 2));
-        breaker.failed(start + SECOND * 2, "401", Outage::Misconfigured, None);
-        assert_eq!(breaker.next_probe(), Some(start + SECOND * 4), "the pause doubles");
         assert!(breaker.answered());
         assert!(breaker.admit(start + SECOND * 3));
     }
 
     #[test]
-    fn a_wrong_address_stops_deliveries_at_once() {
-        let start = Instant::now();
-        let mut breaker = Breaker::new(SECOND, SECOND);
-        assert!(breaker.failed(start, "401", Outage::Misconfigured, None));
-        assert_eq!(breaker.open().unwrap().1, "401");
+    fn probes_begin_quickly_and_never_pause_for_longer_than_the_base() {
+        let mut now = Instant::now();
+        let mut breaker = Breaker::new(SECOND * 64);
+        while !breaker.failed(now, "403", Outage::Unclear, None) {}
+        for seconds in [1, 2, 4, 8, 16, 32, 64, 64] {
+            now += SECOND * seconds;
+            assert_eq!(breaker.next_probe(), Some(now));
+            assert!(breaker.admit(now));
+            breaker.failed(now, "403", Outage::Unclear, None);
+        }
     }
 
     #[test]
     fn late_failures_of_earlier_deliveries_postpone_no_probe() {
         let start = Instant::now();
-        let mut breaker = Breaker::new(SECOND, SECOND * 60);
-        breaker.failed(start, "401", Outage::Misconfigured, None);
+        let mut breaker = Breaker::new(SECOND);
+        breaker.failed(start, "401", Outage::Unclear, None);
         for _ in 0..60 {
-            breaker.failed(start, "401", Outage::Misconfigured, None);
+            breaker.failed(start, "401", Outage::Unclear, None);
         }
-        assert!(breaker.admit(start + SECOND));
+        assert!(breaker.admit(start + SECOND / FIRST_PAUSE_DIVISOR));
     }
 }

@@ -43,16 +43,11 @@ impl Refusals {
         self.fault = None;
     }
 
-    /// How many records the run has accepted.
-    pub fn accepted(&self) -> u64 {
-        self.accepted
-    }
-
     /// The run refused a record. `mark` belongs to the record, and begins as `None`. With [`Blame::Run`], all undecided
     /// refusals are the run's fault, too.
     pub fn refuse(&mut self, mark: &mut Option<u64>, reason: &str, now: Instant) -> Blame {
         match mark.replace(self.accepted) {
-            Some(before) if before < self.accepted => return Blame::Record,
+            Some(before) if before < self.accepted && self.fault.is_none() => return Blame::Record,
             Some(_) => {}
             None => self.in_a_row = self.in_a_row.saturating_add(1),
         }
@@ -87,5 +82,15 @@ mod tests {
         assert_eq!(refuse(&mut refusals, 1), Blame::Record);
         assert_eq!(refuse(&mut refusals, 2), Blame::Undecided);
         assert_eq!(refusals.fault(), None);
+    }
+
+    #[test]
+    fn a_second_outage_blames_no_record_of_the_first() {
+        let (mut refusals, mut mark, now) = (Refusals::new(2), None, Instant::now());
+        refusals.refuse(&mut mark, "400", now);
+        refusals.accept();
+        refusals.refuse(&mut None, "400", now);
+        refusals.refuse(&mut None, "400", now);
+        assert_eq!(refusals.refuse(&mut mark, "400", now), Blame::Run);
     }
 }

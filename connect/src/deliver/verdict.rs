@@ -26,8 +26,8 @@ pub enum Verdict {
     Failed(Failure),
     /// The run is down or overloaded. The record is not the cause.
     Unavailable(Failure),
-    /// The address, the credentials or the form of the request are wrong. No record gets through until a person has
-    /// changed something.
+    /// The address, the credentials or the form of the request are wrong. If the run accepts other records, a
+    /// firewall or a rule objects to this record instead.
     Misconfigured(Failure),
 }
 
@@ -70,6 +70,8 @@ impl Verdict {
             200..=299 => Self::Accepted { run },
             409 | 425 => Self::Busy(failure),
             408 | 429 | 502..=504 => Self::Unavailable(failure),
+            // Some services report their rate limit this way.
+            403 if retry_after.is_some() => Self::Unavailable(failure),
             401 | 403 | 404 | 405 | 407 | 410 | 421 => Self::Misconfigured(failure),
             // These are about the form of the request, which is the same for all records.
             402 | 406 | 411 | 414 | 415 | 417 | 426 | 428 | 431 => Self::Misconfigured(failure),

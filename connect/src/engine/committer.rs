@@ -1,7 +1,8 @@
 //! Commits what is finished.
 
 use super::group::{self, Committed, ConnectorConsumer};
-use super::partitions::{Partition, Partitions};
+use super::partition::Partition;
+use super::partitions::Partitions;
 use crate::observe::Observer;
 use crate::scheduler::Assignment;
 use rdkafka::{Offset, TopicPartitionList};

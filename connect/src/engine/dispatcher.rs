@@ -4,9 +4,10 @@
 use super::Environment;
 use super::driver::Signal;
 use super::item::{Attempt, Item, ItemStep, StepOutcome, Work};
-use super::partitions::Partition;
+use super::partition::Partition;
+use super::probes;
 use crate::dead_letter::Stage;
-use crate::deliver::{Blame, Breaker, Failure, Outage, Refusals, Verdict};
+use crate::deliver::{Blame, Breaker, Evidence, Failure, Outage, Refusals, Verdict};
 use crate::record::Failures;
 use crate::scheduler::{Assignment, QueueId, Scheduler};
 use futures::FutureExt;
@@ -26,6 +27,9 @@ pub(super) struct Dispatcher {
     scheduler: Scheduler<Item>,
     in_flight: HashMap<QueueId, AbortHandle>,
     breaker: Breaker,
+    evidence: Evidence,
+    /// Since when the run seems misconfigured, and why. One record can show that, but does not open the breaker.
+    misconfigured: Option<(Instant, String)>,
     refusals: Refusals,
     /// Refused records that wait until it is known whose fault that is.
     undecided: Vec<Item>,
@@ -39,7 +43,9 @@ impl Dispatcher {
             runtime: Handle::current(),
             scheduler: Scheduler::default(),
             in_flight: HashMap::new(),
-            breaker: Breaker::new(retry.base, retry.max),
+            breaker: Breaker::new(retry.base),
+            evidence: Evidence::default(),
+            misconfigured: None,
             refusals: Refusals::new(retry.refusals),
             undecided: Vec::new(),
             environment,
@@ -63,7 +69,13 @@ impl Dispatcher {
 
     /// Since when the run takes no records, and why.
     pub fn outage(&self) -> Option<(Instant, &str)> {
-        self.breaker.open().or_else(|| self.refusals.fault())
+        let misconfigured = self.misconfigured.as_ref().map(|(since, why)| (*since, why.as_str()));
+        self.breaker.open().or_else(|| self.refusals.fault()).or(misconfigured)
+    }
+
+    /// How many more keys than usual each partition reads.
+    pub fn read_ahead(&self) -> usize {
+        probes::read_ahead(&self.breaker)
     }
 
     pub fn assign(&mut self, assignment: Assignment) {
@@ -94,7 +106,7 @@ impl Dispatcher {
         let (now, concurrency) = (Instant::now(), self.environment.source.concurrency);
         self.scheduler.wake(now);
         while self.in_flight.len() < concurrency && self.scheduler.is_ready() && self.breaker.admit(now) {
-            let Some(item) = self.scheduler.take() else {
+            let Some(item) = probes::take(&mut self.scheduler, &self.breaker) else {
                 return self.breaker.abandoned();
             };
             self.start(item);
@@ -116,14 +128,18 @@ impl Dispatcher {
         if item.step == ItemStep::Deliver {
             item.attempts = item.attempts.saturating_add(1);
         }
+        item.started = Instant::now();
+        if let Some(mark) = &item.failed_at {
+            item.was_overtaken = self.evidence.has_accepted_since(mark);
+            item.is_suspect = self.evidence.has_worked_since(mark);
+        }
         let (work, signals, queue) = (self.work.clone(), self.environment.signals.clone(), item.queue);
         let task = self.runtime.spawn(async move {
-            let started = Instant::now();
             // A defect that one record lays bare must not stop the others.
             let step = AssertUnwindSafe(work.step(&mut item)).catch_unwind().await;
             let outcome =
                 step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
-            let took = started.elapsed();
+            let took = item.started.elapsed();
             let _ = signals.send(Signal::Finished(Box::new(Attempt { item, outcome, took })));
         });
         self.in_flight.insert(queue, task.abort_handle());
@@ -167,33 +183,39 @@ impl Dispatcher {
             verdict,
             Verdict::Accepted { .. } | Verdict::Refused(_) | Verdict::Busy(_)
         );
-        if has_answered && self.breaker.answered() {
-            tracing::info!("the run answers again");
+        if has_answered {
+            self.misconfigured = None;
+            if self.breaker.answered() {
+                self.evidence.end_outage();
+                tracing::info!("the run answers again");
+            }
         }
         if let Some(failure) = verdict.failure() {
             note(&mut item, failure);
+            partition.fail(&mut item);
+            partition.needs_other_key = self.work.dead_letters.is_some() && !matches!(verdict, Verdict::Unavailable(_));
         }
         match &verdict {
             Verdict::Accepted { .. } => {
                 self.refusals.accept();
+                self.evidence.accept(item.started, item.failed_at.as_ref());
                 self.finish(&item, partition);
                 self.blame_undecided();
             }
             Verdict::Refused(failure) => self.refused(item, failure),
             Verdict::Busy(failure) => self.retry_or_give_up(item, failure, partition),
-            Verdict::Failed(failure) => {
+            Verdict::Failed(failure) | Verdict::Misconfigured(failure) => {
+                if matches!(verdict, Verdict::Misconfigured(_)) && partition.ledger.attempts(item.record.offset) == 0 {
+                    self.report_misconfigured(&item, failure);
+                }
                 // A record that fails again says nothing new about the run, so it does not open the breaker.
                 if item.failed_at.is_none() || self.breaker.open().is_some() {
-                    self.run_failed(failure, Outage::Passing);
+                    self.run_failed(failure, Outage::Unclear);
                 }
                 self.retry_or_give_up(item, failure, partition);
             }
             Verdict::Unavailable(failure) => {
-                self.run_failed(failure, Outage::Passing);
-                self.retry(item, failure.retry_after);
-            }
-            Verdict::Misconfigured(failure) => {
-                self.run_failed(failure, Outage::Misconfigured);
+                self.run_failed(failure, Outage::Unavailable);
                 self.retry(item, failure.retry_after);
             }
         }
@@ -202,12 +224,16 @@ impl Dispatcher {
     fn run_failed(&mut self, failure: &Failure, outage: Outage) {
         let reason = &failure.reason;
         if self.breaker.failed(Instant::now(), reason, outage, failure.retry_after) {
-            let advice = if outage == Outage::Misconfigured {
-                ": check [deliver]"
-            } else {
-                ""
-            };
-            tracing::warn!("the run takes no records ({reason}); they wait, and one at a time probes it{advice}");
+            tracing::warn!("the run takes no records ({reason}); they wait, and one at a time probes it");
+        }
+    }
+
+    /// Reports the run if it has rejected a record twice, and accepted nothing in between.
+    fn report_misconfigured(&mut self, item: &Item, failure: &Failure) {
+        let Some(mark) = &item.failed_at else { return };
+        if self.misconfigured.is_none() && !self.evidence.has_accepted_since(mark) {
+            tracing::warn!("the run takes no records ({}): check [deliver]", failure.reason);
+            self.misconfigured = Some((Instant::now(), failure.reason.clone()));
         }
     }
 
@@ -241,7 +267,7 @@ impl Dispatcher {
     }
 
     fn finish(&mut self, item: &Item, partition: &mut Partition) {
-        partition.finish(&item.record);
+        partition.finish(item);
         self.scheduler.release(item.queue);
     }
 
@@ -262,16 +288,23 @@ impl Dispatcher {
         self.hold(item, self.environment.retry.max);
     }
 
-    /// The record may be the cause of the failure. The attempt counts only if the run has accepted others since the
+    /// The record may be the cause of the failure. The attempt counts only if the run has worked for others since the
     /// record's last failure.
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
-        let accepted = self.refusals.accepted();
-        let counts = accepted > item.failed_at.replace(accepted).unwrap_or(0);
-        if counts
-            && partition.ledger.fail(item.record.offset) >= self.environment.retry.attempts
-            && self.work.dead_letters.is_some()
-        {
-            return self.give_up(item, Stage::Deliver);
+        let is_outage = self.breaker.open().is_some();
+        // Otherwise the old mark stays: a slow run may accept no other record within one pause.
+        if item.failed_at.is_none() || item.was_overtaken || is_outage {
+            item.failed_at = Some(self.evidence.fail(Instant::now()));
+        }
+        if item.is_suspect && !is_outage {
+            let (ledger, offset) = (&mut partition.ledger, item.record.offset);
+            // The first failure counts only now that the second confirms it.
+            if ledger.attempts(offset) == 0 {
+                ledger.fail(offset);
+            }
+            if ledger.fail(offset) >= self.environment.retry.attempts && self.work.dead_letters.is_some() {
+                return self.give_up(item, Stage::Deliver);
+            }
         }
         self.retry(item, failure.retry_after);
     }

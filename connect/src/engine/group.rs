@@ -165,6 +165,16 @@ pub(super) fn committed(
     Ok(commits)
 }
 
+/// The offset behind the last record or transaction marker that a poll of this partition has passed. Unlike
+/// [`Consumer::position`], this does not wait for librdkafka's thread.
+pub(super) fn position(consumer: &ConnectorConsumer, topic: &str, partition: i32) -> Option<i64> {
+    let mut list = TopicPartitionList::with_capacity(1);
+    list.add_partition(topic, partition);
+    // SAFETY: the client and the list outlive the call. If it fails, the offset in the list stays invalid.
+    unsafe { bindings::rd_kafka_position(consumer.client().native_ptr(), list.ptr()) };
+    offset(list.find_partition(topic, partition)?.offset())
+}
+
 /// Accepts partitions, with the offsets to begin at.
 pub(super) fn accept(consumer: &ConnectorConsumer, partitions: &TopicPartitionList) -> KafkaResult<()> {
     match consumer.rebalance_protocol() {

@@ -2,13 +2,13 @@
 
 use crate::dead_letter::{DeadLetters, Stage};
 use crate::decode::Decoder;
-use crate::deliver::{Run, Verdict};
+use crate::deliver::{FailureMark, Run, Verdict};
 use crate::event::{Event, EventOrigin};
 use crate::record::{Failures, Record};
 use crate::scheduler::QueueId;
 use serde_json::value::RawValue;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tessaridb_registry::{CodecError, Part};
 use tokio::sync::Semaphore;
 
@@ -35,9 +35,17 @@ pub struct Item {
     pub attempts: u32,
     /// How often its pause has doubled.
     pub retries: u8,
-    /// How many records the run had accepted when it last failed on this one.
-    pub failed_at: Option<u64>,
-    /// The same for its last refusal.
+    /// When its last step began, or when it was read.
+    pub started: Instant,
+    /// A delivery of it has failed, for whatever reason.
+    pub has_failed: bool,
+    /// A failure of which it may be the cause: the first since it was last overtaken.
+    pub failed_at: Option<FailureMark>,
+    /// The run accepted another record between that failure and the start of this step.
+    pub was_overtaken: bool,
+    /// The run worked between that failure and the start of this step.
+    pub is_suspect: bool,
+    /// How many records the run had accepted when it last refused this one.
     pub refused_at: Option<u64>,
     /// The log has said that it waits for a person.
     pub is_reported: bool,
@@ -56,7 +64,11 @@ impl Item {
             key: None,
             attempts,
             retries: 0,
+            started: Instant::now(),
+            has_failed: false,
             failed_at: None,
+            was_overtaken: false,
+            is_suspect: false,
             refused_at: None,
             is_reported: false,
             waits_for_registry: false,

@@ -2,9 +2,10 @@
 
 use super::dispatcher::Dispatcher;
 use super::driver::Signal;
-use super::group::{self, Callbacks, ConnectorConsumer};
+use super::group::{self, ConnectorConsumer};
 use super::item::Item;
 use super::monitor::{Backlog, TopicStatus};
+use super::partition::{Partition, Room};
 use super::starts::Starts;
 use super::{EngineError, Environment};
 use crate::ledger::Ledger;
@@ -12,7 +13,6 @@ use crate::record::Record;
 use crate::scheduler::Assignment;
 use rdkafka::Offset;
 use rdkafka::consumer::Consumer;
-use rdkafka::consumer::base_consumer::PartitionQueue;
 use rdkafka::statistics::Statistics;
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::types::RDKafkaErrorCode;
@@ -24,53 +24,6 @@ use std::time::{Duration, Instant};
 const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Records that are read from one partition before the next has its turn.
 const RECORDS_PER_TURN: usize = 500;
-
-/// One partition while this process owns it.
-pub(super) struct Partition {
-    pub topic: Arc<str>,
-    pub number: i32,
-    pub ledger: Ledger,
-    /// Records that librdkafka has fetched.
-    queue: PartitionQueue<Callbacks>,
-    /// Memory of the records that were read and are not finished, in bytes.
-    pub bytes: usize,
-    /// First offset behind the last record that `read_committed` may read, if the cluster reported it.
-    pub end: Option<i64>,
-    /// Everything up to the end was read. Behind the last record there may be transaction markers, which count as
-    /// offsets.
-    at_end: bool,
-    /// What was committed last.
-    pub committed: Option<(i64, String)>,
-    /// It is being given up: nothing more is read.
-    pub leaving: bool,
-    /// Its topic was recreated with fewer partitions. librdkafka keeps it assigned, but the cluster refuses its
-    /// commits.
-    pub absent: bool,
-    /// When a record of it was last finished, or it had none to deliver.
-    pub progress: Instant,
-}
-
-impl Partition {
-    /// Offsets that are not finished. Unknown until the cluster reported the end of the partition.
-    pub fn lag(&self) -> Option<i64> {
-        if (self.at_end || self.absent) && self.ledger.open() == 0 {
-            return Some(0);
-        }
-        self.end.map(|end| (end - self.ledger.frontier()).max(0))
-    }
-
-    /// The record needs nothing more: its offset may be committed.
-    pub fn finish(&mut self, record: &Record) {
-        self.ledger.finish(record.offset);
-        self.bytes = self.bytes.saturating_sub(record.size());
-        self.progress = Instant::now();
-    }
-
-    /// Whether another record may be read, with this share of the buffer.
-    pub fn has_room(&self, share: usize) -> bool {
-        self.bytes < share && !self.ledger.is_full()
-    }
-}
 
 /// The partitions of this process.
 pub(super) struct Partitions {
@@ -119,10 +72,16 @@ impl Partitions {
         self.owned.get_mut(&assignment)
     }
 
-    /// The memory for each partition, in bytes.
-    pub fn share(&self) -> usize {
-        let buffer = self.environment.source.buffer.as_u64();
-        usize::try_from(buffer).unwrap_or(usize::MAX) / self.owned.len().max(1)
+    /// How much each partition may read.
+    pub fn room(&self, dispatcher: &Dispatcher) -> Room {
+        Room {
+            share: self.buffer() / self.owned.len().max(1),
+            read_ahead: dispatcher.read_ahead(),
+        }
+    }
+
+    fn buffer(&self) -> usize {
+        usize::try_from(self.environment.source.buffer.as_u64()).unwrap_or(usize::MAX)
     }
 
     /// The partition may have records or room again.
@@ -164,6 +123,8 @@ impl Partitions {
             ledger,
             queue,
             bytes: 0,
+            failed_keys: 0,
+            needs_other_key: false,
             end: None,
             at_end: false,
             committed: None,
@@ -205,20 +166,33 @@ impl Partitions {
     /// Reads from each partition that has records and room.
     pub fn read(&mut self, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
         let readable: Vec<Assignment> = self.readable.iter().copied().collect();
+        let used = self.owned.values().map(|partition| partition.bytes).sum();
+        let mut reserve = self.buffer().saturating_mul(2).saturating_sub(used);
         readable
             .into_iter()
-            .try_for_each(|assignment| self.read_one(assignment, dispatcher))
+            .try_for_each(|assignment| self.read_one(assignment, &mut reserve, dispatcher))
     }
 
-    fn read_one(&mut self, assignment: Assignment, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
-        let (share, observer) = (self.share(), &self.environment.observer);
+    /// `reserve` is the memory that is left for partitions that need a record of another key, in bytes.
+    fn read_one(
+        &mut self,
+        assignment: Assignment,
+        reserve: &mut usize,
+        dispatcher: &mut Dispatcher,
+    ) -> Result<(), EngineError> {
+        let (room, observer) = (self.room(dispatcher), &self.environment.observer);
         let Some(partition) = self.owned.get_mut(&assignment) else {
             self.readable.remove(&assignment);
             return Ok(());
         };
-        for _ in 0..RECORDS_PER_TURN {
-            if partition.leaving || !partition.has_room(share) {
+        let mut first_position = None;
+        for turn in 0..RECORDS_PER_TURN {
+            let has_room = partition.has_room(room) || (partition.needs_other_key && *reserve > 0);
+            if partition.leaving || !has_room {
                 return Ok(());
+            }
+            if turn == 0 {
+                first_position = group::position(&self.consumer, &partition.topic, partition.number);
             }
             let record = match partition.queue.poll(Duration::ZERO) {
                 Some(Ok(message)) => Record::copy(&partition.topic, &message),
@@ -234,6 +208,12 @@ impl Partitions {
                     continue;
                 }
                 None => {
+                    // Only a position that these polls have moved is valid: a seek resets the old one some time later.
+                    if let Some(position) = group::position(&self.consumer, &partition.topic, partition.number)
+                        && Some(position) != first_position
+                    {
+                        partition.ledger.advance(position);
+                    }
                     self.readable.remove(&assignment);
                     return Ok(());
                 }
@@ -246,8 +226,13 @@ impl Partitions {
             if let Some(from) = partition.ledger.rewound(record.offset) {
                 return self.read_again(assignment, from, dispatcher);
             }
+            let keys = partition.ledger.keys();
             if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
                 partition.bytes += record.size();
+                *reserve = reserve.saturating_sub(record.size());
+                if partition.ledger.keys() > keys {
+                    partition.needs_other_key = false;
+                }
                 let attempts = partition.ledger.attempts(record.offset);
                 dispatcher.push(Item::new(record, (assignment, ordering_key), attempts));
             } else {
@@ -311,6 +296,7 @@ impl Partitions {
         tracing::warn!("{topic} {number}: the log does not go on at offset {next}; going on from {from}");
         let sought = seek(&self.consumer, &partition, from);
         (partition.ledger, partition.bytes, partition.committed) = (partition.ledger.restarted_at(from), 0, None);
+        partition.failed_keys = 0;
         self.own(partition, dispatcher);
         sought
     }

@@ -35,7 +35,7 @@ fn a_stuck_key_takes_a_few_bytes_however_many_records_it_has() {
     let mut ledger = taken(0..100_000, 10);
     (0..100_000).filter(|o| o % 10 != 0).for_each(|o| ledger.finish(o));
     assert_eq!(ledger.fail(0), 1);
-    assert!(!ledger.is_full() && ledger.metadata().len() < 30);
+    assert!(ledger.keys() == 1 && ledger.metadata().len() < 30);
 
     let mut next = restarted(&ledger);
     assert!((0..100_000).all(|offset| take(&mut next, offset, 10) == (offset % 10 == 0)));
@@ -98,10 +98,10 @@ fn the_hash_of_a_key_never_changes() {
 #[test]
 fn a_full_ledger_fits_a_commit() {
     let mut ledger = taken((0..MAX_KEYS as i64).map(|n| n * 10_000), i64::MAX);
-    assert!(ledger.is_full());
+    assert_eq!(ledger.keys(), MAX_KEYS);
     assert_eq!(restarted(&ledger).inherited_end, ledger.next());
     ledger.finish(0);
-    assert!(!ledger.is_full());
+    assert_eq!(ledger.keys(), MAX_KEYS - 1);
 }
 
 #[test]
@@ -118,6 +118,8 @@ enum Step {
     Fail(usize),
     /// Compaction or retention removes a record that this owner has not read.
     Delete(usize),
+    /// The consumer passes the offsets before the next record.
+    Advance,
     Restart,
 }
 
@@ -127,6 +129,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         6 => any::<usize>().prop_map(Step::Finish),
         2 => any::<usize>().prop_map(Step::Fail),
         1 => (0..4_usize).prop_map(Step::Delete),
+        2 => Just(Step::Advance),
         2 => Just(Step::Restart),
     ];
     prop::collection::vec(step, 0..300)
@@ -169,6 +172,7 @@ proptest! {
                 Step::Delete(which) => if let Some((&offset, _)) = log.range(ledger.next()..).nth(which) {
                     log.remove(&offset);
                 }
+                Step::Advance => ledger.advance(log.range(ledger.next()..).next().map_or(160, |(offset, _)| *offset)),
                 Step::Restart => {
                     ledger = restarted(&ledger);
                     open.clear();

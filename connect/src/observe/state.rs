@@ -1,6 +1,5 @@
 //! The engine's state, as `/state` shows it.
 
-use crate::ledger::MAX_KEYS;
 use crate::record::Failures;
 use serde::Serialize;
 use std::sync::Arc;
@@ -98,7 +97,7 @@ impl Snapshot {
             let first = self.waiting.iter().find(|w| w.id.starts_with(&prefix));
             let first = first.map_or("failed records", |w| &w.id);
             obstacles.push(format!(
-                "{} {}: reading stopped behind {first}: source.buffer is full, or {MAX_KEYS} keys wait",
+                "{} {}: reading stopped behind {first}: source.buffer is full, or too many keys wait",
                 p.topic, p.partition
             ));
         }

@@ -1,0 +1,118 @@
+//! Decides whether a failed attempt counts against its record.
+//!
+//! A firewall and an expired token both answer 403. A bad record and a broken database both cause a 500. Only the
+//! deliveries of other records show which it is: a record is at fault if it fails before and after a time in which the
+//! run worked.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+/// A run works if it accepts more than this many records at once for each that it accepts after a failure.
+const DIRECT_PER_RECOVERED: u64 = 4;
+
+/// What the run has accepted. Pure: times are given to it.
+#[derive(Debug, Default)]
+pub struct Evidence {
+    /// Records that the run accepted without failing on them.
+    direct: u64,
+    /// Records that the run accepted after it had failed on them. Those failures were its own fault.
+    recovered: u64,
+    /// When the latest accepted delivery began.
+    latest_start: Option<Instant>,
+    /// All failures since the last accepted record share this flag, because an outage is recognised only later.
+    in_outage: Option<Arc<AtomicBool>>,
+}
+
+/// The evidence at the time of a record's failure.
+#[derive(Debug)]
+pub struct FailureMark {
+    at: Instant,
+    direct: u64,
+    recovered: u64,
+    in_outage: Arc<AtomicBool>,
+}
+
+impl Evidence {
+    /// The run accepted a delivery that began at `started`. The record has a `mark` if it failed before.
+    pub fn accept(&mut self, started: Instant, mark: Option<&FailureMark>) {
+        match mark {
+            Some(_) => self.recovered += 1,
+            None => self.direct += 1,
+        }
+        self.latest_start = self.latest_start.max(Some(started));
+        self.in_outage = None;
+    }
+
+    /// The run failed on a record, which keeps the mark.
+    pub fn fail(&mut self, now: Instant) -> FailureMark {
+        FailureMark {
+            at: now,
+            direct: self.direct,
+            recovered: self.recovered,
+            in_outage: self.in_outage.get_or_insert_default().clone(),
+        }
+    }
+
+    /// The failures since the last accepted record were part of an outage.
+    pub fn end_outage(&mut self) {
+        if let Some(in_outage) = self.in_outage.take() {
+            in_outage.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the run has accepted a delivery that began after this failure. An earlier one proves nothing: it may
+    /// have passed just before a token expired.
+    pub fn has_accepted_since(&self, mark: &FailureMark) -> bool {
+        self.latest_start > Some(mark.at)
+    }
+
+    /// Whether the run worked for other records at this failure, and since.
+    pub fn has_worked_since(&self, mark: &FailureMark) -> bool {
+        self.has_accepted_since(mark)
+            && !mark.in_outage.load(Ordering::Relaxed)
+            && self.direct - mark.direct > (self.recovered - mark.recovered) * DIRECT_PER_RECOVERED
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn only_a_delivery_that_began_after_the_failure_shows_that_the_run_works() {
+        let (mut evidence, start) = (Evidence::default(), Instant::now());
+        let mark = evidence.fail(start + SECOND);
+        evidence.accept(start, None);
+        assert!(!evidence.has_worked_since(&mark));
+        evidence.accept(start + SECOND * 2, None);
+        assert!(evidence.has_worked_since(&mark));
+    }
+
+    #[test]
+    fn a_failure_during_an_outage_is_not_the_fault_of_the_record() {
+        let (mut evidence, start) = (Evidence::default(), Instant::now());
+        let before = evidence.fail(start);
+        evidence.accept(start + SECOND, None);
+        let during = evidence.fail(start + SECOND * 2);
+        evidence.end_outage();
+        evidence.accept(start + SECOND * 3, None);
+        assert!(evidence.has_worked_since(&before));
+        assert!(!evidence.has_worked_since(&during));
+    }
+
+    #[test]
+    fn a_run_that_fails_on_many_good_records_does_not_count_as_working() {
+        let (mut evidence, start) = (Evidence::default(), Instant::now());
+        let (mark, other) = (evidence.fail(start), evidence.fail(start));
+        evidence.accept(start + SECOND, Some(&other));
+        for _ in 0..=DIRECT_PER_RECOVERED {
+            assert!(!evidence.has_worked_since(&mark));
+            evidence.accept(start + SECOND, None);
+        }
+        assert!(evidence.has_worked_since(&mark));
+    }
+}
