@@ -4,10 +4,13 @@
 //! librdkafka, the tests of [`order`], [`topics`] and [`trouble`] use that cluster instead, such as Apache Kafka.
 
 mod authorities;
+mod blame;
 mod broker;
 mod connector;
 mod console;
 pub mod file;
+mod letters;
+mod on_kafka;
 mod order;
 mod page;
 mod permissions;

@@ -115,13 +115,19 @@ impl Broker {
 
     /// Creates a topic, and returns its name on this cluster.
     pub fn topic(&self, name: &str, partitions: i32) -> String {
+        self.topic_with(name, partitions, &[])
+    }
+
+    /// The same with settings, which mocked brokers do not have.
+    pub fn topic_with(&self, name: &str, partitions: i32, settings: &[(&str, &str)]) -> String {
         let name = format!("{}{name}", self.prefix);
         if let Some(mock) = &self.mock {
             mock.create_topic(&name, partitions, 3).expect("a topic");
             return name;
         }
         let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
-        let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(-1));
+        let mut topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(-1));
+        topic.config.extend(settings);
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
         let results = block_on(admin.create_topics([&topic], &options)).expect("an answer");
         for result in results {
@@ -138,6 +144,15 @@ impl Broker {
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
         let results = block_on(admin.delete_topics(&[topic], &options)).expect("an answer");
         assert_eq!(results, [Ok(topic.to_owned())]);
+    }
+
+    /// Deletes the records of partition 0 below `offset`.
+    pub fn delete_records(&self, topic: &str, offset: i64) {
+        let admin: AdminClient<DefaultClientContext> = self.client().create().expect("an admin client");
+        let mut offsets = TopicPartitionList::new();
+        let added = offsets.add_partition_offset(topic, 0, Offset::Offset(offset));
+        added.expect("an offset");
+        block_on(admin.delete_records(&offsets, &AdminOptions::new())).expect("an answer");
     }
 
     /// Raises the number of a topic's partitions to `count`.

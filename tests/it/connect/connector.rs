@@ -63,6 +63,18 @@ impl Connector {
         self.child = Some(child.expect("the connector starts"));
     }
 
+    /// Runs `connect redrive` with the same file. Returns its exit status and all that it printed.
+    pub fn redrive(&self) -> (Option<i32>, String) {
+        let output = Command::new(paths::broker())
+            .args(["connect", "redrive", "connector.toml"])
+            .current_dir(self.dir.path())
+            .env("CONNECT_PASSWORD", &self.password)
+            .output()
+            .expect("the command starts");
+        let printed = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8_lossy(&printed).into_owned())
+    }
+
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }

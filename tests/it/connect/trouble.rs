@@ -16,14 +16,14 @@ fn outage() -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn file(topic: &str, run: &str, dead: &str) -> String {
+pub fn file(topic: &str, run: &str, dead: &str) -> String {
     format!(
         "[source]\ntopics = [\"{topic}\"]\n[deliver]\nurl = \"{run}\"\ndead_letter = \"{dead}\"\n\
          retry = {{ base = \"50ms\", max = \"500ms\", attempts = 3 }}"
     )
 }
 
-fn records(count: usize) -> impl Iterator<Item = (String, String)> {
+pub fn records(count: usize) -> impl Iterator<Item = (String, String)> {
     (0..count).map(|n| (format!("k{n}"), n.to_string()))
 }
 
