@@ -192,7 +192,7 @@ impl Dispatcher {
         }
         if let Some(failure) = verdict.failure() {
             note(&mut item, failure);
-            partition.fail(&mut item);
+            partition.failed_keys.insert(item.queue);
             partition.needs_other_key = self.work.dead_letters.is_some() && !matches!(verdict, Verdict::Unavailable(_));
         }
         match &verdict {

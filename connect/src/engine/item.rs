@@ -37,8 +37,6 @@ pub struct Item {
     pub retries: u8,
     /// When its last step began, or when it was read.
     pub started: Instant,
-    /// A delivery of it has failed, for whatever reason.
-    pub has_failed: bool,
     /// A failure of which it may be the cause: the first since it was last overtaken.
     pub failed_at: Option<FailureMark>,
     /// The run accepted another record between that failure and the start of this step.
@@ -65,7 +63,6 @@ impl Item {
             attempts,
             retries: 0,
             started: Instant::now(),
-            has_failed: false,
             failed_at: None,
             was_overtaken: false,
             is_suspect: false,

@@ -3,7 +3,9 @@
 use super::group::Callbacks;
 use super::item::Item;
 use crate::ledger::{Ledger, MAX_KEYS};
+use crate::scheduler::QueueId;
 use rdkafka::consumer::base_consumer::PartitionQueue;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -26,8 +28,8 @@ pub(super) struct Partition {
     /// Memory of the records that were read and are not finished, in bytes.
     pub bytes: usize,
     /// Keys whose first record has failed at the run. They do not count towards [`MAX_KEYS`], so they stop no others.
-    pub failed_keys: usize,
-    /// A record has failed, and no record of a new key was read since. Attempts count only while the run accepts
+    pub failed_keys: HashSet<QueueId>,
+    /// A record has failed, and only records of failed keys were read since. Attempts count only while the run accepts
     /// others, so the partition reads beyond its share to find one. Otherwise a full buffer would never empty.
     pub needs_other_key: bool,
     /// First offset behind the last record that `read_committed` may read, if the cluster reported it.
@@ -55,18 +57,10 @@ impl Partition {
         self.end.map(|end| (end - self.ledger.frontier()).max(0))
     }
 
-    /// The run did not accept the record.
-    pub fn fail(&mut self, item: &mut Item) {
-        if !item.has_failed {
-            item.has_failed = true;
-            self.failed_keys += 1;
-        }
-    }
-
     /// The record needs nothing more: its offset may be committed.
     pub fn finish(&mut self, item: &Item) {
-        self.failed_keys -= usize::from(item.has_failed);
-        self.needs_other_key &= self.failed_keys > 0;
+        self.failed_keys.remove(&item.queue);
+        self.needs_other_key &= !self.failed_keys.is_empty();
         self.ledger.finish(item.record.offset);
         self.bytes = self.bytes.saturating_sub(item.record.size());
         self.progress = Instant::now();
@@ -74,6 +68,6 @@ impl Partition {
 
     /// Whether another record may be read.
     pub fn has_room(&self, room: Room) -> bool {
-        self.bytes < room.share && self.ledger.keys() < MAX_KEYS + self.failed_keys + room.read_ahead
+        self.bytes < room.share && self.ledger.keys() < MAX_KEYS + self.failed_keys.len() + room.read_ahead
     }
 }

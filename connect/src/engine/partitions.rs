@@ -123,7 +123,7 @@ impl Partitions {
             ledger,
             queue,
             bytes: 0,
-            failed_keys: 0,
+            failed_keys: Default::default(),
             needs_other_key: false,
             end: None,
             at_end: false,
@@ -226,11 +226,10 @@ impl Partitions {
             if let Some(from) = partition.ledger.rewound(record.offset) {
                 return self.read_again(assignment, from, dispatcher);
             }
-            let keys = partition.ledger.keys();
             if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
                 partition.bytes += record.size();
                 *reserve = reserve.saturating_sub(record.size());
-                if partition.ledger.keys() > keys {
+                if !partition.failed_keys.contains(&(assignment, ordering_key)) {
                     partition.needs_other_key = false;
                 }
                 let attempts = partition.ledger.attempts(record.offset);
@@ -296,7 +295,7 @@ impl Partitions {
         tracing::warn!("{topic} {number}: the log does not go on at offset {next}; going on from {from}");
         let sought = seek(&self.consumer, &partition, from);
         (partition.ledger, partition.bytes, partition.committed) = (partition.ledger.restarted_at(from), 0, None);
-        partition.failed_keys = 0;
+        partition.failed_keys.clear();
         self.own(partition, dispatcher);
         sought
     }
